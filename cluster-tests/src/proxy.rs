@@ -237,6 +237,8 @@ struct Loss {
 /// Faults of a UDP proxy.
 #[derive(Debug, Clone, Copy, Default)]
 struct Losses {
+    /// The time that each byte to the server takes.
+    byte_time: Duration,
     ways: Ways<Loss>,
     /// If set, the faults concern only this client.
     only: Option<SocketAddr>,
@@ -295,6 +297,12 @@ impl UdpProxy {
     pub fn delay(&self, way: Way, delay: Duration) {
         self.faults
             .send_modify(|losses| losses.ways.set(way, |loss| loss.delay = delay));
+    }
+
+    /// Limits the bandwidth to the server, for all clients together.
+    pub fn throttle(&self, bytes_per_s: u32) {
+        self.faults
+            .send_modify(|losses| losses.byte_time = Duration::from_secs(1) / bytes_per_s);
     }
 
     /// Limits the faults to one client, by the address that it sends from.
@@ -374,6 +382,7 @@ async fn forward(
     let mut senders: HashMap<SocketAddr, Sender> = HashMap::new();
     let mut answering = JoinSet::new();
     let mut dice = Dice(1);
+    let mut free_at = Instant::now();
     let mut datagram = vec![0; DATAGRAM];
     loop {
         // An error concerns an earlier datagram. The next one may arrive.
@@ -394,7 +403,11 @@ async fn forward(
         if let Some(sender) = senders.get(&from)
             && !dice.lost(loss.percent)
         {
-            sender.send(&datagram[..length], loss.delay).await;
+            let now = Instant::now();
+            free_at = free_at.max(now) + faults.borrow().byte_time * length as u32;
+            sender
+                .send(&datagram[..length], loss.delay + (free_at - now))
+                .await;
         }
     }
 }

@@ -299,3 +299,26 @@ async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
         .has_no_gaps();
     Ok(())
 }
+
+/// A full message of Raft takes longer on this link than `openraft` waits for its answer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_catches_up_over_a_slow_link() -> Result<()> {
+    let mut cluster = Cluster::empty(&["n1", "n2", "n3"]).await?;
+    let link = cluster.reach_node_by_proxy("n3").await?;
+    cluster.add_all().await?;
+    cluster.ready().await;
+    cluster.protected().await;
+    cluster.kill_node("n3").await?;
+    let admin = &cluster.node("n1").admin;
+    eventually("other nodes take over", async || {
+        let node = Cluster::inspect_one(admin, "nodes", "n3").await.ok()?;
+        (node["shards"] == 0).then_some(())
+    })
+    .await;
+    // The new standbys of most shards make large entries.
+    cluster.protected().await;
+    link.throttle(250_000);
+    cluster.add_node("n3", &[]).await?;
+    cluster.ready().await;
+    Ok(())
+}

@@ -1,4 +1,8 @@
 //! The network of `openraft`: each of its messages is a call to another node.
+//!
+//! `openraft` gives up a message after the interval of a heartbeat, and sends it again. On a slow
+//! link or a busy machine, large entries would never be confirmed, and a node would never catch
+//! up. So they travel in a [`Transfer`], which outlives the attempt that began it.
 
 use std::time::Duration;
 
@@ -11,9 +15,11 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
+use openraft::{LogId, Vote};
 use proto::id::ClusterUuid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 
 use super::{Peer, Types};
 use crate::addresses::Addresses;
@@ -25,6 +31,12 @@ use crate::peers::{self, Peers};
 const RETRY: Duration = Duration::from_millis(100);
 /// Longest time to send a snapshot.
 const SNAPSHOT: Duration = Duration::from_secs(5);
+/// Messages of this size travel in a [`Transfer`].
+const TRANSFER_BYTES: usize = 4 * 1_024;
+/// Longest time for a [`Transfer`].
+const TRANSFER: Duration = Duration::from_secs(1);
+
+type Appended = Result<AppendEntriesResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>>;
 
 /// A message of `openraft`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,6 +44,14 @@ pub(super) enum Rpc {
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<RaftId>),
     Snapshot(InstallSnapshotRequest<Types>),
+}
+
+impl Rpc {
+    fn encode(&self) -> Bytes {
+        rmp_serde::to_vec(self)
+            .expect("our types always encode into memory")
+            .into()
+    }
 }
 
 #[derive(Clone)]
@@ -43,6 +63,20 @@ pub(super) struct Network {
 
 /// The connection to one node.
 pub(super) struct Target {
+    route: Route,
+    transfer: Option<Transfer>,
+}
+
+/// Entries on their way to a node. Dropping the transfer cancels it.
+struct Transfer {
+    vote: Vote<RaftId>,
+    after: Option<LogId<RaftId>>,
+    last: Option<LogId<RaftId>>,
+    call: JoinSet<Appended>,
+}
+
+#[derive(Clone)]
+struct Route {
     network: Network,
     id: RaftId,
     peer: Peer,
@@ -52,10 +86,14 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Target;
 
     async fn new_client(&mut self, target: RaftId, node: &Peer) -> Target {
-        Target {
+        let route = Route {
             network: self.clone(),
             id: target,
             peer: node.clone(),
+        };
+        Target {
+            route,
+            transfer: None,
         }
     }
 }
@@ -66,15 +104,14 @@ enum Lost {
     Refused(std::io::Error),
 }
 
-impl Target {
-    async fn send<T: DeserializeOwned>(&self, rpc: &Rpc, within: Duration) -> Result<T, Lost> {
+impl Route {
+    async fn send<T: DeserializeOwned>(&self, rpc: Bytes, within: Duration) -> Result<T, Lost> {
         let known = self.network.addresses.get(self.id);
         let address = known.as_deref().unwrap_or(&self.peer.address);
-        let rpc = rmp_serde::to_vec(rpc).expect("our types always encode into memory");
         let call = Call::Raft {
             cluster: self.network.cluster,
             to: self.id,
-            rpc: Bytes::from(rpc),
+            rpc,
         };
         let reply = self.network.peers.call(address, &call, within).await;
         match reply.map_err(Lost::Unreachable)? {
@@ -89,7 +126,7 @@ impl Target {
 
     async fn exchange<T, E>(
         &self,
-        rpc: &Rpc,
+        rpc: Bytes,
         within: Duration,
     ) -> Result<T, RPCError<RaftId, Peer, RaftError<RaftId, E>>>
     where
@@ -109,13 +146,69 @@ impl Target {
     }
 }
 
+impl Transfer {
+    /// Whether a message repeats these entries, perhaps with more after them.
+    fn is_repeated_by(&self, rpc: &AppendEntriesRequest<Types>) -> bool {
+        (self.vote, self.after) == (rpc.vote, rpc.prev_log_id)
+            && rpc
+                .entries
+                .iter()
+                .any(|entry| Some(entry.log_id) == self.last)
+    }
+
+    /// Safe to cancel.
+    async fn answer(&mut self) -> Appended {
+        let answer = self.call.join_next().await.and_then(Result::ok);
+        let ended = || NetworkError::new(&std::io::Error::other("the transfer was cancelled"));
+        answer.ok_or_else(ended)?
+    }
+
+    /// Answers a repetition without sending the entries again. `openraft` takes the answer as
+    /// proof that the node follows this leader now, so a heartbeat has to show that first. The
+    /// heartbeat also keeps the node from starting an election. Safe to cancel.
+    async fn resume(&mut self, route: &Route, mut rpc: AppendEntriesRequest<Types>) -> Appended {
+        rpc.entries.clear();
+        match route.exchange(Rpc::Append(rpc).encode(), TRANSFER).await? {
+            AppendEntriesResponse::Success => {}
+            refusal => return Ok(refusal),
+        }
+        Ok(match self.answer().await? {
+            AppendEntriesResponse::Success => AppendEntriesResponse::PartialSuccess(self.last),
+            refusal => refusal,
+        })
+    }
+}
+
 impl RaftNetwork<Types> for Target {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>> {
-        self.exchange(&Rpc::Append(rpc), option.hard_ttl()).await
+    ) -> Appended {
+        let answer =
+            if let Some(transfer) = self.transfer.as_mut().filter(|it| it.is_repeated_by(&rpc)) {
+                transfer.resume(&self.route, rpc).await
+            } else {
+                let (vote, after) = (rpc.vote, rpc.prev_log_id);
+                let last = rpc.entries.last().map(|entry| entry.log_id);
+                let bytes = Rpc::Append(rpc).encode();
+                if bytes.len() < TRANSFER_BYTES {
+                    return self.route.exchange(bytes, option.hard_ttl()).await;
+                }
+                let (route, mut call) = (self.route.clone(), JoinSet::new());
+                call.spawn(async move { route.exchange(bytes, TRANSFER).await });
+                self.transfer
+                    .insert(Transfer {
+                        vote,
+                        after,
+                        last,
+                        call,
+                    })
+                    .answer()
+                    .await
+            };
+        self.transfer = None;
+        answer
     }
 
     async fn install_snapshot(
@@ -126,7 +219,9 @@ impl RaftNetwork<Types> for Target {
         InstallSnapshotResponse<RaftId>,
         RPCError<RaftId, Peer, RaftError<RaftId, InstallSnapshotError>>,
     > {
-        self.exchange(&Rpc::Snapshot(rpc), SNAPSHOT).await
+        self.route
+            .exchange(Rpc::Snapshot(rpc).encode(), SNAPSHOT)
+            .await
     }
 
     async fn vote(
@@ -134,7 +229,9 @@ impl RaftNetwork<Types> for Target {
         rpc: VoteRequest<RaftId>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>> {
-        self.exchange(&Rpc::Vote(rpc), option.hard_ttl()).await
+        self.route
+            .exchange(Rpc::Vote(rpc).encode(), option.hard_ttl())
+            .await
     }
 
     fn backoff(&self) -> Backoff {
