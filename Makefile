@@ -5,7 +5,7 @@ export RUST_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify fix sim reproduce soak bars compare bench image kubernetes
+.PHONY: help dev cluster test verify fix sim reproduce soak bars compare bench image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
@@ -20,6 +20,7 @@ help:
 	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
 	@echo 'make image   make the container image, as an archive in target/images'
 	@echo 'make kubernetes   test the Helm chart on the cluster of KUBECONFIG'
+	@echo 'make screenshots   take the pictures of the dashboard for the documentation'
 	@echo 'make bench   measure the cost of a delivery, and compare it with a bare send'
 
 dev:
@@ -49,6 +50,7 @@ verify:
 fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
+	cluster-tests/clients/node_modules/.bin/prettier --print-width 120 --log-level warn --write 'dunlin/src/admin/dashboard/**/*.{js,ts}'
 	UPDATE_REFERENCE=1 cargo test --workspace --test all -- docs:: clients::the_helm_chart
 
 # Size of the simulated clusters, if NODES or GATEWAYS is set.
@@ -65,7 +67,7 @@ soak_test = cargo test --release --workspace --test all --
 soak:
 	for n in 1 2 3 4 5 6 7 8 9 10; do $(soak_test) delivery:: || exit 1; done
 	for n in 1 2 3; do $(soak_test) cluster:: cluster_growth:: cluster_restarts:: cluster_bus:: cluster_refusals:: || exit 1; done
-	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: alone::presence:: --test-threads=1 --nocapture
+	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: alone::presence:: alone::dashboard:: --test-threads=1 --nocapture
 	older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older $(soak_test) moves::nodes_are_restarted --nocapture
 	$(soak_test) cluster_bars:: pusher_bars:: --test-threads=1 --nocapture
 	SEEDS=300 $(soak_test) frames:: --nocapture
@@ -90,3 +92,9 @@ image:
 
 kubernetes:
 	scripts/kubernetes
+
+# Pictures of all screens stay in target/screenshots.
+screenshots:
+	SCREENSHOTS='$(CURDIR)/target/screenshots' $(soak_test) alone::dashboard:: --nocapture
+	cp target/screenshots/failover.png docs/images/dashboard-overview.png
+	cp target/screenshots/channels-app-id-match-ticker-dark-1440.png docs/images/dashboard-channel.png

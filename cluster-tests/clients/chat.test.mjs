@@ -16,23 +16,13 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { chromium } from "playwright-core";
-import { RawClient, app, browser as executablePath, dial, gateways, signature, unless, within, withoutBrowser } from "./support.mjs";
+import { RawClient, app, browser as executablePath, browserFlags, dial, gateways, signature, unless, within, withoutBrowser } from "./support.mjs";
 
 const OPEN = "#open";
 const SEALED = "#sealed";
 const SEALED_CHANNEL = "private-encrypted-chat";
 const CHANNELS = ["presence-chat", SEALED_CHANNEL];
 const BOTH = ["Ann", "Bob"];
-const FLAGS = [
-  "--headless",
-  "--no-sandbox",
-  "--disable-gpu",
-  "--disable-quic",
-  "--no-first-run",
-  "--disable-background-networking",
-  "--disable-component-update",
-  "--disable-sync",
-];
 /** Longest time until everything works again after a process was killed. */
 const HEALS_MS = 15_000;
 
@@ -130,7 +120,7 @@ async function backend(port, { file, key }) {
 async function open(name, places, chat) {
   const way = await balancer(places);
   const url = await backend(way.port, chat);
-  const browser = await chromium.launch({ executablePath, args: FLAGS });
+  const browser = await chromium.launch({ executablePath, args: browserFlags });
   ends.push(() => browser.close());
   const page = await browser.newPage({ viewport: { width: 1100, height: 640 } });
   page.setDefaultTimeout(10_000);

@@ -6,18 +6,8 @@ import { once } from "node:events";
 import http from "node:http";
 import { after, before } from "node:test";
 import { chromium } from "playwright-core";
-import { RawClient, browser as executablePath, channelName, publisher, server, unless, withoutBrowser } from "./support.mjs";
+import { RawClient, browser as executablePath, browserFlags, channelName, publisher, server, unless, withoutBrowser } from "./support.mjs";
 
-const FLAGS = [
-  "--headless",
-  "--no-sandbox",
-  "--disable-gpu",
-  "--disable-quic",
-  "--no-first-run",
-  "--disable-background-networking",
-  "--disable-component-update",
-  "--disable-sync",
-];
 const PANELS = ["ws", "sse"];
 
 const root = await (await fetch(server)).text();
@@ -26,7 +16,7 @@ const test = unless(missing);
 
 let browser;
 if (!missing) before(async () => {
-  browser = await chromium.launch({ executablePath, args: FLAGS });
+  browser = await chromium.launch({ executablePath, args: browserFlags });
 });
 after(() => browser?.close());
 

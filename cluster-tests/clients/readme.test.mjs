@@ -8,7 +8,7 @@ import { delimiter, dirname, join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
-import { Inbox, browser as executablePath, documented, publisher, server, unless, within, withoutBrowser } from "./support.mjs";
+import { Inbox, browser as executablePath, browserFlags, documented, publisher, server, unless, within, withoutBrowser } from "./support.mjs";
 
 const CHANNEL = "logs";
 const page = (language) => documented(language, "../../README");
@@ -65,7 +65,7 @@ unless(withoutBrowser)("the page shows events", async (t) => {
   t.after(() => rm(folder, { recursive: true }));
   const file = join(folder, "page.html");
   await writeFile(file, example);
-  const chrome = await chromium.launch({ executablePath, args: ["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"] });
+  const chrome = await chromium.launch({ executablePath, args: browserFlags });
   t.after(() => chrome.close());
   const opened = await chrome.newPage();
   // Serves the file that the URL of the page names, without the network.

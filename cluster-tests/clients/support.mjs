@@ -53,6 +53,7 @@ export function withoutApp(id) {
 }
 
 export const browser = process.env.CHROMIUM ?? "/usr/bin/chromium";
+export const browserFlags = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
 export const withoutBrowser = !existsSync(browser) && `${browser} does not exist; set CHROMIUM to the path of a browser`;
 
 /** The examples in a language from a page of docs/protocol, with the address and app of the tested server. */

@@ -11,7 +11,7 @@ import { test } from "node:test";
 import { deflateSync, gzipSync } from "node:zlib";
 import { EventSource } from "eventsource";
 import { chromium } from "playwright-core";
-import { Inbox, app, bound, browser as executablePath, channelName, gateways, publisher, pusherClient, signature, unless, within, withoutBrowser } from "./support.mjs";
+import { Inbox, app, bound, browser as executablePath, browserFlags, channelName, gateways, publisher, pusherClient, signature, unless, within, withoutBrowser } from "./support.mjs";
 
 /** An expiry time with decimals, like `time.time() + 60` in Python. */
 const soon = () => Date.now() / 1_000 + 60;
@@ -175,7 +175,7 @@ unless(withoutBrowser)("[P87] a page of another origin publishes with axios, as 
   elsewhere.listen(0, "127.0.0.1");
   await once(elsewhere, "listening");
   t.after(() => elsewhere.close());
-  const browser = await chromium.launch({ executablePath, args: ["--headless", "--no-sandbox", "--disable-gpu", "--disable-background-networking"] });
+  const browser = await chromium.launch({ executablePath, args: browserFlags });
   t.after(() => browser.close());
   const opened = await browser.newPage();
   await opened.goto(`http://127.0.0.1:${elsewhere.address().port}/`);

@@ -3,6 +3,7 @@
 
 mod cluster_bars;
 mod cluster_scale;
+mod dashboard;
 mod faults;
 mod faults_gateways;
 mod faults_interest;

@@ -32,7 +32,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 /// Longest time on a busy machine for a call that must not block.
 const AT_ONCE: Duration = Duration::from_millis(200);
 
-fn options(servers: &str) -> NatsOptions {
+pub(crate) fn options(servers: &str) -> NatsOptions {
     NatsOptions {
         servers: servers.to_owned(),
         name: "test".into(),
@@ -769,13 +769,17 @@ fn documented(block: usize) -> Result<String> {
 }
 
 /// The subjects of a cluster, with the roles that publish and subscribe to each.
-const ADDRESSES: [(&str, &[&str], &[&str]); 6] = [
+const ADDRESSES: [(&str, &[&str], &[&str]); 10] = [
     ("node.n1", &["gateway"], &["node"]),
     ("gw.g1", &["node"], &["gateway"]),
     ("inbox.g1", &["node"], &["gateway"]),
     ("beat.node", &["node"], &["gateway", "node"]),
     ("beat.gw", &["gateway"], &["node"]),
     ("map", &["node"], &["gateway"]),
+    ("shared", &["node"], &["gateway"]),
+    ("admin.watch", &["gateway", "node"], &["gateway", "node"]),
+    ("admin.vitals", &["gateway", "node"], &["gateway", "node"]),
+    ("admin.orders", &["node"], &["gateway", "node"]),
 ];
 
 /// Each role may do exactly what it needs (docs/operating/bus.md).

@@ -21,7 +21,7 @@ const APPS: &str = include_str!("../clients/apps.toml");
 /// The apps that tests know in addition to the first one.
 const MORE_APPS: &str = "counted,disabled,large,small,strict";
 /// Longest time for one test file.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn pusher_js() -> Result<()> {
@@ -225,8 +225,8 @@ async fn a_chat_in_two_browsers() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_dashboard_of_a_cluster_whose_node_is_killed() -> Result<()> {
-    while_processes_are_killed("dashboard.test.mjs").await
+async fn the_dashboard_of_dunlin_dev() -> Result<()> {
+    node_test("dashboard-dev.test.mjs").await
 }
 
 #[tokio::test]
@@ -330,7 +330,7 @@ async fn node_test(file: &str) -> Result<()> {
 }
 
 /// Runs a test file against running servers.
-async fn run_node_test(
+pub(crate) async fn run_node_test(
     file: &str,
     places: &[(&str, String)],
     log: impl Fn() -> String,
@@ -364,6 +364,12 @@ async fn run_node_test(
             .any(|line| line.contains(" pass ") && !line.ends_with(" 0")),
         "{file} ran no test:\n{printed}"
     );
+    for (_, figure) in printed
+        .lines()
+        .filter_map(|line| line.split_once("figure: "))
+    {
+        println!("{figure}");
+    }
     for row in rows(&printed) {
         println!("P{row} pass");
     }

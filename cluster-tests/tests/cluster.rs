@@ -70,6 +70,7 @@ async fn a_publication_reaches_clients_of_every_gateway() -> Result<()> {
 /// before the next is sent, so only one order is right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_publications_arrive_everywhere_once_and_in_order() -> Result<()> {
+    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     let channels = names("line", 7);
     let followers = followers(&cluster, &channels).await?;
@@ -94,6 +95,7 @@ async fn ten_thousand_publications_arrive_everywhere_once_and_in_order() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_publications_have_one_order_at_all_gateways() -> Result<()> {
+    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     let channels = names("busy", 2);
     let followers = followers(&cluster, &channels).await?;
@@ -243,6 +245,7 @@ async fn subscriptions(cluster: &Cluster) -> Result<BTreeMap<String, Vec<String>
 
 #[tokio::test]
 async fn two_thousand_channels_take_no_more_subscriptions_than_ten() -> Result<()> {
+    let _alone = cluster_tests::alone().await;
     let nats = NatsServer::start_with("http: \"127.0.0.1:-1\"").await?;
     let cluster = Cluster::start_on(nats).await?;
     let mut clients = Vec::new();
@@ -257,13 +260,13 @@ async fn two_thousand_channels_take_no_more_subscriptions_than_ten() -> Result<(
         counted.push(subscriptions(&cluster).await?);
         for (name, admin) in cluster.admins() {
             let own = metric_at(admin, "dunlin_bus_subscriptions", &[]).await?;
-            assert!((1.0..=5.0).contains(&own), "{name}: {own}");
+            assert_eq!(own, if name.starts_with('n') { 5.0 } else { 7.0 }, "{name}");
         }
     }
     assert_eq!(counted[0], counted[1]);
     assert_eq!(counted[0].len(), 5, "{counted:?}");
     for (name, subjects) in &counted[0] {
-        assert!((1..=5).contains(&subjects.len()), "{name}: {subjects:?}");
+        assert!([5, 7].contains(&subjects.len()), "{name}: {subjects:?}");
     }
     Ok(())
 }

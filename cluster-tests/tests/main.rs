@@ -38,6 +38,7 @@ mod operations;
 mod publishing;
 mod recovery;
 mod reloading;
+mod status;
 mod sub_resumes;
 mod tidy;
 mod tls;

@@ -35,6 +35,7 @@ fn read(path: &Path) -> String {
 fn pure_code_imports_no_io() {
     let mut pure = files("node/core/src", ".rs");
     pure.extend(files("gateway/core/src", ".rs"));
+    pure.extend(files("dunlin/core/src", ".rs"));
     let sweep = |path: &PathBuf| path.ends_with("src/sweep.rs");
     pure.extend(
         files("cluster-tests/sim/src", ".rs")

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cluster_tests::client::{Pusher, metric_at};
+use cluster_tests::client::{Pusher, get, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
 use cluster_tests::nats::NatsServer;
@@ -64,6 +64,7 @@ fn numbers(count: usize) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_channel_of_all_gateways_costs_one_copy_and_survives_a_restart_of_the_bus() -> Result<()>
 {
+    let _alone = cluster_tests::alone().await;
     let mut cluster = cluster_on(NatsServer::start().await?).await?;
     let channels = ["everywhere".to_owned()];
     let mut followers = Vec::new();
@@ -106,6 +107,7 @@ async fn a_channel_of_all_gateways_costs_one_copy_and_survives_a_restart_of_the_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_benchmark_shows_what_the_shared_link_saves() -> Result<()> {
+    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     cluster.protected().await;
     let bus = cluster.nats.url();
@@ -127,6 +129,7 @@ async fn the_benchmark_shows_what_the_shared_link_saves() -> Result<()> {
 async fn publications_that_change_between_the_links_stay_complete_and_in_order() -> Result<()> {
     const CHANNELS: usize = 40;
     const ROUNDS: usize = 5;
+    let _alone = cluster_tests::alone().await;
     let cluster = cluster_on(NatsServer::start().await?).await?;
     let channels: Vec<String> = (0..CHANNELS).map(|n| format!("changing-{n}")).collect();
     let mut followers = Vec::new();
@@ -203,6 +206,7 @@ no_auth_user: any
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_permission_each_gateway_gets_its_own_copy() -> Result<()> {
+    let _alone = cluster_tests::alone().await;
     let cluster = cluster_on(NatsServer::start_with(EARLIER).await?).await?;
     let channels = ["everywhere".to_owned()];
     let mut followers = Vec::new();
@@ -218,5 +222,19 @@ async fn without_the_permission_each_gateway_gets_its_own_copy() -> Result<()> {
         assert_eq!(follower.received().await?[&channels[0]], numbers(50));
     }
     assert_eq!(batches(&cluster).await?[0], 0.0);
+    assert_eq!(
+        cluster
+            .gateway("g1")
+            .log()
+            .matches("permission that saves traffic")
+            .count(),
+        1
+    );
+    // The dashboard has no vitals either, and does not guess.
+    let findings = get(&cluster.node("n1").admin, "/admin/findings")
+        .await?
+        .json();
+    assert_eq!(findings["answers"][3]["state"], "unknown", "{findings}");
+    cluster.ready().await;
     Ok(())
 }

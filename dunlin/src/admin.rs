@@ -7,10 +7,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_core::journal::Journal;
+use admin_core::plans::Action;
 use axum::Router;
 use axum::extract::{Path, RawQuery, Request, State};
-use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
@@ -20,12 +22,11 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use node::core::cluster::placement::requests::PlacementRequest;
+use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::{NotDecided, NotPlaced, PlacedShard};
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
-use proto::time::UnixTime;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -33,17 +34,41 @@ use tokio::task::JoinSet;
 use tower_service::Service;
 
 use crate::telemetry::Exporter;
-use tokens::{Scope, Tokens, Verdict};
+use actions::Change;
+use relay::Relay;
+use reporter::Parts;
+use tokens::{Holder, Refusal, Scope, Tokens};
+use watcher::Watcher;
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: records the time of an action"
+)]
+mod actions;
 mod dashboard;
+#[expect(clippy::disallowed_methods, reason = "shell: gives orders random ids")]
+mod gateways;
 pub(crate) mod inspect;
 #[expect(
     clippy::disallowed_methods,
-    reason = "shell: asks for the state of the cluster at intervals"
+    reason = "shell: records the time of events"
 )]
-pub(crate) mod live;
+pub(crate) mod journal;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: records when a channel was opened"
+)]
+mod live;
+pub(crate) mod relay;
+#[expect(clippy::disallowed_methods, reason = "shell: measures at intervals")]
+pub(crate) mod reporter;
 pub(crate) mod shards;
 pub(crate) mod tokens;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: asks for vitals at intervals"
+)]
+mod watcher;
 
 /// Maximum time to receive the head of a request, and maximum idle time of a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,6 +80,16 @@ const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum time for pending requests at shutdown.
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(1);
+
+const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin address of a node";
+
+/// The kind of process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Dev,
+    Gateway,
+    Node,
+}
 
 /// Whether the server is ready, or the reason why not.
 pub(crate) type Readiness = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
@@ -80,6 +115,13 @@ pub(crate) trait Nodes: Send + Sync {
 
     /// Moves, pins or unpins a shard. Returns the shards that move, with their next owners.
     fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed>;
+
+    /// The shards that `place` would move now.
+    fn would_place(
+        &self,
+        shard: ShardId,
+        request: &PlacementRequest,
+    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable>;
 }
 
 /// The shards that move, with their next owners.
@@ -103,22 +145,33 @@ pub(crate) struct Admin {
     pub(crate) inspector: Arc<dyn Inspect>,
     /// `None` if this process is not a node of a cluster.
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
-    /// Since when this process has recorded the events of the cluster. `None` if it asks
-    /// another process for them.
-    pub(crate) events_since: Option<UnixTime>,
-    pub(crate) watched: Arc<live::Watched>,
+    pub(crate) role: Role,
+    pub(crate) relay: Relay,
+    pub(crate) journal: watch::Sender<Journal>,
+    pub(crate) watcher: Arc<Watcher>,
     /// Receives a message when the gateway should disconnect its clients and stop. `None`
     /// if this process is not a gateway of a cluster.
     pub(crate) leave: Option<mpsc::Sender<()>>,
 }
 
 impl Admin {
-    /// Serves until shutdown.
+    /// Serves, and reports the vitals of `parts`, until shutdown.
     #[expect(
         clippy::disallowed_methods,
         reason = "shell: waits when it cannot accept"
     )]
-    pub(crate) async fn run(self, listener: TcpListener, mut shutdown: watch::Receiver<bool>) {
+    pub(crate) async fn run(
+        self,
+        listener: TcpListener,
+        parts: Parts,
+        mut shutdown: watch::Receiver<bool>,
+    ) {
+        let address = listener.local_addr().map(|address| address.to_string());
+        let reporter = tokio::spawn(reporter::run(
+            self.clone(),
+            parts,
+            address.unwrap_or_default(),
+        ));
         let routes = self.routes();
         let mut connections = JoinSet::new();
         loop {
@@ -139,8 +192,32 @@ impl Admin {
             }
         }
         drop(listener);
+        reporter.abort();
         let all = async { while connections.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(SHUTDOWN_PATIENCE, all).await;
+    }
+
+    /// The name of this process.
+    fn name(&self) -> &str {
+        self.status["name"].as_str().unwrap_or("dev")
+    }
+
+    /// The sender of a request, if it has this scope.
+    fn admit(&self, headers: &HeaderMap, scope: Scope) -> Result<Holder, Refusal> {
+        if let Some(tokens) = &self.tokens {
+            let authorization = headers.get(AUTHORIZATION);
+            return tokens.check(authorization.and_then(|value| value.to_str().ok()), scope);
+        }
+        // Without tokens, no web page may change anything, and a page that uses DNS
+        // rebinding may not read anything.
+        if is_rebindable(headers) || scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) {
+            return Err(Refusal::Unauthorized);
+        }
+        let contents = (self.role == Role::Dev).then_some(Scope::ContentRead);
+        Ok(Holder {
+            name: "A local operator".into(),
+            scopes: [scope].into_iter().chain(contents).collect(),
+        })
     }
 
     fn routes(self) -> Router {
@@ -160,7 +237,7 @@ impl Admin {
                 guard,
             ));
         let changing = Router::new()
-            .route("/admin/drain", post(leave))
+            .merge(gateways::routes())
             .route("/admin/nodes/{name}/drain", post(drain))
             .route("/admin/nodes/{name}/remove", post(remove))
             .merge(shards::changing())
@@ -225,26 +302,22 @@ async fn status(State(admin): State<Admin>) -> Response {
     Json(admin.status).into_response()
 }
 
-async fn leave(State(admin): State<Admin>) -> Response {
-    let Some(leave) = &admin.leave else {
-        let error = "this process is not a gateway; to drain a node, use POST /admin/nodes/NAME/drain, and to stop it, SIGTERM";
-        return problem(StatusCode::NOT_FOUND, error.to_owned());
-    };
-    // The channel is full or closed if the gateway is already stopping.
-    let _ = leave.try_send(());
-    (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response()
-}
-
-async fn drain(State(admin): State<Admin>, Path(name): Path<String>) -> Response {
-    match named(&admin, &name) {
-        Ok((nodes, name)) => decided(nodes.drain(name).await, StatusCode::ACCEPTED),
+async fn drain(Path(name): Path<String>, change: Change) -> Response {
+    match named(&change.admin, &name) {
+        Ok((nodes, name)) => {
+            let perform = async { decided(nodes.drain(name.clone()).await, StatusCode::ACCEPTED) };
+            change.run(Action::DrainNode(name.clone()), perform).await
+        }
         Err(problem) => *problem,
     }
 }
 
-async fn remove(State(admin): State<Admin>, Path(name): Path<String>) -> Response {
-    match named(&admin, &name) {
-        Ok((nodes, name)) => decided(nodes.remove(name).await, StatusCode::OK),
+async fn remove(Path(name): Path<String>, change: Change) -> Response {
+    match named(&change.admin, &name) {
+        Ok((nodes, name)) => {
+            let perform = async { decided(nodes.remove(name.clone()).await, StatusCode::OK) };
+            change.run(Action::RemoveNode(name.clone()), perform).await
+        }
         Err(problem) => *problem,
     }
 }
@@ -260,8 +333,7 @@ fn named<'a>(admin: &'a Admin, name: &str) -> Result<(&'a dyn Nodes, NodeId), Bo
 
 /// The interface to the nodes, if this process is one.
 fn nodes(admin: &Admin) -> Result<&dyn Nodes, Box<Response>> {
-    let error = "this process is not a node of a cluster; use the admin address of a node";
-    let problem = || Box::new(problem(StatusCode::NOT_FOUND, error.to_owned()));
+    let problem = || Box::new(problem(StatusCode::NOT_FOUND, NOT_A_NODE.to_owned()));
     admin.nodes.as_deref().ok_or_else(problem)
 }
 
@@ -283,32 +355,22 @@ fn decided(decided: Result<NodeRef, NotDecided>, done: StatusCode) -> Response {
 
 async fn guard(
     State((admin, scope)): State<(Admin, Scope)>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
-    let verdict = match &admin.tokens {
-        Some(tokens) => {
-            let authorization = request.headers().get(AUTHORIZATION);
-            tokens.check(authorization.and_then(|value| value.to_str().ok()), scope)
-        }
-        // Without tokens, no web page may change anything, and a page that uses DNS
-        // rebinding may not read anything.
-        None if scope == Scope::ClusterAdmin && request.headers().contains_key(ORIGIN) => {
-            Verdict::Unauthorized
-        }
-        None if !is_rebindable(request.headers()) => Verdict::Allowed,
-        None => Verdict::Unauthorized,
-    };
     let refuse = |status: StatusCode, error: String| {
         ([(WWW_AUTHENTICATE, "Bearer")], problem(status, error)).into_response()
     };
-    match verdict {
-        Verdict::Allowed => next.run(request).await,
-        Verdict::Unauthorized => refuse(
+    match admin.admit(request.headers(), scope) {
+        Ok(holder) => {
+            request.extensions_mut().insert(holder);
+            next.run(request).await
+        }
+        Err(Refusal::Unauthorized) => refuse(
             StatusCode::UNAUTHORIZED,
             "send `Authorization: Bearer TOKEN`; `dunlin token admin` creates a token".into(),
         ),
-        Verdict::Forbidden => refuse(
+        Err(Refusal::Forbidden) => refuse(
             StatusCode::FORBIDDEN,
             format!("the token does not have the scope {}", scope.as_str()),
         ),

@@ -14,6 +14,7 @@ pub(crate) mod status;
 pub(crate) mod subscribe;
 mod table;
 pub(crate) mod token;
+pub(crate) mod top;
 
 use crate::client::Server;
 use crate::config::app_argument::{AppArgument, AppText};

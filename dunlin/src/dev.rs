@@ -14,8 +14,10 @@ use proto::time::UnixTime;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
-use crate::admin::Admin;
+use crate::admin::relay::Relay;
+use crate::admin::reporter::{GatewayPart, NodePart, Parts};
 use crate::admin::tokens::Tokens;
+use crate::admin::{Admin, Role};
 use crate::config::environment::Variables;
 use crate::config::flags::Flags;
 use crate::config::reload::{Source, WithApps};
@@ -61,7 +63,7 @@ async fn serve(
     let identity = Identity::create().map_err(|error| Exit::Software.with(error))?;
     let gateway_config = gateway::Config {
         cluster: identity.node.id.clone(),
-        gateway: identity.gateway,
+        gateway: identity.gateway.clone(),
         listen: config.clients.listen,
         apps: current_apps,
         workers,
@@ -90,6 +92,23 @@ async fn serve(
         shutdown.clone(),
     );
     let gateway = gateway.await.map_err(crate::gateway::failed)?;
+    let relay = Relay {
+        bus: Arc::clone(&bus),
+        cluster: identity.node.id.clone(),
+    };
+    let parts = Parts {
+        node: Some(NodePart {
+            name: identity.node.id.clone(),
+            metrics: Arc::clone(&node_metrics),
+            view: view.clone(),
+        }),
+        gateway: Some(GatewayPart {
+            name: identity.gateway.id,
+            metrics: Arc::clone(&gateway_metrics),
+            inspector: gateway.inspector.clone(),
+            apps: apps.subscribe(),
+        }),
+    };
     tokio::spawn(source.follow(apps, gateway_metrics));
     // The node starts second, so that the gateway receives its first beat.
     let node = node::start(
@@ -121,11 +140,13 @@ async fn serve(
         }),
         inspector: Arc::new(gateway.inspector.clone()),
         nodes: None,
-        events_since: Some(UnixTime::now()),
-        watched: Arc::default(),
+        role: Role::Dev,
+        relay,
+        journal: watch::Sender::default(),
+        watcher: Arc::default(),
         leave: None,
     };
-    let admin = tokio::spawn(admin.run(admin_listener, shutdown));
+    let admin = tokio::spawn(admin.run(admin_listener, parts, shutdown));
     let (ended, mut first_ended) = mpsc::channel::<()>(1);
     let gateway = tokio::spawn(report_end(gateway.join(), ended.clone()));
     let node = tokio::spawn(report_end(node.join(), ended));

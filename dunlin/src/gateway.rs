@@ -11,8 +11,10 @@ use serde_json::json;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::{mpsc, watch};
 
+use crate::admin::relay::Relay;
+use crate::admin::reporter::{GatewayPart, Parts};
 use crate::admin::tokens::Tokens;
-use crate::admin::{Admin, Readiness};
+use crate::admin::{Admin, Readiness, Role};
 use crate::config::environment::Variables;
 use crate::config::flags::Flags;
 use crate::config::reload::{Source, WithApps};
@@ -77,6 +79,15 @@ async fn serve(
         shutdown.clone(),
     );
     let gateway = gateway.await.map_err(failed)?;
+    let parts = Parts {
+        node: None,
+        gateway: Some(GatewayPart {
+            name: config.name.clone(),
+            metrics: Arc::clone(&metrics),
+            inspector: gateway.inspector.clone(),
+            apps: apps.subscribe(),
+        }),
+    };
     tokio::spawn(source.follow(apps, metrics));
     process::greet(&format!(
         "Dunlin {}: gateway {} of cluster {}.\n\n  clients   {}://{}\n  admin     http://{admin_address}\n",
@@ -86,6 +97,10 @@ async fn serve(
         config.clients.scheme(),
         gateway.address,
     ));
+    let relay = Relay {
+        bus: Arc::clone(&bus),
+        cluster: config.bus.cluster.clone(),
+    };
     let admin = Admin {
         tokens,
         exporter,
@@ -101,11 +116,13 @@ async fn serve(
         }),
         inspector: Arc::new(gateway.inspector.clone()),
         nodes: None,
-        events_since: None,
-        watched: Arc::default(),
+        role: Role::Gateway,
+        relay,
+        journal: watch::Sender::default(),
+        watcher: Arc::default(),
         leave: Some(leave),
     };
-    let admin = tokio::spawn(admin.run(admin_listener, admin_shutdown));
+    let admin = tokio::spawn(admin.run(admin_listener, parts, admin_shutdown));
     let (ended, mut first_ended) = mpsc::channel::<()>(1);
     let hurry = Arc::clone(&gateway.hurry);
     let gateway = tokio::spawn(report_end(gateway.join(), ended));

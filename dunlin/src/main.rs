@@ -45,6 +45,7 @@ mod random;
 )]
 mod telemetry;
 mod terminal;
+mod usage;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: publishes at a rate, measures delays"
@@ -95,6 +96,8 @@ enum Command {
     Bench(bench::Options),
     /// Show whether everything is served, and whether a node can be restarted.
     Status(cli::status::Options),
+    /// Show nodes, gateways and hot channels, refreshed each second.
+    Top(cli::top::Options),
     /// Show the state of a running server or of its cluster.
     Inspect(cli::inspect::Options),
     /// List, drain, remove or recover the nodes of a cluster.
@@ -184,6 +187,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Verify(options) => verify::run(&options),
         Command::Bench(options) => bench::run(&options),
         Command::Status(options) => cli::status::run(&options),
+        Command::Top(options) => cli::top::run(&options),
         Command::Inspect(options) => cli::inspect::run(&options),
         Command::Nodes(options) => cli::nodes::run(&options),
         Command::Shards(options) => cli::shards::run(&options),

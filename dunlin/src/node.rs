@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use node::core::cluster::placement::requests::PlacementRequest;
+use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::core::serving::checkpoint::ShardCheckpoint;
 use node::{Membership, NotDecided, PlacedShard, membership};
 use prometheus::Registry;
@@ -14,12 +14,13 @@ use proto::bus::BusHandle;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
-use proto::time::UnixTime;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
+use crate::admin::relay::Relay;
+use crate::admin::reporter::{NodePart, Parts};
 use crate::admin::tokens::Tokens;
-use crate::admin::{Admin, Inspect, Nodes, Placed, Readiness};
+use crate::admin::{Admin, Inspect, Nodes, Placed, Readiness, Role, journal};
 use crate::config::environment::Variables;
 use crate::config::flags::Flags;
 use crate::config::{self, Node};
@@ -67,6 +68,10 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         node: Arc::default(),
         drains: Arc::default(),
     };
+    let relay = Relay {
+        bus: Arc::clone(&bus),
+        cluster: config.bus.cluster.clone(),
+    };
     let admin = Admin {
         tokens,
         exporter,
@@ -82,11 +87,26 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         }),
         inspector: Arc::new(inside.clone()),
         nodes: Some(Arc::new(inside.clone())),
-        events_since: Some(UnixTime::now()),
-        watched: Arc::default(),
+        role: Role::Node,
+        relay,
+        journal: watch::Sender::new(journal::load(&config.data)),
+        watcher: Arc::default(),
         leave: None,
     };
-    let admin = tokio::spawn(admin.run(admin_listener, shutdown.clone()));
+    let parts = Parts {
+        node: Some(NodePart {
+            name: config.name.clone(),
+            metrics: Arc::clone(&metrics),
+            view: membership.view.clone(),
+        }),
+        gateway: None,
+    };
+    let stored = tokio::spawn(journal::store(
+        admin.journal.subscribe(),
+        config.data.clone(),
+        shutdown.clone(),
+    ));
+    let serving = tokio::spawn(admin.clone().run(admin_listener, parts, shutdown.clone()));
     let lived = tokio::select! {
         _ = signals.next() => Ok(None),
         registered = membership.registered() => registered.map(Some),
@@ -97,6 +117,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         Ok(None) => Ok(true),
         Err(error) => Err(failed(error)),
         Ok(Some(me)) => {
+            tokio::spawn(journal::record(admin, Arc::clone(&membership), me.clone()));
             let node_config = node::Config {
                 cluster: config.bus.cluster.clone(),
                 node: me.clone(),
@@ -141,7 +162,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         };
         // Last, because it announces the end of this node to the others.
         let _ = stop_membership.send(true);
-        let _ = admin.await;
+        let _ = tokio::join!(serving, stored);
         membership.ended().await;
         lived?;
         let ended = ended.map_err(|error| Exit::Software.with(error))?;
@@ -235,6 +256,14 @@ impl Nodes for Inside {
 
     fn shards(&self) -> Vec<PlacedShard> {
         self.membership.placed_shards()
+    }
+
+    fn would_place(
+        &self,
+        shard: ShardId,
+        request: &PlacementRequest,
+    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable> {
+        self.membership.would_place(shard, request)
     }
 
     fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed> {

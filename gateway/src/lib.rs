@@ -72,13 +72,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use proto::bus::BusHandle;
+use proto::channel::ChannelKey;
+use proto::error::ErrorCode;
 use proto::inspection::{Answer, Question};
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub use config::{Config, Limits, OutboxLimits};
 pub use error::Error;
-pub use metrics::Metrics;
+pub use metrics::{LiveGaps, Metrics, Reading, Tracer};
 pub use publisher::Publisher;
 
 /// A running gateway.
@@ -95,7 +97,7 @@ pub struct Gateway {
     task: JoinHandle<Result<(), Error>>,
 }
 
-/// Asks nodes about their state, for `dunlin inspect`.
+/// An operator's way to the nodes.
 #[derive(Debug, Clone)]
 pub struct Inspector {
     mesh: mesh::Handle,
@@ -106,6 +108,14 @@ impl Inspector {
     /// few seconds. [`Answer::Unavailable`] contains the reason if no node answered.
     pub async fn ask(&self, question: Question) -> Answer {
         self.mesh.ask(question).await
+    }
+
+    /// Closes all connections of the user that has this channel, at all gateways.
+    ///
+    /// # Errors
+    /// The owner of the channel has not confirmed it.
+    pub async fn disconnect(&self, user: ChannelKey) -> Result<(), ErrorCode> {
+        self.mesh.disconnect(user).await
     }
 }
 

@@ -14,7 +14,7 @@ use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{GatewayBeat, Message, Request, Requests};
 use proto::subject::{Address, ClusterName, Subject};
-use proto::time::Timestamp;
+use proto::time::{Timestamp, UnixTime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -278,9 +278,15 @@ impl Mesh {
     /// Waits while the mailbox of a worker is full. The queue of the bus then fills and
     /// drops messages, which the link notices and repairs.
     async fn tell_workers(&self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
-        if let Step::Gap { gap, .. } = &step {
-            let gaps = &self.output.metrics.gaps_announced;
-            gaps.with_label_values(&[gap.reason.as_str()]).inc();
+        let metrics = &self.output.metrics;
+        match &step {
+            Step::Gap { gap, .. } => metrics.count_live_gap(&key, gap.reason),
+            Step::Deliver { publication, .. } => {
+                metrics
+                    .tracer
+                    .arrived(&key, publication.accepted_at, UnixTime::now);
+            }
+            _ => {}
         }
         let to = step.workers();
         let place_of = |key: &ChannelKey| self.edge.place_of(key);

@@ -1,6 +1,11 @@
 //! The metrics of a gateway. Closed label sets start at zero, so that `rate()` sees the first
 //! increment. Frequent metrics have their handles resolved, so that counting needs no look-up.
 
+mod reading;
+mod tracer;
+
+use std::sync::Mutex;
+
 use prometheus::core::Collector;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
@@ -16,6 +21,8 @@ use proto::time::UnixTime;
 use crate::core::admission;
 use crate::core::limits::Limiter;
 use crate::protocol::CloseCode;
+pub use reading::{LiveGaps, Reading};
+pub use tracer::Tracer;
 
 /// The two kinds of client connection, as labels.
 pub(crate) const TYPES: [&str; 2] = ["websocket", "eventsource"];
@@ -42,6 +49,9 @@ const WEBSOCKET_ERRORS: [&str; 4] = [
 /// All metrics of a gateway.
 #[derive(Debug)]
 pub struct Metrics {
+    /// Delays of single channels.
+    pub tracer: Tracer,
+    live_gaps: Mutex<LiveGaps>,
     pub(crate) connects: IntCounterVec,
     pub(crate) disconnects: IntCounterVec,
     pub(crate) connection_duration: Histogram,
@@ -239,6 +249,8 @@ impl Metrics {
             &["kind", "source"],
         )?;
         let metrics = Self {
+            tracer: Tracer::default(),
+            live_gaps: Mutex::default(),
             connects: r.counters("dunlin_connects_total", "Client connections, by type and result.", &["type", "result"])?,
             disconnects: r.counters("dunlin_disconnects_total", "Client connections ended, by type and reason.", &["type", "reason"])?,
             connection_duration: r.histogram(

@@ -56,6 +56,7 @@ async fn app(State(context): State<Context>, request: Request) -> Response {
     #[derive(Serialize)]
     struct App<'a> {
         key: &'a str,
+        id: &'a str,
         dashboard: Option<String>,
     }
     if request.method() != Method::GET {
@@ -64,6 +65,7 @@ async fn app(State(context): State<Context>, request: Request) -> Response {
     match context.apps().iter().next() {
         Some(app) => Json(App {
             key: &app.key,
+            id: app.id.as_str(),
             dashboard: context.config.playground.map(|at| format!("http://{at}/")),
         })
         .into_response(),

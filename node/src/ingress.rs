@@ -424,7 +424,7 @@ impl Ingress {
                 Answer::Unavailable(format!("there are shards 0 to {}", map.sharding.count - 1))
             }
             // Without a map, the shard of a channel is unknown.
-            Question::Channel { .. } | Question::Shard { .. } => {
+            Question::Channel { .. } | Question::Latest { .. } | Question::Shard { .. } => {
                 Answer::Unavailable("this node has no shard map yet".into())
             }
         }
@@ -457,6 +457,11 @@ impl Ingress {
             Question::Channel { key } if map.sharding.count > 0 => {
                 let worker = &self.workers[self.worker(map.sharding.shard_of(&key))];
                 let mail = worker::Mail::Describe(key, answer);
+                worker.send(mail).await.map_err(|_| End::Stopped)
+            }
+            Question::Latest { key } if map.sharding.count > 0 => {
+                let worker = &self.workers[self.worker(map.sharding.shard_of(&key))];
+                let mail = worker::Mail::Latest(key, answer);
                 worker.send(mail).await.map_err(|_| End::Stopped)
             }
             Question::Shard { shard } if shard.0 < map.sharding.count => {

@@ -252,6 +252,11 @@ impl Membership {
         placement::protection(&known.cluster, &known.given_up)
     }
 
+    /// The time since the last beat of a member. Only voters receive beats.
+    pub fn silence(&self, node: &NodeRef) -> Option<Duration> {
+        self.host.monitor.silence(node)
+    }
+
     /// Sets the function that answers questions from other nodes.
     pub fn answer_with(
         &self,

@@ -364,6 +364,11 @@ impl Metrics {
         self.shards.add(shard)
     }
 
+    /// The publications of each shard since this node began to serve it.
+    pub fn publications(&self) -> Vec<(ShardId, u64)> {
+        self.shards.publications()
+    }
+
     /// Removes the series of a shard that this node no longer serves.
     pub fn remove_shard(&self, shard: ShardId) {
         self.shards.remove(shard);

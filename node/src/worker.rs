@@ -52,6 +52,8 @@ pub(crate) enum Mail {
     Counts(GatewayRef, Vec<ShardCounts>),
     /// Return the state of a channel.
     Describe(ChannelKey, oneshot::Sender<Answer>),
+    /// Return the latest publications of a channel.
+    Latest(ChannelKey, oneshot::Sender<Answer>),
     /// Return the state of a shard.
     DescribeShard(ShardId, oneshot::Sender<Answer>),
     /// Return the work for each shard since this node became its owner.
@@ -185,6 +187,10 @@ impl Worker {
                     Some(Mail::Describe(key, answer)) => {
                         // The receiver may have given up.
                         let _ = answer.send(self.shards.describe(&key));
+                        continue;
+                    }
+                    Some(Mail::Latest(key, answer)) => {
+                        let _ = answer.send(self.shards.latest(&key));
                         continue;
                     }
                     Some(Mail::DescribeShard(shard, answer)) => {

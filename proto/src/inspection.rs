@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::channel::ChannelKey;
 use crate::id::{GatewayId, GatewayRef, Incarnation, NodeId, NodeRef};
 use crate::position::{Offset, Position};
+use crate::publication::Publication;
 use crate::shard::{Fence, MapUpdate, ShardId};
 use crate::time::UnixTime;
 
@@ -39,6 +40,12 @@ pub enum Question {
         /// The node.
         node: NodeId,
     },
+    /// The latest publications of a channel. Only its owner can answer. Like `Busiest`, this
+    /// question travels in a message of its own.
+    Latest {
+        /// The channel.
+        key: ChannelKey,
+    },
 }
 
 /// The answer to a [`Question`] on the bus. The admin address converts it to JSON with
@@ -62,6 +69,8 @@ pub enum Answer {
     Shard(ShardInfo),
     /// The busiest channels of a node.
     Busiest(BusiestInfo),
+    /// The latest publications of a channel, latest first.
+    Latest(Vec<Excerpt>),
     /// Another node has to be asked.
     NotOwner {
         /// The owner, as far as this node knows.
@@ -218,6 +227,40 @@ pub struct ChannelState {
     /// Whether the channel is not replicated, so that only the owner has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_alone: bool,
+}
+
+/// A publication, with the beginning of its data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excerpt {
+    /// Its offset.
+    pub offset: Offset,
+    /// When a gateway accepted it.
+    pub accepted_at: UnixTime,
+    /// The name of the event. Empty for a change of members.
+    pub event: String,
+    /// Size of the whole data.
+    pub bytes: u32,
+    /// At most [`Self::BYTES_MAX`] of the data.
+    pub data: String,
+}
+
+impl Excerpt {
+    /// Most excerpts in an answer.
+    pub const LISTED_MAX: usize = 20;
+    /// Most bytes of data in an excerpt.
+    pub const BYTES_MAX: usize = 1_024;
+
+    /// The excerpt of a publication.
+    pub fn of(publication: &Publication) -> Self {
+        let data = &publication.data;
+        Self {
+            offset: publication.offset,
+            accepted_at: publication.accepted_at,
+            event: publication.event.to_string(),
+            bytes: data.len() as u32,
+            data: data[..data.floor_char_boundary(Self::BYTES_MAX)].to_owned(),
+        }
+    }
 }
 
 /// A shard, as known to its owner.

@@ -23,6 +23,12 @@ pub enum Address {
     Map,
     /// Publications that go to all gateways.
     Shared,
+    /// Requests for vitals, from processes with an open dashboard to all processes.
+    Watch,
+    /// Vitals and results of orders, to the processes that have requested them.
+    Vitals,
+    /// Orders of operators, and events, from nodes to all processes.
+    Orders,
 }
 
 /// A full subject: `dunlin.<cluster>.<address>`.
@@ -60,6 +66,9 @@ impl fmt::Display for Subject {
             Address::GatewayBeats => f.write_str("beat.gw"),
             Address::Map => f.write_str("map"),
             Address::Shared => f.write_str("shared"),
+            Address::Watch => f.write_str("admin.watch"),
+            Address::Vitals => f.write_str("admin.vitals"),
+            Address::Orders => f.write_str("admin.orders"),
         }
     }
 }
@@ -80,6 +89,9 @@ impl FromStr for Subject {
             ["beat", "gw"] => Address::GatewayBeats,
             ["map"] => Address::Map,
             ["shared"] => Address::Shared,
+            ["admin", "watch"] => Address::Watch,
+            ["admin", "vitals"] => Address::Vitals,
+            ["admin", "orders"] => Address::Orders,
             _ => return Err(InvalidSubject::Unknown(text.into())),
         };
         Ok(Self {
@@ -103,6 +115,9 @@ mod tests {
             "dunlin.c.beat.gw",
             "dunlin.c.map",
             "dunlin.c.shared",
+            "dunlin.c.admin.watch",
+            "dunlin.c.admin.vitals",
+            "dunlin.c.admin.orders",
         ] {
             assert_eq!(text.parse::<Subject>().unwrap().to_string(), text);
         }

@@ -72,6 +72,11 @@ impl UnixTime {
     pub fn secs(self) -> u64 {
         self.0 / 1_000_000
     }
+
+    /// The time since an earlier moment; zero if that moment is later.
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(earlier.0))
+    }
 }
 
 /// The timers of a pure core.

@@ -245,28 +245,34 @@ pub(super) fn routes() -> Router<Admin> {
 }
 
 #[derive(Debug, Deserialize)]
-struct Which {
+pub(super) struct Which {
     app: Option<String>,
     name: Option<String>,
 }
 
+impl Which {
+    pub(super) fn key(self) -> Result<ChannelKey, Box<Response>> {
+        let (Some(app), Some(name)) = (self.app, self.name) else {
+            let error = "expected the query ?app=ID&name=NAME".to_owned();
+            return Err(problem(StatusCode::BAD_REQUEST, error).into());
+        };
+        // An app or a channel with an invalid name cannot exist.
+        let not_found = |error: String| Box::new(problem(StatusCode::NOT_FOUND, error));
+        Ok(ChannelKey {
+            app: app
+                .parse()
+                .map_err(|error| not_found(format!("app: {error}")))?,
+            channel: name
+                .parse()
+                .map_err(|error| not_found(format!("name: {error}")))?,
+        })
+    }
+}
+
 async fn channel(State(admin): State<Admin>, Query(which): Query<Which>) -> Response {
-    let (Some(app), Some(name)) = (which.app, which.name) else {
-        let error = "expected /admin/inspect/channel?app=ID&name=NAME".to_owned();
-        return problem(StatusCode::BAD_REQUEST, error);
-    };
-    // An app or a channel with an invalid name cannot exist.
-    let not_found = |error: String| problem(StatusCode::NOT_FOUND, error);
-    let app = match app.parse() {
-        Ok(app) => app,
-        Err(error) => return not_found(format!("app: {error}")),
-    };
-    match name.parse() {
-        Ok(channel) => {
-            let key = ChannelKey { app, channel };
-            ask(&admin, Question::Channel { key }).await
-        }
-        Err(error) => not_found(format!("name: {error}")),
+    match which.key() {
+        Ok(key) => ask(&admin, Question::Channel { key }).await,
+        Err(problem) => *problem,
     }
 }
 
@@ -352,23 +358,18 @@ async fn busiest_of(admin: &Admin, nodes: BTreeSet<NodeId>) -> Busiest {
     Busiest::of(answers.await)
 }
 
-/// The busiest channels of all nodes.
-pub(super) async fn list_busiest(admin: &Admin, map: &MapUpdate) -> Busiest {
-    busiest_of(admin, owners(map)).await
-}
-
 async fn ask(admin: &Admin, question: Question) -> Response {
     respond(answer(admin, question).await)
 }
 
-async fn answer(admin: &Admin, question: Question) -> Answer {
+pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
     let answer = tokio::time::timeout(PATIENCE, admin.inspector.ask(question)).await;
     answer.unwrap_or_else(|_| {
         Answer::Unavailable(format!("no node answered within {} s", PATIENCE.as_secs()))
     })
 }
 
-fn respond(answer: Answer) -> Response {
+pub(super) fn respond(answer: Answer) -> Response {
     let unavailable = |why: String| problem(StatusCode::SERVICE_UNAVAILABLE, why);
     match answer {
         Answer::Unavailable(why) => unavailable(why),
@@ -379,7 +380,7 @@ fn respond(answer: Answer) -> Response {
         Answer::Nodes(nodes) => Json(Nodes::from(nodes)).into_response(),
         Answer::Gateways(gateways) => Json(Gateways::from(gateways)).into_response(),
         Answer::Shards(map) => Json(Shards::of(map, Vec::new())).into_response(),
-        Answer::Standbys(_) | Answer::Busiest(_) => {
+        Answer::Standbys(_) | Answer::Busiest(_) | Answer::Latest(_) => {
             unavailable("unexpected answer from a node".into())
         }
         Answer::Events(events) => Json(Events::from(events)).into_response(),

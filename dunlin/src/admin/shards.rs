@@ -1,6 +1,7 @@
 //! The places of single shards: `/admin/shards` lists them, and the routes below it change
 //! them.
 
+use admin_core::plans::Action;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -12,6 +13,7 @@ use proto::id::NodeId;
 use proto::shard::ShardId;
 use serde::{Deserialize, Serialize};
 
+use super::actions::Change;
 use super::{Admin, Placed, named, nodes, problem};
 
 /// `GET /admin/shards`.
@@ -67,42 +69,47 @@ async fn list(State(admin): State<Admin>) -> Response {
     }
 }
 
-async fn relocate(state: State<Admin>, Path((number, node)): Path<(String, String)>) -> Response {
-    to_node(&state, &number, &node, PlacementRequest::Move).await
+async fn relocate(Path((number, node)): Path<(String, String)>, change: Change) -> Response {
+    to_node(&change, &number, &node, PlacementRequest::Move).await
 }
 
-async fn pin(state: State<Admin>, Path((number, node)): Path<(String, String)>) -> Response {
-    to_node(&state, &number, &node, PlacementRequest::Pin).await
+async fn pin(Path((number, node)): Path<(String, String)>, change: Change) -> Response {
+    to_node(&change, &number, &node, PlacementRequest::Pin).await
 }
 
-async fn unpin(State(admin): State<Admin>, Path(number): Path<String>) -> Response {
-    place(&admin, &number, PlacementRequest::Unpin).await
+async fn unpin(Path(number): Path<String>, change: Change) -> Response {
+    place(&change, &number, PlacementRequest::Unpin).await
 }
 
 async fn to_node(
-    admin: &Admin,
+    change: &Change,
     number: &str,
     node: &str,
     request: impl FnOnce(NodeId) -> PlacementRequest,
 ) -> Response {
-    match named(admin, node) {
-        Ok((_, node)) => place(admin, number, request(node)).await,
+    match named(&change.admin, node) {
+        Ok((_, node)) => place(change, number, request(node)).await,
         Err(problem) => *problem,
     }
 }
 
-async fn place(admin: &Admin, number: &str, request: PlacementRequest) -> Response {
-    let nodes = match nodes(admin) {
+async fn place(change: &Change, number: &str, request: PlacementRequest) -> Response {
+    let nodes = match nodes(&change.admin) {
         Ok(nodes) => nodes,
         Err(problem) => return *problem,
     };
-    match number.parse() {
-        Ok(number) => placed(nodes.place(ShardId(number), request).await),
-        Err(_) => {
-            let error = format!("{number} is not the number of a shard");
-            problem(StatusCode::NOT_FOUND, error)
-        }
-    }
+    let Ok(shard) = number.parse().map(ShardId) else {
+        let error = format!("{number} is not the number of a shard");
+        return problem(StatusCode::NOT_FOUND, error);
+    };
+    let action = match request.clone() {
+        PlacementRequest::Move(node) => Action::Move(shard, node),
+        PlacementRequest::Pin(node) => Action::Pin(shard, node),
+        PlacementRequest::Unpin => Action::Unpin(shard),
+    };
+    change
+        .run(action, async { placed(nodes.place(shard, request).await) })
+        .await
 }
 
 fn placed(placed: Placed) -> Response {

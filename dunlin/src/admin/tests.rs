@@ -1,7 +1,6 @@
 use axum::body::Body;
 use axum::http::header::HOST;
 use http_body_util::BodyExt;
-use node::core::cluster::placement::requests::Unplaceable;
 use proto::bus::MemoryBus;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
@@ -93,6 +92,7 @@ impl Inspect for Cluster {
                     period_ms: 10_003,
                     channels: vec![busy("quiet", 0.25), busy("news", 12_003.0)],
                 }),
+                Question::Latest { .. } => Answer::Latest(Vec::new()),
                 Question::Channel { key } => match key.channel.as_str() {
                     "away" => Answer::Unavailable("no map yet".into()),
                     "elsewhere" => Answer::NotOwner { owner: node() },
@@ -151,8 +151,13 @@ fn admin(ready: Result<(), String>) -> Admin {
         status: json!({}),
         inspector: Arc::new(Cluster),
         nodes: Some(Arc::new(Cluster)),
-        events_since: None,
-        watched: Arc::default(),
+        role: Role::Node,
+        relay: Relay {
+            bus: Arc::new(MemoryBus::default()),
+            cluster: node().id,
+        },
+        journal: watch::Sender::default(),
+        watcher: Arc::default(),
         leave: None,
     }
 }
@@ -189,6 +194,14 @@ impl Nodes for Cluster {
             moves_to: None,
             pinned: Some(node().id),
         }]
+    }
+
+    fn would_place(
+        &self,
+        shard: ShardId,
+        _: &PlacementRequest,
+    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable> {
+        Err(Unplaceable::NoShard(shard, 8))
     }
 
     fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed> {

@@ -17,12 +17,15 @@ pub(crate) enum Scope {
     /// Read `/metrics`.
     #[value(name = "metrics:read")]
     MetricsRead,
-    /// Read `/admin/status` and `/admin/inspect`.
+    /// Read the state of the cluster, also on the dashboard.
     #[value(name = "cluster:read")]
     ClusterRead,
     /// Change the cluster; includes `cluster:read`.
     #[value(name = "cluster:admin")]
     ClusterAdmin,
+    /// Read the data of publications on the dashboard. No other scope includes this one.
+    #[value(name = "content:read")]
+    ContentRead,
 }
 
 impl Scope {
@@ -31,6 +34,7 @@ impl Scope {
             Self::MetricsRead => "metrics:read",
             Self::ClusterRead => "cluster:read",
             Self::ClusterAdmin => "cluster:admin",
+            Self::ContentRead => "content:read",
         }
     }
 
@@ -74,8 +78,24 @@ pub(crate) struct Tokens {
     known: RwLock<Vec<Known>>,
 }
 
-/// The hash of a token, and its scopes.
-type Known = ([u8; 32], Vec<Scope>);
+/// The hash of a token, and its holder.
+type Known = ([u8; 32], Holder);
+
+/// Longest name of a token in events, in characters.
+const NAME_MAX: usize = 64;
+
+/// The sender of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Holder {
+    pub(crate) name: String,
+    pub(crate) scopes: Vec<Scope>,
+}
+
+impl Holder {
+    pub(crate) fn may(&self, scope: Scope) -> bool {
+        self.scopes.iter().any(|has| has.includes(scope))
+    }
+}
 
 /// A token file that is read again when it changes.
 pub(crate) struct TokenFile {
@@ -128,10 +148,9 @@ fn read(file: &Path) -> Result<Vec<Known>, String> {
     parse(&text).map_err(|(line, problem)| format!("{}:{line}: {problem}", file.display()))
 }
 
-/// The result of checking the token of a request.
+/// Why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Allowed,
+pub(crate) enum Refusal {
     /// No token, or an unknown one.
     Unauthorized,
     /// A known token without the scope.
@@ -171,11 +190,23 @@ fn parse(text: &str) -> Result<Vec<Known>, (usize, String)> {
             .split(',')
             .filter(|scope| !scope.is_empty())
             .map(|scope| {
-                Scope::from_str(scope, false)
-                    .map_err(|_| fail("expected metrics:read, cluster:read or cluster:admin"))
+                Scope::from_str(scope, false).map_err(|_| {
+                    fail("expected metrics:read, cluster:read, cluster:admin or content:read")
+                })
             })
             .collect::<Result<_, _>>()?;
-        known.push((digest, scopes));
+        let name: String = words
+            .collect::<Vec<_>>()
+            .join(" ")
+            .chars()
+            .take(NAME_MAX)
+            .collect();
+        let name = if name.is_empty() {
+            "unnamed".into()
+        } else {
+            name
+        };
+        known.push((digest, Holder { name, scopes }));
     }
     if known.is_empty() {
         return Err((
@@ -193,18 +224,22 @@ impl Tokens {
 
     /// Checks whether the `Authorization` header of a request permits `scope`. Compares
     /// hashes, so that the time it takes does not reveal anything about a token.
-    pub(crate) fn check(&self, authorization: Option<&str>, scope: Scope) -> Verdict {
+    pub(crate) fn check(
+        &self,
+        authorization: Option<&str>,
+        scope: Scope,
+    ) -> Result<Holder, Refusal> {
         let bearer = authorization.and_then(|value| value.split_once(' '));
         let Some((_, token)) = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
         else {
-            return Verdict::Unauthorized;
+            return Err(Refusal::Unauthorized);
         };
         let digest = hash(token.trim());
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         match known.iter().find(|(known, _)| *known == digest) {
-            None => Verdict::Unauthorized,
-            Some((_, scopes)) if scopes.iter().any(|has| has.includes(scope)) => Verdict::Allowed,
-            Some(_) => Verdict::Forbidden,
+            None => Err(Refusal::Unauthorized),
+            Some((_, holder)) if holder.may(scope) => Ok(holder.clone()),
+            Some(_) => Err(Refusal::Forbidden),
         }
     }
 }
@@ -224,39 +259,40 @@ mod tests {
         let tokens = Tokens {
             known: RwLock::new(parse(&file).unwrap()),
         };
-        let check = |authorization: Option<&str>, scope| tokens.check(authorization, scope);
-        assert_eq!(
-            check(Some("Bearer r"), Scope::MetricsRead),
-            Verdict::Allowed
-        );
+        let check =
+            |authorization: Option<&str>, scope| tokens.check(authorization, scope).map(drop);
+        assert_eq!(check(Some("Bearer r"), Scope::MetricsRead), Ok(()));
         assert_eq!(
             check(Some("Bearer r"), Scope::ClusterRead),
-            Verdict::Forbidden
+            Err(Refusal::Forbidden)
         );
-        assert_eq!(
-            check(Some("Bearer a"), Scope::ClusterRead),
-            Verdict::Allowed
-        );
+        assert_eq!(check(Some("Bearer a"), Scope::ClusterRead), Ok(()));
         assert_eq!(
             check(Some("Bearer a"), Scope::MetricsRead),
-            Verdict::Forbidden
+            Err(Refusal::Forbidden)
         );
         assert_eq!(
             check(Some("Bearer x"), Scope::MetricsRead),
-            Verdict::Unauthorized
+            Err(Refusal::Unauthorized)
         );
         assert_eq!(
             check(Some("Basic r"), Scope::MetricsRead),
-            Verdict::Unauthorized
+            Err(Refusal::Unauthorized)
         );
-        assert_eq!(check(None, Scope::MetricsRead), Verdict::Unauthorized);
+        assert_eq!(check(None, Scope::MetricsRead), Err(Refusal::Unauthorized));
         assert!(!file.contains(" r "), "the file does not hold the token");
         let other = format!("{}\n", admin.line(&[Scope::MetricsRead], "me"));
         tokens.replace(parse(&other).unwrap());
-        let check = |authorization, scope| tokens.check(Some(authorization), scope);
-        assert_eq!(check("Bearer r", Scope::MetricsRead), Verdict::Unauthorized);
-        assert_eq!(check("Bearer a", Scope::MetricsRead), Verdict::Allowed);
-        assert_eq!(check("Bearer a", Scope::ClusterRead), Verdict::Forbidden);
+        let check = |authorization, scope| tokens.check(Some(authorization), scope).map(drop);
+        assert_eq!(
+            check("Bearer r", Scope::MetricsRead),
+            Err(Refusal::Unauthorized)
+        );
+        assert_eq!(check("Bearer a", Scope::MetricsRead), Ok(()));
+        assert_eq!(
+            check("Bearer a", Scope::ClusterRead),
+            Err(Refusal::Forbidden)
+        );
     }
 
     #[test]
@@ -273,7 +309,11 @@ mod tests {
         assert!(parse("").unwrap_err().1.contains("no token"));
         let token = parse("dunlin_hunter2").unwrap_err().1;
         assert!(token.contains("hash") && !token.contains("hunter2"));
-        let spaced = format!("{hash} metrics:read, cluster:read n\r\n");
-        assert_eq!(parse(&spaced).unwrap()[0].1.len(), 2);
+        let spaced = format!("{hash} metrics:read, cluster:read night  shift # since May\r\n");
+        let holder = &parse(&spaced).unwrap()[0].1;
+        assert_eq!(
+            (holder.scopes.len(), holder.name.as_str()),
+            (2, "night shift")
+        );
     }
 }

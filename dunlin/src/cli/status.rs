@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use admin_core::findings::{Findings, Question, State};
 use clap::Args;
-use node::core::findings::{Findings, Question, State};
 
 use super::inspect::{At, print};
 use crate::exit::{Exit, Failure};

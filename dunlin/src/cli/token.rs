@@ -35,7 +35,7 @@ struct AdminOptions {
     /// Permissions of the token, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', required = true)]
     scope: Vec<Scope>,
-    /// Name of the token's user, for the token file.
+    /// Name of the token's user. Events show it for the actions of this token.
     #[arg(long, default_value = "unnamed")]
     name: String,
     /// Append the hash to this file, which the server reads with --admin-token-file.
@@ -106,7 +106,7 @@ fn admin(options: &AdminOptions) -> Result<(), Failure> {
         Some(file) => {
             append(file, &line).map_err(|error| Exit::Io.with(error))?;
             eprintln!(
-                "added the hash to {}; restart the server to use the token",
+                "added the hash to {}; a running server reads it within a few seconds",
                 file.display()
             );
         }

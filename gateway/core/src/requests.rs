@@ -26,7 +26,7 @@ pub fn batches(requests: impl IntoIterator<Item = Request>) -> Vec<Vec<Request>>
             request,
             Request::NoMembersExcept(_)
                 | Request::Inspect {
-                    question: Question::Busiest { .. },
+                    question: Question::Busiest { .. } | Question::Latest { .. },
                     ..
                 }
         );

@@ -13,14 +13,11 @@ use hyper::body::Body as _;
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
-use proto::publication::TERMINATE;
-use proto::time::UnixTime;
 use serde_json::json;
 
 use super::access::{authenticate, failed, refused};
 use super::{BODY_OVERHEAD, read_body};
 use crate::context::Context;
-use crate::core::uplink::Order;
 use crate::problem::Problem;
 use crate::protocol::pusher::auth;
 
@@ -61,8 +58,7 @@ fn authenticated(
     authenticate(context, id, head, Some(&meant))
 }
 
-/// Closes all connections that have signed in as a user, at all gateways. The command is a
-/// publication in the user's channel, to which these connections are subscribed.
+/// Closes all connections that have signed in as a user, at all gateways.
 async fn end_all(
     context: &Context,
     app: &App,
@@ -76,17 +72,8 @@ async fn end_all(
     let channel = ChannelName::of_user(user)
         .map_err(|invalid| Problem::new(ErrorCode::BadRequest, invalid.to_string()))?;
     let app = app.id.clone();
-    let order = Order {
-        key: ChannelKey { app, channel },
-        event: Arc::from(TERMINATE),
-        data: Arc::from(""),
-        exclude: None,
-        accepted_at: UnixTime::now(),
-        idempotency: None,
-        by: None,
-    };
-    match context.mesh.publish(order).await {
-        Ok(_) => Ok(()),
+    match context.mesh.disconnect(ChannelKey { app, channel }).await {
+        Ok(()) => Ok(()),
         Err(code) => {
             let message = "connections of the user may still be open; repeat the request";
             Err(Problem::new(code, message))

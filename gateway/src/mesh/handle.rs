@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
+use proto::publication::TERMINATE;
 use proto::shard::ShardId;
+use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::core::edge::{ASK_PATIENCE, Input};
@@ -95,6 +98,21 @@ impl Handle {
                 Unanswered::Dropped | Unanswered::TimedOut => ErrorCode::UnknownOutcome,
             })
         })
+    }
+
+    /// Closes all connections of a user, at all gateways. The command is a publication in the
+    /// user's channel, to which these connections are subscribed.
+    pub(crate) async fn disconnect(&self, user: ChannelKey) -> Result<(), ErrorCode> {
+        let order = Order {
+            key: user,
+            event: Arc::from(TERMINATE),
+            data: Arc::from(""),
+            exclude: None,
+            accepted_at: UnixTime::now(),
+            idempotency: None,
+            by: None,
+        };
+        self.publish(order).await.map(drop)
     }
 
     /// Queries the owner of a channel or of a shard. Returns after [`DEADLINE`] at the

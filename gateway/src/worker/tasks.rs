@@ -253,18 +253,19 @@ impl Worker {
                 let began = Instant::now();
                 let deliveries = state.core.deliver(&slice, &mut state.effects);
                 let busy = began.elapsed();
+                let now = UnixTime::now();
                 self.metrics.fanout_batches.inc();
                 if slice.last {
                     let began = state.sweeps.remove(&slice.channel).unwrap_or(began);
-                    let lasted = began.elapsed().as_secs_f64();
-                    self.metrics.fanout_duration.observe(lasted);
+                    let lasted = began.elapsed();
+                    self.metrics.fanout_duration.observe(lasted.as_secs_f64());
+                    self.metrics.tracer.swept(&slice, lasted, now);
                 } else {
                     state.sweeps.entry(slice.channel).or_insert(began);
                 }
                 room = room.saturating_sub(slice.slots.len().max(1));
                 let effects = &mut state.effects;
-                let time = (busy, UnixTime::now());
-                state.core.finish(&slice, deliveries, time, effects);
+                state.core.finish(&slice, deliveries, (busy, now), effects);
             }
         });
         if room == 0 {

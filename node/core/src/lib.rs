@@ -6,7 +6,6 @@
 //! | [`serving`] | which shards this node serves, and how standbys follow them |
 //! | [`cluster`] | what all nodes agree on: members, owners, leases, dead processes |
 //! | [`busiest`] | which channels cause most of the load |
-//! | [`findings`] | what an operator must know about the cluster, in sentences |
 //!
 //! ```text
 //!                       Input, now                       Effect
@@ -23,7 +22,6 @@
 
 pub mod busiest;
 pub mod cluster;
-pub mod findings;
 #[cfg(test)]
 mod golden;
 pub mod serving;

@@ -38,7 +38,7 @@ use crate::cluster::gateways::LiveGateways;
 use crate::sharing::Sharing;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, GatewayId, GatewayRef, NodeRef};
-use proto::inspection::ChannelState;
+use proto::inspection::{ChannelState, Excerpt};
 use proto::message::{
     InterestDigest, Missed, PublishResult, Published, Refusal, Reply, Request, Sequenced, Since,
 };
@@ -319,6 +319,13 @@ impl Shard {
     /// The state of a channel, for operators. `None`: the channel has no state.
     pub fn describe(&self, key: &ChannelKey) -> Option<ChannelState> {
         self.channels.get(key).map(Channel::describe)
+    }
+
+    /// The latest publications of a channel, for operators.
+    pub fn latest(&self, key: &ChannelKey) -> Vec<Excerpt> {
+        self.channels
+            .get(key)
+            .map_or_else(Vec::new, Channel::latest)
     }
 
     /// The gateways that follow a channel.

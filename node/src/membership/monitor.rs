@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use proto::id::{GatewayRef, NodeId, NodeRef};
 use proto::time::Timestamp;
@@ -63,6 +64,11 @@ impl Monitor {
     pub(super) fn observe(&self, cluster: &Cluster) {
         self.beats().observe(Timestamp::now(), cluster);
         self.exchanges().observe(Timestamp::now(), cluster);
+    }
+
+    /// The time since the last beat of a member.
+    pub(super) fn silence(&self, node: &NodeRef) -> Option<Duration> {
+        self.beats().silence(Timestamp::now(), node)
     }
 
     /// The members whose beats do not reach this node.

@@ -72,11 +72,20 @@ impl Membership {
                 why
             })
         })?;
-        let moving = |placement: Placement| {
-            let is_moving = placement.kind != PlacementKind::Unpin;
-            is_moving.then_some((placement.shard, placement.node.id))
-        };
-        Ok(placements.into_iter().filter_map(moving).collect())
+        Ok(moves(placements))
+    }
+
+    /// The shards that [`Self::place`] would move now.
+    ///
+    /// # Errors
+    /// [`Unplaceable`].
+    pub fn would_place(
+        &self,
+        shard: ShardId,
+        request: &PlacementRequest,
+    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable> {
+        let known = Arc::clone(&self.view.snapshot.borrow());
+        requested(&known.cluster, &known.given_up, shard, request).map(moves)
     }
 
     /// The places of all shards.
@@ -97,4 +106,12 @@ impl Membership {
         })
         .collect()
     }
+}
+
+fn moves(placements: Vec<Placement>) -> Vec<(ShardId, NodeId)> {
+    let moving = |placement: Placement| {
+        let is_moving = placement.kind != PlacementKind::Unpin;
+        is_moving.then_some((placement.shard, placement.node.id))
+    };
+    placements.into_iter().filter_map(moving).collect()
 }

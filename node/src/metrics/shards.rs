@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
+use prometheus::proto::{Metric, MetricFamily};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 use proto::message::Fanout;
 use proto::shard::ShardId;
@@ -184,6 +184,16 @@ impl ShardFamilies {
         self.fanout_share.remove(shard);
         self.fanout_seconds.remove(shard);
         self.latency.remove(shard);
+    }
+
+    pub(super) fn publications(&self) -> Vec<(ShardId, u64)> {
+        let families = self.publications.collect();
+        let series = families.iter().flat_map(|family| family.get_metric());
+        let count = |series: &Metric| {
+            let shard = series.get_label().first()?.value().parse().ok()?;
+            Some((ShardId(shard), series.get_counter().get_value() as u64))
+        };
+        series.filter_map(count).collect()
     }
 
     fn moment(&self) -> std::sync::MutexGuard<'_, ()> {

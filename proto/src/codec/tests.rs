@@ -657,6 +657,25 @@ fn golden_inspection() {
             "0181a872657175657374739392a467772d3107029181a7696e7370656374920581a76275736965737491a66e6f64652d31"
         ],
     );
+    check(
+        &ask(Question::Latest { key: key() }),
+        expect![
+            "0181a872657175657374739392a467772d3107029181a7696e7370656374920581a66c61746573749192a66170702d6964a4726f6f6d"
+        ],
+    );
+    let excerpt = Excerpt {
+        offset: Offset(7),
+        accepted_at: UnixTime(8),
+        event: "e".into(),
+        bytes: 2_000,
+        data: "d".into(),
+    };
+    check(
+        &tell(Answer::Latest(vec![excerpt])),
+        expect![
+            "0181a77265706c6965739492a66e6f64652d310307029181a9696e73706563746564920581a66c617465737491950708a165cd07d0a164"
+        ],
+    );
     let busy = BusyChannel {
         key: key(),
         shard: ShardId(9),

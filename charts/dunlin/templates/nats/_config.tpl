@@ -12,16 +12,16 @@ authorization {
       user: {{ .Values.nats.users.gateway | quote }}
       password: $GATEWAY_PASSWORD
       permissions {
-        publish:   { allow: ["{{ $subjects }}.node.*", "{{ $subjects }}.beat.gw"] }
-        subscribe: { allow: ["{{ $subjects }}.gw.*", "{{ $subjects }}.inbox.*", "{{ $subjects }}.beat.node", "{{ $subjects }}.map", "{{ $subjects }}.shared"] }
+        publish:   { allow: ["{{ $subjects }}.admin.watch", "{{ $subjects }}.admin.vitals", "{{ $subjects }}.node.*", "{{ $subjects }}.beat.gw"] }
+        subscribe: { allow: ["{{ $subjects }}.admin.*", "{{ $subjects }}.gw.*", "{{ $subjects }}.inbox.*", "{{ $subjects }}.beat.node", "{{ $subjects }}.map", "{{ $subjects }}.shared"] }
       }
     }
     {
       user: {{ .Values.nats.users.node | quote }}
       password: $NODE_PASSWORD
       permissions {
-        publish:   { allow: ["{{ $subjects }}.gw.*", "{{ $subjects }}.inbox.*", "{{ $subjects }}.beat.node", "{{ $subjects }}.map", "{{ $subjects }}.shared"] }
-        subscribe: { allow: ["{{ $subjects }}.node.*", "{{ $subjects }}.beat.node", "{{ $subjects }}.beat.gw"] }
+        publish:   { allow: ["{{ $subjects }}.admin.*", "{{ $subjects }}.gw.*", "{{ $subjects }}.inbox.*", "{{ $subjects }}.beat.node", "{{ $subjects }}.map", "{{ $subjects }}.shared"] }
+        subscribe: { allow: ["{{ $subjects }}.admin.*", "{{ $subjects }}.node.*", "{{ $subjects }}.beat.node", "{{ $subjects }}.beat.gw"] }
       }
     }
   ]

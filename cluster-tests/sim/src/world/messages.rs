@@ -141,6 +141,9 @@ impl World {
             Address::GatewayBeats => (Subject::GatewayBeats, 0..nodes, 0..0),
             Address::Map => (Subject::Maps, nodes..all, 0..0),
             Address::Shared => (Subject::Shared, nodes..all, 0..0),
+            Address::Watch | Address::Vitals | Address::Orders => {
+                unreachable!("only the admin address uses them")
+            }
         };
         let bus = self.network.bus_life;
         for at in first.chain(second) {

@@ -1,97 +1,95 @@
-// Elements and texts. Names of channels come from clients, so they only ever become text nodes.
+// Elements. Names and data come from clients, so they only ever become text nodes.
 
 const SVG = "http://www.w3.org/2000/svg";
 const shapes = new Set(["svg", "path", "rect"]);
+/** The handlers of each element. @type {WeakMap<Node, object>} */
+const handlers = new WeakMap();
 
 /**
- * Makes an element: `h("p.dim", { title: "x" }, "text")`. Functions become listeners.
+ * Makes an element: `h("p.dim", { title: "x" }, "text")`. Functions, such as `onclick`, become handlers.
  * @param {string} selector tag and classes
  * @param {Record<string, unknown>} [attributes]
  * @param {...unknown} children texts, elements, and lists of them; null and false are left out
  */
 export function h(selector, attributes = {}, ...children) {
-  const [tag, ...classes] = selector.split(".");
+  const [tag, ...classes] = selector.split(".").filter(Boolean);
   const element = shapes.has(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
   if (classes.length) element.setAttribute("class", classes.join(" "));
   for (const [name, value] of Object.entries(attributes)) {
-    if (typeof value === "function") element.addEventListener(name, /** @type {EventListener} */ (value));
-    else if (value !== null && value !== undefined && value !== false)
-      element.setAttribute(name, value === true ? "" : String(value));
+    if (typeof value === "function") handlers.set(element, { ...handlers.get(element), [name]: value });
+    else if (isPresent(value)) element.setAttribute(name, value === true ? "" : String(value));
   }
-  const all = /** @type {(string | Node)[]} */ (
-    children.flat(3).filter((child) => child !== null && child !== undefined && child !== false)
-  );
+  const all = children.flat(5).filter(isPresent);
   element.append(...all.map((child) => (child instanceof Node ? child : String(child))));
-  return element;
+  return Object.assign(element, handlers.get(element));
 }
 
+/** @param {unknown} value */
+const isPresent = (value) => value !== null && value !== undefined && value !== false;
+
 /**
- * Replaces the children of an element if anything has changed, so that selected text and the
- * focus survive updates without news. What is pointed at stands still.
+ * Gives an element new children, and changes only what differs. So the focus, selected text and a
+ * click that has begun survive an update.
  * @param {Element} element
  * @param {...unknown} children
  */
 export function fill(element, ...children) {
-  const next = h("div", {}, ...children);
-  if (element.innerHTML === next.innerHTML || element.querySelector(".squares:hover, .squares:focus")) return;
-  const focused = element.contains(document.activeElement) ? document.activeElement?.getAttribute("data-key") : null;
-  element.replaceChildren(...next.childNodes);
-  if (focused)
-    /** @type {HTMLElement | null} */ (element.querySelector(`[data-key="${CSS.escape(focused)}"]`))?.focus();
+  const focused = document.activeElement?.closest("main a")?.getAttribute("href");
+  adopt(element, h("div", {}, ...children));
+  // A row that has moved takes the focus with it.
+  if (focused && focused !== document.activeElement?.getAttribute("href"))
+    [...element.querySelectorAll("a")].find((a) => a.getAttribute("href") === focused)?.focus({ preventScroll: true });
 }
 
-/**
- * A table. A heading that begins with `#` has numbers; `~` marks a column that narrow screens leave out.
- * @param {string[]} headings
- * @param {unknown[][]} rows
- * @param {string} [caption] for screen readers
- */
-export function table(headings, rows, caption) {
-  const looks = headings.map(
-    (heading) => `${heading.includes("#") ? ".n" : ""}${heading.includes("~") ? ".wide" : ""}`,
-  );
-  const head = headings.map((heading, i) => h(`th${looks[i]}`, { scope: "col" }, heading.replace(/[#~]/g, "")));
-  const body = rows.map((row) =>
-    h(
-      "tr",
-      {},
-      row.map((cell, i) => h(`td${looks[i] ?? ""}`, {}, cell)),
+/** @param {Element} element @param {Element} model */
+function adopt(element, model) {
+  const [present, wanted] = [[...element.childNodes], [...model.childNodes]];
+  for (const surplus of present.slice(wanted.length)) surplus.remove();
+  wanted.forEach((next, i) => {
+    const old = present[i];
+    if (!old) element.append(next);
+    else if (old.nodeName !== next.nodeName || handlers.has(old) !== handlers.has(next)) old.replaceWith(next);
+    else if (old instanceof Element && next instanceof Element) update(old, next);
+    else if (old.nodeValue !== next.nodeValue) old.nodeValue = next.nodeValue;
+  });
+}
+
+/** @param {Element} element @param {Element} model */
+function update(element, model) {
+  // The squares stand still while they are being read.
+  if (element.matches(".squares:hover, .squares:focus") && model.matches(".squares")) return;
+  if (element.matches(".readout") && model.matches(".readout")) return;
+  for (const name of element.getAttributeNames()) if (!model.hasAttribute(name)) element.removeAttribute(name);
+  for (const { name, value } of model.attributes)
+    if (element.getAttribute(name) !== value) element.setAttribute(name, value);
+  Object.assign(element, handlers.get(model));
+  adopt(element, model);
+}
+
+/** An element of index.html. @param {string} selector */
+export const part = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
+
+/** Text of a client, with its control characters spelled out, so that it cannot disturb its neighbours. @param {string} text */
+export const foreign = (text) =>
+  h(
+    "bdi",
+    {},
+    text.replace(
+      /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
+      (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`,
     ),
   );
-  return h(
-    "table",
+
+/** @param {...unknown} children */
+export const title = (...children) => h("h1", { tabindex: -1 }, ...children);
+
+/** @param {...unknown} children */
+export const dim = (...children) => h("span.dim", {}, ...children);
+
+/** Names with their values; those without a value are left out. @param {unknown[][]} rows */
+export const facts = (rows) =>
+  h(
+    "dl",
     {},
-    caption && h("caption.hidden", {}, caption),
-    h("thead", {}, h("tr", {}, head)),
-    h("tbody", {}, body),
+    rows.filter(([, value]) => value).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
   );
-}
-
-const whole = new Intl.NumberFormat("en");
-const tenths = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
-
-/** @param {number | null | undefined} value */
-export const count = (value) => (value === null || value === undefined ? "?" : whole.format(value));
-
-/** @param {number} value */
-export const rate = (value) => (value < 10 ? tenths : whole).format(value);
-
-/** @param {number} bytes */
-export function size(bytes) {
-  if (bytes < 1_024) return `${bytes} B`;
-  return bytes < 1_048_576 ? `${tenths.format(bytes / 1_024)} KB` : `${tenths.format(bytes / 1_048_576)} MB`;
-}
-
-/** The time of day, or the date of an earlier day. @param {string | number} at */
-export function time(at) {
-  const date = new Date(at);
-  const clock = date.toLocaleTimeString("en-GB");
-  const today = new Date().toDateString() === date.toDateString();
-  return today ? clock : `${date.toLocaleDateString("en-CA")} ${clock.slice(0, 5)}`;
-}
-
-/** A link to a screen. @param {string[]} path @param {unknown} text */
-export function link(path, text) {
-  const href = `#${path.map(encodeURIComponent).join("/")}`;
-  return h("a", { href, "data-key": href }, text);
-}

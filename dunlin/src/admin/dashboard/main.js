@@ -1,155 +1,166 @@
 // The frame: screens, search, the token, and what is shown when the process does not answer.
 
-import { fill, h, time } from "./dom.js";
-import { overview } from "./overview.js";
-import { channels, events, gateways, help, nodes, shards } from "./screens.js";
-import { Refused, follow, keepToken } from "./stream.js";
+import { dialog } from "./actions.js";
+import { href, place } from "./address.js";
+import { dim, fill, foreign, h, part, title } from "./dom.js";
+import { count, named, time } from "./format.js";
+import { channels } from "./screens/channels.js";
+import { events } from "./screens/events.js";
+import { find, users } from "./screens/find.js";
+import { help } from "./screens/help.js";
+import { overview } from "./screens/overview.js";
+import { dashboardOf, gateways, nodes } from "./screens/processes.js";
+import { shards } from "./screens/shards.js";
+import { Refused, hasToken, keepToken, session } from "./server.js";
+import { follow } from "./stream.js";
 
-/** @typedef {import("./stream.js").State} State */
-
-const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
-const [main, nav] = ["main", "nav"].map((name) => /** @type {HTMLElement} */ (document.querySelector(name)));
-/** @type {Record<string, import("./screens.js").Screen>} */
-const screens = {
-  overview: overview(),
-  channels: channels(),
-  events: events(),
-  shards: shards(),
-  gateways: gateways(),
-  nodes: nodes(),
-  help: help(),
-};
-const links = ["Overview", "Channels", "Events", "Shards", "Gateways", "Nodes"];
-nav.append(...links.map((name) => h("a", { href: `#${name.toLowerCase()}` }, name)));
-main.append(...Object.values(screens).map((screen) => screen.element));
+const SCREENS = new Map(Object.entries({ overview, channels, events, shards, gateways, nodes, find, users, help }));
+const MENU = ["Overview", "Channels", "Events", "Shards", "Gateways", "Nodes"];
+const field = /** @type {HTMLInputElement} */ (part("#find"));
 
 /** @type {State | undefined} */
 let state;
-
-/** The screen and its arguments, from the address. */
-function place() {
-  const path = location.hash
-    .slice(1)
-    .split("/")
-    .map((part) => {
-      try {
-        return decodeURIComponent(part);
-      } catch {
-        return part;
-      }
-    });
-  return path[0] in screens ? path : ["overview"];
-}
+/** When the state arrived, by the clock of this machine. */
+let arrivedAt = 0;
+/** The version that has served this page. */
+let version = "";
+let shownPath = "";
 
 /** Shows the present screen with the present state. */
 function show() {
-  const [name, ...path] = place();
-  for (const [its, screen] of Object.entries(screens))
-    /** @type {HTMLElement} */ (screen.element).hidden = its !== name;
-  for (const a of nav.querySelectorAll("a")) {
-    if (a.hash === `#${name}`) a.setAttribute("aria-current", "page");
-    else a.removeAttribute("aria-current");
-  }
-  if (state) screens[name].update(state, path);
+  const [asked, ...path] = place().path;
+  const name = SCREENS.has(asked) ? asked : "overview";
+  fill(
+    part("nav"),
+    MENU.map((text) =>
+      h("a", { href: href([text.toLowerCase()]), "aria-current": text.toLowerCase() === name && "page" }, text),
+    ),
+  );
+  if (state) fill(part("main"), SCREENS.get(name)?.(state, path));
 }
 
 /** @param {State} next */
 function update(next) {
-  state = next;
+  const says = (/** @type {State | undefined} */ it) => it?.findings.answers.map((answer) => answer.say).join();
+  if (says(state) !== says(next)) fill(part("#news"), next.findings.headline);
+  [state, arrivedAt] = [next, Date.now()];
+  version ||= session.version;
+  notice(version !== session.version && `${next.seen_by} runs ${session.version} now. Load this page again.`);
   document.documentElement.classList.remove("stale");
-  element("lost").hidden = true;
-  const { cluster, name, version } = next.seen_by;
-  document.title = `${cluster}: ${next.findings.headline}`;
-  fill(element("cluster"), cluster);
-  fill(element("clock"), time(next.at), h("span.dim", {}, `, live from ${name}`));
-  fill(element("process"), `Dunlin ${version}`);
-  if (next.problem) lose(`${name} has no answer from the cluster: ${next.problem}.`);
+  document.title = `${session.cluster}: ${next.findings.headline}`;
+  fill(part("#cluster"), session.cluster);
+  fill(part("#clock"), time(next.at), dim(`, live from ${next.seen_by}`));
+  const viewer = [
+    ", signed in as ",
+    foreign(session.name),
+    ` (${session.scopes.join(", ")}). `,
+    h("button", { onclick: signOut }, "Sign out"),
+  ];
+  fill(
+    part("#process"),
+    `Map ${count(next.shards.version)}, Dunlin ${session.version}`,
+    session.tokens ? viewer : ", read-only",
+  );
   show();
 }
 
-/** Says why the page is not up to date. @param {...unknown} why */
-function lose(...why) {
-  document.documentElement.classList.add("stale");
-  element("lost").hidden = false;
-  fill(element("lost"), ...why);
+/** @param {unknown} content */
+function notice(content) {
+  part("#lost").hidden = !content;
+  fill(part("#lost"), content);
 }
 
-/** @param {unknown} error */
+/** Says why the page is not up to date. @param {unknown} error */
 function lost(error) {
-  if (error instanceof Refused && (error.status === 401 || error.status === 403)) return signIn(error);
-  const name = state?.seen_by.name ?? location.host;
-  const age = state && ` This is its state at ${time(state.at)}.`;
-  const others =
-    state?.nodes?.filter((node) => node.name !== name && node.gossip !== "down").map((node) => node.name) ?? [];
-  const instead = others.length > 0 && ` Other nodes have this page too: ${others.join(", ")}.`;
-  const reason = error instanceof Refused ? ` ${error.message}` : "";
-  lose(h("b", {}, `${name} does not answer.`), reason, age, instead);
+  fill(part("#clock"), dim("Not connected"));
+  if (error instanceof Refused && error.needsToken) return signIn(error);
+  document.documentElement.classList.add("stale");
+  const name = state?.seen_by ?? location.host;
+  const others = named(state?.nodes ?? {}).filter((node) => node.name !== name && node.responds);
+  const links = others.map((node, i) => [
+    i > 0 && ", ",
+    dashboardOf(node) ? h("a", { href: dashboardOf(node) }, node.name) : node.name,
+  ]);
+  document.title = `${name} does not answer.`;
+  notice([
+    h("b", {}, error instanceof Refused ? `${name}: ${error.message}.` : document.title),
+    state && ` This is what it reported ${count(Math.round((Date.now() - arrivedAt) / 1_000))} s ago.`,
+    links.length > 0 && [" Ask ", links, "."],
+  ]);
 }
 
-/** Asks for a token. It is kept for this tab only, and sent in a header. @param {Refused} refused */
+/** @param {Refused} refused */
 function signIn(refused) {
   const input = /** @type {HTMLInputElement} */ (
-    h("input", { type: "password", id: "token", autocomplete: "off", required: true })
+    h("input", { type: "password", id: "token", autocomplete: "off", required: true, pattern: "[ -~]+" })
   );
-  const submit = (/** @type {Event} */ event) => {
+  const onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
     keepToken(input.value.trim());
-    element("lost").hidden = true;
-    void follow({ state: update, lost });
+    location.reload();
   };
-  const why =
-    refused.status === 403 ? `${refused.message}.` : "This address needs a token with the scope cluster:read.";
-  lose(
-    h("form.token", { submit }, h("label", { for: "token" }, why), input, h("button", {}, "Sign in")),
-    h("p.dim", {}, "To create one: ", h("code", {}, "dunlin token admin --scope cluster:read")),
+  state = undefined;
+  notice(null);
+  document.documentElement.classList.remove("stale");
+  part("main").replaceChildren();
+  fill(
+    part("main"),
+    title("Sign in"),
+    hasToken() &&
+      h(
+        "p.bad",
+        {},
+        refused.status === 403
+          ? "This token does not have the scope cluster:read."
+          : "This process does not know the token.",
+      ),
+    h(
+      "form.token",
+      { onsubmit },
+      h("label", { for: "token" }, "Token with the scope cluster:read"),
+      input,
+      h("button.main", {}, "Sign in"),
+    ),
+    h(
+      "p",
+      {},
+      dim("To create one: "),
+      h("code", {}, "dunlin token admin --scope cluster:read --name NAME --file TOKEN_FILE"),
+    ),
   );
   input.focus();
 }
 
-const find = /** @type {HTMLInputElement} */ (element("find"));
-
-/** Opens what was typed: a number is a shard, then come nodes and gateways, then channels. @param {Event} event */
-function search(event) {
-  event.preventDefault();
-  const text = find.value.trim();
-  if (!text || !state) return;
-  const named = (/** @type {{ name: string }[] | null} */ list) => list?.some((it) => it.name === text);
-  const hot =
-    state.hot?.find((channel) => channel.channel === text) ??
-    state.hot?.find((channel) => channel.channel.includes(text));
-  const [app, ...rest] = text.split("/");
-  /** @type {string[]} */
-  let path;
-  if (/^\d+$/.test(text)) path = ["shards", text];
-  else if (named(state.nodes)) path = ["nodes", text];
-  else if (named(state.gateways)) path = ["gateways", text];
-  else if (rest.length) path = ["channels", app, rest.join("/")];
-  else if (hot) path = ["channels", hot.app, hot.channel];
-  else {
-    find.setCustomValidity("Not among the busy channels. Type APP/NAME to open any channel.");
-    find.reportValidity();
-    return;
-  }
-  location.hash = path.map(encodeURIComponent).join("/");
-  find.value = "";
+function signOut() {
+  keepToken("");
+  location.reload();
 }
 
-find.form?.addEventListener("submit", search);
-find.addEventListener("input", () => find.setCustomValidity(""));
+field.form?.addEventListener("submit", (event) => {
+  event.preventDefault();
+  if (field.value.trim()) location.hash = href(["find", field.value.trim().toWellFormed()]);
+  field.value = "";
+});
 addEventListener("resize", show);
+addEventListener("details", show);
 addEventListener("hashchange", () => {
+  // Another order or filter is still the same screen.
+  if (!state || shownPath === href(place().path)) return show();
+  shownPath = href(place().path);
+  dialog.close();
+  part("main").replaceChildren();
   show();
   scrollTo(0, 0);
-  /** @type {HTMLElement | null} */ (main.querySelector("section:not([hidden]) h1"))?.focus();
+  (part(".results a") ?? part("h1")).focus();
 });
 addEventListener("keydown", (event) => {
-  if (event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey || event.altKey) return;
-  if (event.key === "/") {
-    event.preventDefault();
-    find.focus();
-  }
+  if (dialog.open || event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key === "?") location.hash = "help";
+  if (event.key !== "/") return;
+  event.preventDefault();
+  field.focus();
 });
 
+shownPath = href(place().path);
 show();
 void follow({ state: update, lost });

@@ -1,118 +1,173 @@
-// The shards of a node as squares: the length of a row is their number, darkness is their
+// The shards of each node as squares: the length of a row is their number, darkness is their
 // load, and exceptions come last.
 
-import { h } from "./dom.js";
+import { href, link } from "./address.js";
+import { dim, h, part } from "./dom.js";
+import { count, delay, named, percent } from "./format.js";
+import { numbers, table } from "./table.js";
 
-/** @typedef {import("./stream.js").State} State */
-/** @typedef {{ number: number, standby: string | null, moves: string | undefined, load: number, look: string }} Shard */
+/** @typedef {{ number: number, owner?: string, standby?: string, moves?: string, pin?: string, alone: boolean, look: string }} Shard */
 
-const GAP = 0.17;
-const LOOKS = ["l4", "l3", "l2", "l1", "l0", "moving", "alone"];
+const LOADS = ["l4", "l3", "l2", "l1", "l0"];
+/** @type {Record<string, string>} */
+const EXCEPTIONS = { moving: "is moving", alone: "has one copy", away: "is not served" };
+const LOOKS = [...LOADS, ...Object.keys(EXCEPTIONS)];
+/** The outline of a square, from its corner. Each exception has a shape as well as a hue. @type {Record<string, string>} */
+const SHAPES = { moving: "v.83h.83z", alone: "m.07 .07h.69v.69h-.69z" };
+const SQUARE = "h.83v.83h-.83z";
 
-/**
- * The shards of each node, in the order in which the map shows them.
- * @param {State} state
- * @returns {Map<string, Shard[]>}
- */
-export function shardsOf(state) {
-  const { nodes, shards } = state;
-  const owned = new Map((nodes ?? []).map((node) => [node.name, /** @type {Shard[]} */ ([])]));
-  if (!nodes || !shards) return owned;
-  /** @type {Map<number, number>} */
-  const loads = new Map();
-  for (const channel of state.hot ?? []) loads.set(channel.shard, (loads.get(channel.shard) ?? 0) + channel.load_per_s);
-  const ranks = [...loads.values()].sort((a, b) => b - a);
-  const one = nodes.filter((node) => !node.witness).length === 1;
-  shards.owners.forEach((owner, number) => {
-    if (owner === null) return;
-    const standby = shards.standbys[number] ?? null;
-    const moves = shards.moves[number];
-    const load = loads.get(number) ?? 0;
-    // Five steps by rank among the shards with hot channels.
-    const step = load ? 4 - Math.floor((ranks.indexOf(load) / ranks.length) * 4) : 0;
-    const look = moves !== undefined ? "moving" : standby === null && !one ? "alone" : `l${step}`;
-    owned
-      .get(nodes[owner].name)
-      ?.push({ number, standby: standby === null ? null : nodes[standby].name, moves, load, look });
+/** All shards, in the order of the map. @param {State} state @returns {Shard[]} */
+export function shardsOf({ shards, nodes }) {
+  const all = shards.owners.map((place, number) => {
+    const [owner, standby] = [place, shards.standbys[number]].map((it) => shards.nodes[it ?? -1]);
+    const [moves, pin] = [shards.moves[number], shards.pins[number]];
+    const alone = !standby && shards.nodes.length > 1;
+    let look = `l${shards.loads[number]}`;
+    if (moves) look = "moving";
+    if (alone) look = "alone";
+    if (!nodes[owner]?.responds || nodes[owner].note === "waits for a lease") look = "away";
+    return { number, owner, standby, moves, pin, alone, look };
   });
-  for (const list of owned.values())
-    list.sort((a, b) => LOOKS.indexOf(a.look) - LOOKS.indexOf(b.look) || b.load - a.load || a.number - b.number);
-  return owned;
+  return all.sort((a, b) => LOOKS.indexOf(a.look) - LOOKS.indexOf(b.look));
 }
 
-/** What a square says. @param {Shard} shard */
-export function describe(shard) {
-  const standby = shard.standby ? `standby ${shard.standby}` : "no standby";
-  return `Shard ${shard.number}, ${standby}${shard.moves ? `, moving to ${shard.moves}` : ""}`;
+/** What is wrong with a process, and how old its figures are. @param {ProcessRow} row */
+export const condition = (row) => [
+  row.note && h("span.one", {}, `${row.note} `),
+  row.age_s !== undefined && dim(`(figures ${count(row.age_s)} s old)`),
+];
+
+/** @param {ProcessRow} row */
+export const aged = (row) => (row.age_s === undefined ? "" : "old");
+
+/** A row for each node. @param {State} state @param {Shard[]} shards */
+export function nodeMap(state, shards) {
+  const nodes = named(state.nodes).map((node) => ({
+    ...node,
+    owned: shards.filter((shard) => shard.owner === node.name),
+  }));
+  const rem = innerWidth / parseFloat(getComputedStyle(document.documentElement).fontSize);
+  const fit = Math.floor(innerWidth < 768 ? (rem - 8) / 0.5 : (rem - 36) / 0.86);
+  const most = Math.max(1, ...nodes.map((node) => node.owned.length));
+  const rows = Math.ceil(most / Math.max(12, fit));
+  const key = (/** @type {string[]} */ looks, /** @type {string} */ text) =>
+    h(
+      "span.key",
+      {},
+      looks.map((look) =>
+        h(
+          "svg",
+          { viewBox: "0 0 1 1", "aria-hidden": "true" },
+          h(`path.${look}`, { d: `M.08 .08${SHAPES[look] ?? SQUARE}` }),
+        ),
+      ),
+      dim(text),
+    );
+  const exceptions = Object.entries(EXCEPTIONS).filter(([look]) => shards.some((shard) => shard.look === look));
+  const oneCopy = (/** @type {Shard[]} */ owned) => owned.filter((shard) => shard.alone).length;
+  return h(
+    "div.nodes",
+    {},
+    table(
+      "Shards of each node",
+      nodes,
+      [
+        ["Node", (node) => [link(["nodes", node.name]), " ", dim(node.zone)]],
+        [
+          "Its shards",
+          (node) => [node.owned.length > 0 && squares(node.owned, Math.max(12, fit), rows, node.name), condition(node)],
+        ],
+        numbers("Shards", (node) => node.owned.length, count),
+        ["#~One copy", (node) => h(oneCopy(node.owned) ? "span.one" : "span.dim", {}, count(oneCopy(node.owned)))],
+        numbers("~Published/s", (node) => node.published_per_s, count),
+        numbers("~Standby, p99", (node) => node.standby_us, delay),
+        numbers("~CPU", (node) => node.process?.cpu_percent, percent),
+      ],
+      { look: aged },
+    ),
+    h(
+      "div.below",
+      {},
+      h(
+        "p",
+        {},
+        key(LOADS.toReversed(), "a shard, quiet to busy"),
+        exceptions.map(([look, text]) => key([look], text)),
+      ),
+      h("p.readout", { role: "status" }),
+    ),
+  );
 }
+
+/** @param {Shard} shard */
+const describe = ({ number, standby, moves, pin }) =>
+  [
+    `Shard ${number}`,
+    standby ? `standby ${standby}` : "no standby",
+    moves && `moving to ${moves}`,
+    pin && `pinned to ${pin}`,
+  ]
+    .filter(Boolean)
+    .join(", ");
 
 /**
  * Draws shards in columns from the left. Squares of one look are one path.
- * @param {Shard[]} shards
- * @param {number} columns
- * @param {number} rows
- * @param {string} name of the node
+ * @param {Shard[]} shards @param {number} columns @param {number} rows @param {string} name of the node
  */
-export function squares(shards, columns, rows, name) {
-  /** @type {Map<string, string>} */
-  const paths = new Map();
-  shards.forEach((shard, i) => {
-    const [x, y] = [Math.floor(i / rows), i % rows];
-    const inset = shard.look === "alone" ? 0.07 : 0;
-    const side = 1 - GAP - 2 * inset;
-    paths.set(
-      shard.look,
-      `${paths.get(shard.look) ?? ""}M${(x + inset).toFixed(2)} ${(y + inset).toFixed(2)}h${side.toFixed(2)}v${side.toFixed(2)}h-${side.toFixed(2)}z`,
-    );
-  });
-  const readout = () => /** @type {Element} */ (svg.closest("section")?.querySelector(".readout"));
+function squares(shards, columns, rows, name) {
+  const corner = (/** @type {number} */ i) => `M${Math.floor(i / rows)} ${i % rows}`;
+  const paths = new Map(LOOKS.map((look) => [look, ""]));
+  shards.forEach(({ look }, i) => paths.set(look, paths.get(look) + corner(i) + (SHAPES[look] ?? SQUARE)));
   let at = -1;
-  const cursor = h("rect.cursor", { width: 1 - GAP, height: 1 - GAP, visibility: "hidden" });
-  /** @param {number} i */
-  const point = (i) => {
+  /** @param {Event} event @param {number} i */
+  const point = (event, i) => {
     at = i;
-    const shard = shards[i];
-    cursor.setAttribute("visibility", shard ? "visible" : "hidden");
-    cursor.setAttribute("x", String(Math.floor(i / rows)));
-    cursor.setAttribute("y", String(i % rows));
-    readout().textContent = shard ? describe(shard) : "";
+    /** @type {Element} */ (event.currentTarget).lastElementChild?.setAttribute(
+      "d",
+      shards[i] ? corner(i) + SQUARE : "",
+    );
+    const readout = part(".readout");
+    if (readout) readout.textContent = shards[i] ? describe(shards[i]) : "";
+  };
+  /** @param {MouseEvent} event */
+  const aim = (event) => {
+    const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
+    const [x, y] = [event.clientX - box.left, event.clientY - box.top].map((it) =>
+      Math.floor((it * columns) / box.width),
+    );
+    point(event, x * rows + Math.min(rows - 1, y));
   };
   const open = () => {
-    if (shards[at]) location.hash = `#shards/${shards[at].number}`;
+    if (shards[at]) location.hash = href(["shards", shards[at].number]);
   };
-  /** @param {PointerEvent} event */
-  const place = (event) => {
-    const box = svg.getBoundingClientRect();
-    const pitch = box.width / columns;
-    return (
-      Math.floor((event.clientX - box.left) / pitch) * rows +
-      Math.min(rows - 1, Math.floor((event.clientY - box.top) / pitch))
-    );
+  /** @param {KeyboardEvent} event */
+  const onkeydown = (event) => {
+    if (event.key === "Enter") open();
+    const step = { ArrowRight: rows, ArrowLeft: -rows, ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (step === undefined) return;
+    event.preventDefault();
+    point(event, Math.max(0, Math.min(shards.length - 1, at + step)));
   };
-  const svg = h(
-    "svg.squares",
-    {
-      viewBox: `0 0 ${columns} ${rows}`,
-      tabindex: 0,
-      role: "group",
-      "aria-label": `${shards.length} shards of ${name}. The arrow keys read them out, Enter opens one.`,
-      "data-key": `map-${name}`,
-      "data-shards": shards.map((shard) => shard.number).join(" "),
-      pointermove: (/** @type {PointerEvent} */ event) => point(place(event)),
-      pointerleave: () => point(-1),
-      click: open,
-      focus: () => point(Math.max(0, at)),
-      blur: () => point(-1),
-      keydown: (/** @type {KeyboardEvent} */ event) => {
-        if (event.key === "Enter") open();
-        const step = { ArrowRight: rows, ArrowLeft: -rows, ArrowDown: 1, ArrowUp: -1 }[event.key];
-        if (step === undefined) return;
-        event.preventDefault();
-        point(Math.max(0, Math.min(shards.length - 1, at + step)));
-      },
+  const leave = (/** @type {Event} */ event) => point(event, -1);
+  const attributes = {
+    viewBox: `0 0 ${columns} ${rows}`,
+    tabindex: 0,
+    role: "group",
+    "aria-label": `${shards.length} shards of ${name}. The arrow keys read them out, Enter opens one.`,
+    onpointermove: aim,
+    onclick: (/** @type {MouseEvent} */ event) => {
+      aim(event);
+      open();
     },
+    onfocus: (/** @type {Event} */ event) => point(event, Math.max(0, at)),
+    onpointerleave: leave,
+    onblur: leave,
+    onkeydown,
+  };
+  return h(
+    "svg.squares",
+    attributes,
     [...paths].map(([look, d]) => h(`path.${look}`, { d })),
-    cursor,
+    h("path.cursor"),
   );
-  return svg;
 }

@@ -1,55 +1,24 @@
 // The state of the cluster, from the event stream of this process.
 
-/**
- * @typedef {{ question: string, state: "good" | "wait" | "bad" | "unknown", ask: string, say: string, why: string }} Answer
- * @typedef {{ name: string, zone: string, witness: boolean, role: string, gossip: string, shards: number, version: string, address: string }} ClusterNode
- * @typedef {{ name: string, silent_s: number, connections: number, map_version: number }} Gateway
- * @typedef {{ app: string, channel: string, shard: number, node: string, publications_per_s: number, gateways: number, subscribers: number | null, mean_bytes: number, link: string, load_per_s: number, load_ratio: number, reason: string | null }} Channel
- * @typedef {{ at: number, kind: string, text: string }} Happened
- * @typedef {object} State
- * @property {number} at milliseconds since 1970
- * @property {{ name: string, cluster: string, version: string, mode: string }} seen_by
- * @property {string | null} problem why parts are missing
- * @property {{ headline: string, answers: Answer[] }} findings
- * @property {ClusterNode[] | null} nodes
- * @property {{ map: number, owners: (number | null)[], standbys: (number | null)[], moves: Record<string, string> } | null} shards places in `nodes`
- * @property {Gateway[] | null} gateways
- * @property {Channel[] | null} hot
- * @property {Happened[] | null} events latest first
- */
+import { Refused, openSession, request } from "./server.js";
 
-const TOKEN = "dunlin-token";
 /** Pauses before the next attempts, in seconds. */
 const PAUSES = [1, 2, 5];
 /** A connection without data for longer is given up, in milliseconds. */
-const SILENT_MS = 4_000;
+const SILENT_MS = 3_000;
 
-/** An answer other than 200. */
-export class Refused extends Error {
-  /** @param {number} status @param {string} message */
-  constructor(status, message) {
-    super(message);
-    this.status = status;
+/**
+ * Applies a JSON merge patch. Objects have no prototype, because a process may have any name.
+ * @param {any} state @param {any} patch
+ */
+function merge(state, patch) {
+  if (typeof patch !== "object" || Array.isArray(patch)) return patch;
+  const merged = Object.assign(Object.create(null), state);
+  for (const [name, value] of Object.entries(patch)) {
+    if (value === null) delete merged[name];
+    else merged[name] = merge(merged[name], value);
   }
-}
-
-/** @param {string | null} token */
-export function keepToken(token) {
-  if (token) sessionStorage.setItem(TOKEN, token);
-  else sessionStorage.removeItem(TOKEN);
-}
-
-/** @param {string} path @param {AbortSignal} [signal] */
-export async function ask(path, signal) {
-  const token = sessionStorage.getItem(TOKEN);
-  const response = await fetch(path, {
-    signal,
-    cache: "no-store",
-    headers: token ? { authorization: `Bearer ${token}` } : {},
-  });
-  if (response.ok) return response;
-  const body = await response.json().catch(() => null);
-  throw new Refused(response.status, body?.error ?? `status ${response.status}`);
+  return merged;
 }
 
 /**
@@ -61,6 +30,7 @@ export async function follow(on) {
     while (document.hidden)
       await new Promise((visible) => document.addEventListener("visibilitychange", visible, { once: true }));
     try {
+      await openSession();
       await read((state) => {
         failures = 0;
         on.state(state);
@@ -69,7 +39,7 @@ export async function follow(on) {
       if (document.hidden) continue;
       on.lost(error);
       // Only a new token helps.
-      if (error instanceof Refused && (error.status === 401 || error.status === 403)) return;
+      if (error instanceof Refused && error.needsToken) return;
     }
     await new Promise((done) => setTimeout(done, 1_000 * PAUSES[Math.min(failures, PAUSES.length - 1)]));
   }
@@ -87,7 +57,7 @@ async function read(show) {
   };
   try {
     wait();
-    const response = await ask("/admin/watch", stop.signal);
+    const response = await request("/admin/watch", { signal: stop.signal });
     const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
     const decoder = new TextDecoder();
     /** @type {State | undefined} */
@@ -101,8 +71,7 @@ async function read(show) {
       for (const block of blocks) {
         const data = block.split("\n").find((line) => line.startsWith("data: "));
         if (!data) continue;
-        // A `change` has only the members that are new; `whole` has all.
-        state = { ...(block.startsWith("event: whole") ? {} : state), ...JSON.parse(data.slice(6)) };
+        state = merge(block.startsWith("event: whole") ? null : state, JSON.parse(data.slice(6)));
       }
       if (state) show(state);
     }

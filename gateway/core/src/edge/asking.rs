@@ -39,7 +39,7 @@ impl Edge {
             return;
         }
         let node = match &question {
-            Question::Channel { key } => {
+            Question::Channel { key } | Question::Latest { key } => {
                 let shard = self.sharding.shard_of(key);
                 Some(&self.shards[usize::from(shard.0)].owner.id)
             }

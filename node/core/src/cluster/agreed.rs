@@ -87,6 +87,12 @@ impl Agreed {
         replicas.is_some_and(|replicas| replicas.row.in_sync.contains(node))
     }
 
+    /// The number of shards without a standby.
+    pub fn one_copy(&self) -> usize {
+        let replicated = self.shards.iter().filter(|it| !it.row.in_sync.is_empty());
+        self.map.rows.len().saturating_sub(replicated.count())
+    }
+
     /// The replicas of a shard.
     pub fn replicas(&self, shard: ShardId) -> Option<&Replicas> {
         self.shards.get(usize::from(shard.0))

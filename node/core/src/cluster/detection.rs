@@ -137,6 +137,12 @@ impl Beats {
         }
     }
 
+    /// The time since the last beat of a member. `None`: no beat has arrived here.
+    pub fn silence(&self, now: Timestamp, node: &NodeRef) -> Option<Duration> {
+        let heard = self.heard.get(node).filter(|heard| heard.once)?;
+        Some(now.since(heard.at))
+    }
+
     /// Records that a node has announced its end.
     pub fn leave(&mut self, from: &NodeRef) {
         if self.heard.contains_key(from) {

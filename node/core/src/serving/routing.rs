@@ -27,7 +27,7 @@ pub fn route(sharding: &Sharding, request: &Request) -> Route {
         Request::Leave(leave) => leave.shard,
         Request::RestateEnd(end) => end.shard,
         Request::Inspect {
-            question: Question::Channel { key },
+            question: Question::Channel { key } | Question::Latest { key },
             ..
         } if sharding.count > 0 => sharding.shard_of(key),
         Request::Inspect {

@@ -356,6 +356,7 @@ impl Shards {
     fn inspect(&self, now: Timestamp, question: &Question) -> Option<Answer> {
         match question {
             Question::Channel { key } => Some(self.describe(key)),
+            Question::Latest { key } => Some(self.latest(key)),
             Question::Shard { shard } => Some(self.describe_shard(now, *shard)),
             _ => None,
         }

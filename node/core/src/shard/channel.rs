@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
-use proto::inspection::ChannelState;
+use proto::inspection::{ChannelState, Excerpt};
 use proto::message::{Missed, Since};
 use proto::namespace::HistoryLimits;
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
@@ -211,6 +211,12 @@ impl Channel {
                 .collect(),
             is_alone: self.is_alone,
         }
+    }
+
+    /// The latest publications, for operators.
+    pub fn latest(&self) -> Vec<Excerpt> {
+        let latest = self.history.latest().take(Excerpt::LISTED_MAX);
+        latest.map(Excerpt::of).collect()
     }
 
     /// Whether the channel has neither history nor followers, so it can be removed.

@@ -68,6 +68,14 @@ impl History {
         self.expire(now, limits);
     }
 
+    /// All publications, the latest first.
+    pub fn latest(&self) -> impl Iterator<Item = &Publication> {
+        self.ring
+            .iter()
+            .rev()
+            .map(|(_, publication)| &**publication)
+    }
+
     /// All publications with their ages in milliseconds, the oldest first; how many of them
     /// are retired, and how many are in the repair log.
     pub fn piece(&self, now: Timestamp) -> (Vec<(u64, Arc<Publication>)>, u32, u32) {

@@ -155,11 +155,20 @@ impl Permissions {
     }
 }
 
-/// Whether the cluster works without this subject. Publications then take the subjects of
-/// single gateways.
+/// Whether the cluster works without this subject. Without the shared link, publications
+/// take the subjects of single gateways.
 pub(super) fn is_optional(subject: &str) -> bool {
-    let subject = subject.parse::<Subject>();
-    subject.is_ok_and(|subject| subject.address == Address::Shared)
+    let parsed = subject.parse::<Subject>();
+    parsed.is_ok_and(|subject| subject.address == Address::Shared) || is_for_dashboards(subject)
+}
+
+/// Whether only dashboards use this subject.
+pub(super) fn is_for_dashboards(subject: &str) -> bool {
+    let address = subject.parse().map(|subject: Subject| subject.address);
+    matches!(
+        address,
+        Ok(Address::Watch | Address::Vitals | Address::Orders)
+    )
 }
 
 /// The refusals, shared by the connection, the publishers and the task that checks them.

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::cause::Cause;
-use super::permissions::{Action, is_optional};
+use super::permissions::{Action, is_for_dashboards, is_optional};
 
 /// How often to look for the cause while no server can be reached. After a loss, the first
 /// search waits this long too, because a restart of the server needs no explanation.
@@ -119,6 +119,13 @@ impl Reporter {
     pub(super) fn not_permitted(&self, refusal: &str, subject: &str) {
         // It may be forgotten again, because it is rarely tried.
         if !self.is_new(refusal) {
+            return;
+        }
+        if is_for_dashboards(subject) {
+            tracing::warn!(
+                refusal,
+                "the bus refuses a permission for the dashboard: without it, the dashboard shows no loads and delays. docs/operating/bus.md has the permissions of both roles"
+            );
             return;
         }
         if is_optional(subject) {

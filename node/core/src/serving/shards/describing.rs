@@ -16,6 +16,14 @@ impl Shards {
         served.flat_map(|served| served.followers(key))
     }
 
+    /// The latest publications of a channel.
+    pub fn latest(&self, key: &ChannelKey) -> Answer {
+        match self.describe(key) {
+            Answer::Channel(channel) => Answer::Latest(self.served[&channel.shard].latest(key)),
+            elsewhere => elsewhere,
+        }
+    }
+
     /// The state of a shard.
     pub fn describe_shard(&self, now: Timestamp, shard: ShardId) -> Answer {
         let map = &self.agreed.map;

@@ -1,9 +1,10 @@
 //! Words and numbers in sentences.
 
+use proto::channel::ChannelKey;
 use proto::time::UnixTime;
 
 /// A number with separators: 1,024.
-fn count(value: u64) -> String {
+pub fn count(value: u64) -> String {
     let digits = value.to_string();
     let first = digits.len() % 3;
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -16,21 +17,45 @@ fn count(value: u64) -> String {
     text
 }
 
-pub(super) fn shards(value: usize) -> String {
-    let noun = if value == 1 { "shard" } else { "shards" };
-    format!("{} {noun}", count(value as u64))
+/// A number with its noun: 1 shard, 2 shards.
+pub(crate) fn counted(value: u64, noun: &str) -> String {
+    format!(
+        "{} {noun}{}",
+        count(value),
+        if value == 1 { "" } else { "s" }
+    )
 }
 
-pub(super) fn are(value: usize) -> &'static str {
+pub(crate) fn shards(value: usize) -> String {
+    counted(value as u64, "shard")
+}
+
+/// A short time, with at least two digits: 0.4 ms, 38 ms, 1.2 s.
+pub fn duration(micros: u64) -> String {
+    match micros {
+        0..10_000 => format!("{:.1} ms", micros as f64 / 1e3),
+        10_000..1_000_000 => format!("{} ms", micros / 1_000),
+        _ => format!("{:.1} s", micros as f64 / 1e6),
+    }
+}
+
+/// The name of a channel, without the id of a user.
+pub(crate) fn channel(key: &ChannelKey) -> &str {
+    key.channel
+        .user()
+        .map_or(key.channel.as_str(), |_| "the channel of a user")
+}
+
+pub(crate) fn are(value: usize) -> &'static str {
     if value == 1 { "is" } else { "are" }
 }
 
-pub(super) fn have(value: usize) -> &'static str {
+pub(crate) fn have(value: usize) -> &'static str {
     if value == 1 { "has" } else { "have" }
 }
 
 /// `a`, `a and b`, or `a, b and c`. More than five names end with a number.
-pub(super) fn list(names: &[&str]) -> String {
+pub(crate) fn list(names: &[&str]) -> String {
     match names {
         [] => "nothing".into(),
         [name] => (*name).into(),
@@ -42,7 +67,7 @@ pub(super) fn list(names: &[&str]) -> String {
 }
 
 /// How long ago something was, in one unit.
-pub(super) fn ago(now: UnixTime, at: UnixTime) -> String {
+pub fn ago(now: UnixTime, at: UnixTime) -> String {
     let secs = now.0.saturating_sub(at.0) / 1_000_000;
     match secs {
         0 => "just now".into(),

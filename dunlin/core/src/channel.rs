@@ -1,0 +1,213 @@
+//! Why a channel is hot or slow, and where the time of its publications goes.
+//!
+//! The stages are means at the slowest gateway, because means add up to the delay and
+//! percentiles do not. The ways to the owner and from there to the gateway are one stage:
+//! they take less time than the clocks of two machines differ.
+
+use std::collections::BTreeMap;
+
+use proto::channel::ChannelKey;
+use proto::id::NodeId;
+use proto::inspection::{BusyChannel, HotReason};
+use proto::timing::Timing;
+use serde::{Deserialize, Serialize};
+
+use crate::board::{Board, Trace, mean_us};
+use crate::messages::Trend;
+use crate::words::{count, counted, duration};
+
+/// What is known about one channel, besides its state at the owner.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ChannelFindings {
+    /// The verdict in a few words.
+    pub say: String,
+    /// The reason, and what to do.
+    pub why: String,
+    pub is_slow: bool,
+    /// Empty without deliveries in the last ten seconds.
+    pub path: Vec<Stage>,
+    pub gateways: BTreeMap<String, AtGateway>,
+    /// The mean delay at the slowest and at the median gateway, for each second.
+    pub slowest_us: Trend,
+    pub median_us: Trend,
+}
+
+/// One part of the way from the publisher to the last subscriber.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Stage {
+    pub name: String,
+    pub mean_us: u64,
+}
+
+/// A channel at one gateway.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AtGateway {
+    pub subscribers: Option<u64>,
+    pub delay_us: Option<u32>,
+}
+
+/// For each stage, the reason in a list and the advice, if it takes most of the time.
+const CAUSES: [(&str, &str); 4] = [
+    (
+        "slow owner or NATS",
+        "Check the CPU of the owner, NATS, and the clocks of the gateways.",
+    ),
+    (
+        "slow standby",
+        "Check the CPU of the standby and the network between the nodes.",
+    ),
+    (
+        "busy gateway",
+        "Its workers are busy with other publications. Add gateways or workers.",
+    ),
+    (
+        "crowded gateway",
+        "It has many subscribers of this channel. Add gateways, or check how the load balancer chooses.",
+    ),
+];
+
+/// The mean time of each stage, in the order of [`CAUSES`].
+fn stages(board: &Board, owner: &NodeId, timing: &Timing) -> [u64; 4] {
+    let delay = timing.mean_us().unwrap_or(0);
+    let writing = timing
+        .writing_us
+        .checked_div(timing.sweeps)
+        .unwrap_or(0)
+        .min(delay);
+    let arrival = timing
+        .arrival_us
+        .checked_div(timing.arrivals)
+        .unwrap_or(0)
+        .min(delay - writing);
+    let standby = board.node(owner).and_then(|vitals| vitals.standby_mean_us);
+    let standby = u64::from(standby.unwrap_or(0)).min(arrival);
+    [
+        arrival - standby,
+        standby,
+        delay - writing - arrival,
+        writing,
+    ]
+}
+
+/// The reason and the advice, if the channel is slow.
+fn cause(board: &Board, owner: &NodeId, trace: &Trace) -> Option<(&'static str, &'static str)> {
+    let (_, timing) = trace
+        .slowest_gateway()
+        .filter(|_| trace.slowness.is_slow())?;
+    let causes = stages(board, owner, timing).into_iter().zip(CAUSES);
+    causes.max().map(|(_, cause)| cause)
+}
+
+/// The reason and the advice for a hot channel.
+fn heat(reason: HotReason) -> (&'static str, &'static str) {
+    match reason {
+        HotReason::Publications => (
+            "many publications",
+            "If its node is short of CPU, publish several changes in one event.",
+        ),
+        HotReason::Gateways => (
+            "many gateways",
+            "Its subscribers are everywhere, which is no problem.",
+        ),
+        HotReason::Size => (
+            "large messages",
+            "If the network is busy, send a reference and let clients fetch the rest.",
+        ),
+        HotReason::Subscribers => (
+            "many subscribers",
+            "Gateways do this work; add some if they are short of CPU.",
+        ),
+    }
+}
+
+/// Why a channel is in the list of busy ones.
+pub(crate) fn reason(board: &Board, owner: &NodeId, busy: &BusyChannel) -> &'static str {
+    let slow = board
+        .traces
+        .get(&busy.key)
+        .and_then(|trace| cause(board, owner, trace));
+    slow.or(busy.reason.map(heat))
+        .map_or("", |(reason, _)| reason)
+}
+
+/// The mean number of subscribers that a publication had at a gateway.
+pub(crate) fn subscribers(timing: &Timing) -> Option<u64> {
+    timing
+        .recipients
+        .saturating_add(timing.arrivals / 2)
+        .checked_div(timing.arrivals)
+}
+
+impl ChannelFindings {
+    /// Judges a channel.
+    pub fn of(board: &Board, key: &ChannelKey, owner: &NodeId) -> Self {
+        let unmeasured = Trace::default();
+        let trace = board.traces.get(key).unwrap_or(&unmeasured);
+        let (say, why) = verdict(board, key, owner, trace);
+        let path = trace.slowest_gateway().map(|(gateway, timing)| {
+            let names = [
+                format!("Through {owner} to {gateway}"),
+                "Standby confirms".into(),
+                "Waits for a worker".into(),
+                "To the last client".into(),
+            ];
+            let stages = names.into_iter().zip(stages(board, owner, timing));
+            stages
+                .map(|(name, mean_us)| Stage { name, mean_us })
+                .collect()
+        });
+        let gateways = trace.gateways.iter().map(|(name, timing)| {
+            (
+                name.to_string(),
+                AtGateway {
+                    subscribers: subscribers(timing),
+                    delay_us: mean_us(timing),
+                },
+            )
+        });
+        Self {
+            say,
+            why,
+            is_slow: trace.slowness.is_slow(),
+            path: path.unwrap_or_default(),
+            gateways: gateways.collect(),
+            slowest_us: trace.slowest.clone(),
+            median_us: trace.median.clone(),
+        }
+    }
+}
+
+fn verdict(board: &Board, key: &ChannelKey, owner: &NodeId, trace: &Trace) -> (String, String) {
+    let delay = match trace.slowest_gateway().zip(trace.delay_us()) {
+        Some(((gateway, _), delay)) => format!(
+            "A publication reaches the last client of {gateway} after {}.",
+            duration(delay.into())
+        ),
+        None => "No delivery was measured in the last 10 seconds.".into(),
+    };
+    if let Some((reason, advice)) = cause(board, owner, trace) {
+        let seconds = trace.slowness.lasted.as_secs();
+        return (
+            format!("Slow for {seconds} s: {reason}"),
+            format!("{delay} {advice}"),
+        );
+    }
+    let busy = board.busy().into_iter().find(|(_, busy)| busy.key == *key);
+    let Some((busy, (reason, advice))) =
+        busy.and_then(|(_, busy)| Some((busy, heat(busy.reason?))))
+    else {
+        return ("Not among the hot channels".into(), delay);
+    };
+    let link = if busy.is_shared {
+        "the shared link, because most gateways need them"
+    } else {
+        "direct links"
+    };
+    let why = format!(
+        "{} publications a second go to {} over {link}: {:.0}% of the load of {owner}. {delay} {advice}",
+        count(busy.publications_per_s.round() as u64),
+        counted(busy.gateways.into(), "gateway"),
+        100.0 * busy.load_ratio,
+    );
+    (format!("Hot: {reason}"), why)
+}

@@ -1,0 +1,117 @@
+//! Is everything served? Can I restart a node?
+
+use std::collections::BTreeSet;
+
+use proto::id::NodeRef;
+
+use super::{Answer, State, alerts};
+use crate::seen::{Members, Seen, votes};
+use crate::words::{are, have, list, shards};
+
+/// The number of voters that respond, and of all voters.
+fn voters(seen: &Seen<'_>, members: &Members) -> (usize, usize) {
+    let responding = members.names(|node| votes(node) && seen.responds(node));
+    (responding.len(), members.names(votes).len())
+}
+
+pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
+    let silent = seen.silent(members);
+    let (responding, voters) = voters(seen, members);
+    if responding * 2 <= voters {
+        let why = format!(
+            "Only {responding} of {voters} voters can be reached, and nodes do not serve without a majority. Start {}.",
+            list(&silent),
+        );
+        return Answer::new(State::Bad, "No", why).like(alerts::NO_LEADER);
+    }
+    let living = members.nodes.iter().filter(|node| seen.responds(node));
+    let owners: BTreeSet<_> = living.map(|node| (&node.name, node.incarnation)).collect();
+    let is_served = |owner: &NodeRef| owners.contains(&(&owner.id, Some(owner.incarnation)));
+    let map = &members.map;
+    let served = map
+        .rows
+        .iter()
+        .filter(|(_, row)| map.owner(row).is_some_and(is_served));
+    let all = usize::from(map.sharding.count);
+    if all == 0 {
+        let why = "The cluster is waiting for its first nodes.";
+        return Answer::new(State::Wait, "Not yet", why).like(alerts::UNASSIGNED);
+    }
+    let away = all.saturating_sub(served.count());
+    if away > 0 {
+        let cause = if silent.is_empty() {
+            String::new()
+        } else {
+            format!(", because {} cannot be reached", list(&silent))
+        };
+        let why = format!("{} {} waiting{cause}.", shards(away), are(away));
+        return Answer::new(State::Wait, "Not yet", why).like(alerts::UNASSIGNED);
+    }
+    if !members.has_leader() {
+        return Answer::unknown("They serve until their leases expire.").like(alerts::NO_LEADER);
+    }
+    if !seen.has_bus {
+        return Answer::without_bus(seen);
+    }
+    let paused = members.names(|node| seen.board.node(&node.name).is_some_and(|it| it.is_paused));
+    if !paused.is_empty() {
+        let why = format!("Shards of {} are waiting for a lease.", list(&paused));
+        return Answer::new(State::Wait, "Not yet", why);
+    }
+    let why = match members.names(|node| node.shards > 0).len() {
+        1 => format!("One node serves all {}.", shards(all)),
+        serving => format!("{serving} nodes serve all {}.", shards(all)),
+    };
+    Answer::new(State::Good, "Yes", why)
+}
+
+pub(super) fn restart(seen: &Seen<'_>, members: &Members, served: &Answer) -> Answer {
+    if served.state != State::Good {
+        return Answer::new(
+            served.state,
+            served.say,
+            "First, all shards must be served.",
+        );
+    }
+    if members.names(|node| !node.witness).len() == 1 {
+        let why = "There is only one node. While it restarts, publications wait or are refused.";
+        return Answer::new(State::Bad, "No", why);
+    }
+    let remedy = match seen.silent(members) {
+        silent if silent.is_empty() => "Add a node.".to_owned(),
+        silent => format!("Start {}.", list(&silent)),
+    };
+    let alone = members.one_copy();
+    let one_copy = format!("{} {} one copy", shards(alone), have(alone));
+    if alone > 0 && members.names(|node| seen.can_own(node)).len() < 2 {
+        let why = format!("{one_copy}, and no node can hold a second one. {remedy}");
+        return Answer::new(State::Bad, "No", why).like(alerts::NO_STANDBY);
+    }
+    // Before the answers that mean "wait": waiting does not bring a voter back.
+    let (responding, voters) = voters(seen, members);
+    if responding.saturating_sub(1) * 2 <= voters {
+        let why = format!("{responding} of {voters} voters can be reached. {remedy}");
+        return Answer::new(State::Bad, "No", why).like(alerts::QUORUM_AT_RISK);
+    }
+    if alone > 0 {
+        let why = format!("{one_copy}; the nodes are making the second one.");
+        return Answer::new(State::Wait, "Not yet", why).like(alerts::NO_STANDBY);
+    }
+    let moving = members
+        .standbys
+        .iter()
+        .filter(|it| it.moves_to.is_some())
+        .count();
+    if moving > 0 {
+        let why = format!("{} {} moving to another node.", shards(moving), are(moving));
+        return Answer::new(State::Wait, "Not yet", why);
+    }
+    let doubtful = members.names(|node| {
+        seen.responds(node) && node.gossip != "alive" && seen.board.node(&node.name).is_none()
+    });
+    if !doubtful.is_empty() {
+        return Answer::unknown(format!("{} may be down.", list(&doubtful)));
+    }
+    let why = "Every shard has two copies, and the other voters are a majority.";
+    Answer::new(State::Good, "Yes, any one", why)
+}

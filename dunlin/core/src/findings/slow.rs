@@ -1,0 +1,127 @@
+//! Is anything slow? [`delays`](crate::delays) has the rule.
+
+use super::{Answer, State, alerts};
+use crate::delays::{LASTING, stands_out};
+use crate::messages::Trend;
+use crate::meter::PERIOD;
+use crate::seen::{Members, Seen, is_off_bus};
+use crate::words::{are, channel, duration, list};
+
+/// A gateway that has been silent for longer is reported, in milliseconds.
+pub(crate) const SILENT_MS: u64 = 2_000;
+
+/// The names whose last points all stand out, and the longest of their delays.
+fn slow_ones<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a str>, u64) {
+    let trends: Vec<_> = trends.collect();
+    let points = |back: u64| -> Vec<Option<u32>> {
+        let point = |trend: &Trend| trend.iter().rev().nth(back as usize).copied();
+        trends
+            .iter()
+            .map(|(_, trend)| point(trend).filter(|delay| *delay > 0))
+            .collect()
+    };
+    let moments: Vec<_> = (0..LASTING.as_secs() / PERIOD.as_secs())
+        .map(points)
+        .collect();
+    let slow =
+        (0..trends.len()).filter(|place| moments.iter().all(|delays| stands_out(delays, *place)));
+    let longest = slow.clone().filter_map(|place| moments[0][place]).max();
+    (
+        slow.map(|place| trends[place].0).collect(),
+        longest.unwrap_or(0).into(),
+    )
+}
+
+/// The slow gateways, and their longest delay.
+pub(crate) fn gateways<'a>(seen: &Seen<'a>) -> (Vec<&'a str>, u64) {
+    let all = seen.board.gateways.iter();
+    slow_ones(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.delay_trend))))
+}
+
+/// The nodes whose standbys are slow, and their longest delay.
+pub(crate) fn nodes<'a>(seen: &Seen<'a>) -> (Vec<&'a str>, u64) {
+    let all = seen.board.nodes.iter();
+    slow_ones(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.standby_trend))))
+}
+
+pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
+    let bad = |names: &[&str], (one, some), why: String| {
+        Answer::new(State::Bad, if names.len() == 1 { one } else { some }, why)
+    };
+    let (of_nodes, of_gateways) = (("One node", "Some nodes"), ("One gateway", "Some gateways"));
+    if !seen.has_bus {
+        return Answer::without_vitals(seen, &[]);
+    }
+    let off_bus = members.names(is_off_bus);
+    if !off_bus.is_empty() {
+        let why = format!("Other nodes take over from {}.", list(&off_bus));
+        return bad(&off_bus, of_nodes, why).like(alerts::BUS_DISCONNECTED);
+    }
+    let silent = members
+        .gateways
+        .iter()
+        .filter(|it| it.heard_ms >= SILENT_MS);
+    let silent: Vec<_> = silent.map(|gateway| gateway.name.as_str()).collect();
+    if !silent.is_empty() {
+        let why = format!(
+            "No beats arrive from {}. Clients there receive nothing.",
+            list(&silent)
+        );
+        return bad(&silent, of_gateways, why);
+    }
+    let (names, delay) = nodes(seen);
+    if !names.is_empty() {
+        let why = format!(
+            "Publications of {} wait up to {}.",
+            list(&names),
+            duration(delay)
+        );
+        return bad(&names, of_nodes, why).like(alerts::REPLICATION_SLOW);
+    }
+    let takes = |names: &[&str], delay| {
+        format!(
+            "{} {} slow. Deliveries take up to {}.",
+            list(names),
+            are(names.len()),
+            duration(delay)
+        )
+    };
+    let traces = seen
+        .board
+        .traces
+        .iter()
+        .filter(|(_, trace)| trace.slowness.is_slow());
+    if let Some(delay) = traces
+        .clone()
+        .filter_map(|(_, trace)| trace.delay_us())
+        .max()
+    {
+        let names: Vec<_> = traces.map(|(key, _)| channel(key)).collect();
+        return bad(
+            &names,
+            ("One channel", "Some channels"),
+            takes(&names, delay.into()),
+        );
+    }
+    let (names, delay) = gateways(seen);
+    if !names.is_empty() {
+        return bad(&names, of_gateways, takes(&names, delay));
+    }
+    let unheard = seen.unheard();
+    if !unheard.is_empty() {
+        return Answer::without_vitals(seen, &unheard);
+    }
+    let delays = seen
+        .board
+        .gateways
+        .values()
+        .filter_map(|heard| heard.fresh()?.delay_p99_us);
+    let why = match delays.max() {
+        Some(delay) => format!(
+            "99% of the deliveries take less than {}.",
+            duration(delay.into())
+        ),
+        None => "Nothing was delivered in the last 10 seconds.".to_owned(),
+    };
+    Answer::new(State::Good, "No", why)
+}

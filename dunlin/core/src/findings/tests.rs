@@ -1,0 +1,281 @@
+use proto::timing::Timing;
+
+use super::Question::{Missed, Restart, Served, Slow};
+use super::State::{Bad, Good, Unknown, Wait};
+use super::*;
+use crate::channel::ChannelFindings;
+use crate::words::{duration, shards};
+use crate::world::{World, before, busy, event, key};
+
+impl World {
+    fn headline(&self) -> String {
+        Findings::of(&self.seen()).headline
+    }
+
+    fn states(&self) -> Vec<State> {
+        Findings::of(&self.seen())
+            .answers
+            .iter()
+            .map(|answer| answer.state)
+            .collect()
+    }
+
+    #[track_caller]
+    fn expect(&self, question: Question, state: State, text: &str) {
+        let findings = Findings::of(&self.seen());
+        let answer = findings.answer(question).unwrap();
+        let said = format!("{}: {}", answer.say, answer.why);
+        assert_eq!((answer.state, said.as_str()), (state, text));
+    }
+}
+
+#[test]
+fn a_healthy_cluster_needs_no_attention() {
+    let mut world = World::new(3, 2);
+    world.gateway("g2").delay_p99_us = Some(4_200);
+    assert_eq!(world.headline(), "Nothing needs attention.");
+    world.expect(Served, Good, "Yes: 3 nodes serve all 12 shards.");
+    world.expect(
+        Restart,
+        Good,
+        "Yes, any one: Every shard has two copies, and the other voters are a majority.",
+    );
+    world.expect(
+        Missed,
+        Good,
+        "No: No gateway has announced a gap in the last hour.",
+    );
+    world.expect(
+        Slow,
+        Good,
+        "No: 99% of the deliveries take less than 4.2 ms.",
+    );
+}
+
+#[test]
+fn shards_of_a_dead_node_wait_for_another_owner() {
+    let mut world = World::new(3, 2);
+    world.kill(2);
+    world.expect(
+        Served,
+        Wait,
+        "Not yet: Shards have no owner. 4 shards are waiting, because n3 cannot be reached.",
+    );
+    world.expect(Restart, Wait, "Not yet: First, all shards must be served.");
+    assert_eq!(world.headline(), "Shards have no owner.");
+}
+
+#[test]
+fn a_failover_shows_a_death_before_gossip_does() {
+    let mut world = World::new(3, 2);
+    for (_, row) in &mut world.members.map.rows {
+        row.owner %= 2;
+    }
+    world.members.nodes[2].shards = 0;
+    world
+        .journal
+        .add_event(&event(EventKind::FailedOver, "n3", "n1", 4));
+    world.pass(4, "n3");
+    world.expect(
+        Restart,
+        Bad,
+        "No: The next node that fails stops the cluster. 2 of 3 voters can be reached. Start n3.",
+    );
+    assert_eq!(
+        world.headline(),
+        "n3 failed 4 s ago. Other nodes serve its shards."
+    );
+    assert_eq!(world.states(), [Good, Bad, Good, Good]);
+    world.members.nodes[2].shards = 4;
+    world.pass(1, "");
+    assert_eq!(world.headline(), "Nothing needs attention.");
+}
+
+#[test]
+fn a_single_copy_or_a_move_delays_a_restart() {
+    let mut world = World::new(3, 2);
+    world.members.standbys[4].moves_to = Some("n1".parse().unwrap());
+    world.expect(Restart, Wait, "Not yet: 1 shard is moving to another node.");
+    world.members.standbys[3].in_sync.clear();
+    world.expect(Restart, Wait, "Not yet: Some shards are in one process only. 1 shard has one copy; the nodes are making the second one.");
+}
+
+#[test]
+fn a_minority_serves_nothing() {
+    let mut world = World::new(3, 2);
+    world.kill(1);
+    world.kill(2);
+    world.expect(Served, Bad, "No: The nodes have no leader. Only 1 of 3 voters can be reached, and nodes do not serve without a majority. Start n2 and n3.");
+}
+
+#[test]
+fn half_a_view_never_says_yes() {
+    let after = |change: fn(&mut World)| {
+        let mut world = World::new(3, 2);
+        change(&mut world);
+        world.states()
+    };
+    assert_eq!(
+        after(|world| world.members.nodes[0].role = "voter".into()),
+        [Unknown, Unknown, Good, Good]
+    );
+    assert_eq!(after(|world| world.has_bus = false), [Unknown; 4]);
+    assert_eq!(
+        after(|world| world.pass(3, "g2")),
+        [Good, Good, Unknown, Unknown]
+    );
+    assert_eq!(
+        after(|world| world.members.map.rows.clear()),
+        [Wait, Wait, Good, Good]
+    );
+    assert_eq!(
+        after(|world| world.node("n2").is_paused = true),
+        [Wait, Wait, Good, Good]
+    );
+    let suspect = |world: &mut World| {
+        world.members.nodes[1].gossip = "suspect".into();
+        world.pass(3, "n2");
+    };
+    assert_eq!(after(suspect), [Good, Unknown, Good, Unknown]);
+    let world = World::new(3, 2);
+    let nothing = Findings::of(&Seen {
+        members: Err("it is starting"),
+        ..world.seen()
+    });
+    assert!(nothing.answers.iter().all(|answer| answer.state == Unknown));
+}
+
+#[test]
+fn the_only_node_cannot_be_restarted_without_a_pause() {
+    let mut world = World::new(1, 1);
+    world.members.standbys.clear();
+    assert_eq!(world.states(), [Good, Bad, Good, Good]);
+    assert_eq!(world.headline(), "Nothing needs attention.");
+}
+
+#[test]
+fn lost_state_is_reported_for_an_hour() {
+    let mut world = World::new(3, 2);
+    world
+        .journal
+        .add_event(&event(EventKind::StateLost, "n3", "n1", 3_601));
+    assert_eq!(world.states(), [Good; 4]);
+    world
+        .journal
+        .add_event(&event(EventKind::StateLost, "n3", "n1", 300));
+    world.expect(Missed, Bad, "Yes: Channels have lost their history. All copies of 4 shards were lost 5 min ago. Subscribers received a gap.");
+}
+
+#[test]
+fn gaps_are_by_choice_only_if_the_configuration_explains_them() {
+    let mut world = World::new(3, 2);
+    world.gateway("g1").last_hour.late_resumes = 3;
+    world.expect(
+        Missed,
+        Good,
+        "Only by choice: 3 subscribers came back later than the history reaches, in the last hour.",
+    );
+    world.gateway("g2").last_hour.gaps_reset = 2;
+    world.gateway("g2").gap_in = Some(key("cursors"));
+    let gaps = "g2 announced 2 gaps in the last hour, for example in cursors.";
+    world.expect(
+        Missed,
+        Bad,
+        &format!("Yes: Subscribers have missed messages. {gaps}"),
+    );
+    world
+        .journal
+        .add_event(&event(EventKind::FailedOver, "n3", "n1", 60));
+    world.expect(Missed, Good, &format!("Only by choice: Channels with ack = \"owner\" were reset when their node failed. {gaps}"));
+    world.gateway("g1").last_hour.gaps_expired = 1;
+    world.expect(
+        Missed,
+        Bad,
+        "Yes: Subscribers have missed messages. g1 announced 1 gap in the last hour.",
+    );
+}
+
+#[test]
+fn a_silent_gateway_is_named() {
+    let mut world = World::new(3, 2);
+    world.members.gateways[0].heard_ms = 2_500;
+    world.expect(
+        Slow,
+        Bad,
+        "One gateway: No beats arrive from g1. Clients there receive nothing.",
+    );
+}
+
+#[test]
+fn slow_is_a_long_delay_that_stands_out_for_thirty_seconds() {
+    let headline = |first: [u32; 3], second: u32| {
+        let mut world = World::new(3, 2);
+        world.gateway("g1").delay_trend = first.map(|ms| ms * 1_000).into();
+        world.gateway("g2").delay_trend = vec![second * 1_000; 3];
+        world.headline()
+    };
+    assert_eq!(headline([38, 38, 38], 9), "g1 is slow.");
+    assert_eq!(headline([300, 300, 300], 300), "g1 and g2 are slow.");
+    for (first, second) in [([9, 38, 38], 9), ([38; 3], 20), ([24; 3], 1), ([38; 3], 0)] {
+        assert_eq!(headline(first, second), "Nothing needs attention.");
+    }
+    let mut world = World::new(3, 2);
+    world.node("n1").standby_trend = vec![1_000; 3];
+    world.node("n2").standby_trend = vec![60_000; 3];
+    world.expect(
+        Slow,
+        Bad,
+        "One node: Standbys confirm slowly. Publications of n2 wait up to 60 ms.",
+    );
+}
+
+#[test]
+fn a_slow_channel_is_explained_by_its_longest_stage() {
+    let mut world = World::new(3, 2);
+    world.node("n1").busy = vec![busy(key("ticker"), 12.0), busy(key("chat"), 500.0)];
+    world.node("n1").standby_mean_us = Some(1_000);
+    let timing = |writing_ms: u64, subscribers| {
+        let (mut timing, ms) = (Timing::default(), Duration::from_millis);
+        timing.arrive(ms(3));
+        timing.sweep(ms(4 + writing_ms), ms(writing_ms), subscribers);
+        timing
+    };
+    for second in 0..32 {
+        assert_eq!(world.states()[3], Good, "after {second} s");
+        world.gateway("g1").timings = vec![
+            (key("ticker"), timing(34, 40_000)),
+            (key("chat"), timing(1, 9)),
+        ];
+        world.gateway("g2").timings = vec![(key("ticker"), timing(5, 6_000))];
+        world.pass(1, "");
+    }
+    world.expect(
+        Slow,
+        Bad,
+        "One channel: ticker is slow. Deliveries take up to 38 ms.",
+    );
+    let of = |channel| ChannelFindings::of(&world.board, &key(channel), &"n1".parse().unwrap());
+    let ticker = of("ticker");
+    assert_eq!(ticker.say, "Slow for 30 s: crowded gateway");
+    let stages: Vec<_> = ticker.path.iter().map(|stage| stage.mean_us).collect();
+    assert_eq!(stages, [2_000, 1_000, 1_000, 34_000]);
+    assert_eq!(ticker.gateways["g2"].subscribers, Some(6_000));
+    assert_eq!(of("chat").say, "Hot: many publications");
+}
+
+#[test]
+fn numbers_and_names_are_readable() {
+    assert_eq!(
+        [1, 100, 1_234_567].map(shards),
+        ["1 shard", "100 shards", "1,234,567 shards"]
+    );
+    assert_eq!(
+        [420, 38_400, 1_240_000].map(duration),
+        ["0.4 ms", "38 ms", "1.2 s"]
+    );
+    assert_eq!(
+        list(&["a", "b", "c", "d", "e", "f"]),
+        "a, b, c, d and 2 more"
+    );
+    assert_eq!(ago(before(0), before(7_300)), "2 h ago");
+}

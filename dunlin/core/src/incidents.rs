@@ -1,0 +1,219 @@
+//! Groups the entries of a journal by their cause, and puts them into sentences.
+
+use std::time::Duration;
+
+use proto::inspection::EventKind;
+use serde::{Deserialize, Serialize};
+
+use crate::journal::{Entry, Happening};
+use crate::words::{duration, list, shards};
+
+/// An entry can continue an incident whose last step is at most this old.
+const CLOSE: Duration = Duration::from_secs(60);
+/// Most incidents that an entry is compared with.
+const OPEN_MAX: usize = 8;
+/// Most incidents in the list.
+const LISTED_MAX: usize = 100;
+
+/// Events with one cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Incident {
+    /// For links.
+    pub id: String,
+    /// Milliseconds since 1970.
+    pub at: u64,
+    pub kind: Kind,
+    /// What happened.
+    pub text: String,
+    /// What came of it.
+    pub more: String,
+    pub steps: Vec<Step>,
+    /// For a failure: when the last shard had a new owner, counted from the last beat.
+    pub served_after_ms: Option<u64>,
+    /// For a failure: when all shards had two copies again.
+    pub protected_after_ms: Option<u64>,
+}
+
+/// For filters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    Failure,
+    Action,
+    Change,
+}
+
+/// One step of an incident.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    pub after_ms: u64,
+    pub text: String,
+}
+
+/// The incidents of a journal, the latest first.
+pub fn tell(journal: &[Entry]) -> Vec<Incident> {
+    let mut groups: Vec<Vec<&Entry>> = Vec::new();
+    for entry in journal {
+        let mut open = groups.iter_mut().rev().take(OPEN_MAX);
+        match open.find(|group| continues(group, entry)) {
+            Some(group) => group.push(entry),
+            None => groups.push(vec![entry]),
+        }
+    }
+    groups
+        .iter()
+        .rev()
+        .take(LISTED_MAX)
+        .map(|group| incident(group))
+        .collect()
+}
+
+fn is_death(entry: &Entry) -> bool {
+    entry.is_failure() || matches!(entry.what, Happening::LastBeat(_))
+}
+
+/// Whether an entry has the same cause as a group.
+fn continues(group: &[&Entry], entry: &Entry) -> bool {
+    let (first, last) = (group[0], group[group.len() - 1]);
+    let is_unhealed = is_death(first) && last.what != Happening::Protected;
+    let is_close = entry.at.since(last.at) <= CLOSE;
+    let is_same = first.subject() == entry.subject();
+    let is_action = matches!(first.what, Happening::Acted { .. });
+    match &entry.what {
+        Happening::Protected => is_unhealed,
+        Happening::Bus { connected, .. } => {
+            *connected
+                && is_same
+                && matches!(
+                    last.what,
+                    Happening::Bus {
+                        connected: false,
+                        ..
+                    }
+                )
+        }
+        Happening::Leader(_) => last.what == Happening::Leader(None) || is_unhealed && is_close,
+        Happening::GatewayGone(_) => is_action && is_same,
+        Happening::LastBeat(_) | Happening::Acted { .. } => false,
+        Happening::Cluster { .. } if !is_close => false,
+        Happening::Cluster { kind, .. } => match kind {
+            EventKind::Started | EventKind::OffBus => false,
+            EventKind::FailedOver | EventKind::StateLost => is_unhealed && is_same,
+            EventKind::Drains | EventKind::Removed => is_action && is_same,
+            EventKind::OnBus => first.is(EventKind::OffBus) && is_same,
+            EventKind::Restored => first.is(EventKind::Started) && is_same,
+            EventKind::Assigned => first.is(EventKind::Assigned),
+            EventKind::Moved => {
+                first.is(EventKind::Moved)
+                    || !is_death(first) && (is_same || first.subject() == entry.receiver())
+            }
+        },
+    }
+}
+
+fn incident(group: &[&Entry]) -> Incident {
+    let first = group[0];
+    let after_ms = |entry: &Entry| entry.at.since(first.at).as_millis() as u64;
+    let is_one_step = |this: &&Entry, next: &&Entry| matches!(this.what, Happening::Cluster { kind, shards: 1.., .. } if next.is(kind));
+    let steps = group.chunk_by(is_one_step).map(|entries| Step {
+        after_ms: after_ms(entries[entries.len() - 1]),
+        text: sentence(entries),
+    });
+    let steps: Vec<Step> = steps.collect();
+    let mut incident = Incident {
+        id: format!("{}-{}", first.at.0, first.subject()),
+        at: first.at.0 / 1_000,
+        kind: match first.what {
+            Happening::Acted { .. } => Kind::Action,
+            Happening::Leader(None)
+            | Happening::Bus {
+                connected: false, ..
+            } => Kind::Failure,
+            _ if is_death(first) || first.is(EventKind::OffBus) => Kind::Failure,
+            _ => Kind::Change,
+        },
+        text: steps[0].text.clone(),
+        more: steps[1..]
+            .last()
+            .map(|step| step.text.clone())
+            .unwrap_or_default(),
+        steps,
+        served_after_ms: None,
+        protected_after_ms: None,
+    };
+    if is_death(first) {
+        let last = |wanted: fn(&Entry) -> bool| {
+            group
+                .iter()
+                .copied()
+                .rfind(|entry| wanted(entry))
+                .map(after_ms)
+        };
+        incident.served_after_ms = last(Entry::is_failure).filter(|_| !first.is_failure());
+        incident.protected_after_ms = last(|entry| entry.what == Happening::Protected);
+        incident.text = format!("{} failed.", first.subject());
+        let outcomes = [EventKind::FailedOver, EventKind::StateLost].map(|kind| {
+            let entries: Vec<_> = group
+                .iter()
+                .copied()
+                .filter(|entry| entry.is(kind))
+                .collect();
+            (!entries.is_empty()).then(|| sentence(&entries))
+        });
+        let away = incident
+            .served_after_ms
+            .map(|ms| format!("The failover took {}.", duration(ms * 1_000)));
+        incident.more = outcomes
+            .into_iter()
+            .flatten()
+            .chain(away)
+            .collect::<Vec<_>>()
+            .join(" ");
+    }
+    incident
+}
+
+/// One sentence for entries of one kind.
+fn sentence(entries: &[&Entry]) -> String {
+    let subject = entries[0].subject();
+    let mut to: Vec<_> = entries.iter().map(|entry| entry.receiver()).collect();
+    to.sort_unstable();
+    to.dedup();
+    let (to, number) = (
+        list(&to),
+        shards(entries.iter().map(|entry| entry.shards()).sum()),
+    );
+    match &entries[0].what {
+        Happening::LastBeat(_) => format!("The last beat of {subject} arrived."),
+        Happening::Leader(Some(node)) => format!("{node} became the leader."),
+        Happening::Leader(None) => "The nodes lost their leader.".into(),
+        Happening::Protected => "All shards have two copies again.".into(),
+        Happening::GatewayGone(_) => format!("Gateway {subject} stopped or fell silent."),
+        Happening::Bus {
+            connected: false, ..
+        } => format!("{subject} lost its connection to NATS."),
+        Happening::Bus {
+            connected: true, ..
+        } => format!("{subject} is connected to NATS again."),
+        Happening::Acted { by, did, .. } => format!("{by} {did}."),
+        Happening::Cluster { kind, .. } => match kind {
+            EventKind::Started => format!("{to} started."),
+            EventKind::Drains => format!("{subject} began to give its shards away."),
+            EventKind::OffBus => {
+                format!("Gateways cannot reach {subject}, so it gives its shards away.")
+            }
+            EventKind::OnBus => format!("Gateways can reach {to} again."),
+            EventKind::Removed => format!("{subject} was removed from the cluster."),
+            EventKind::Assigned => format!("{to} received the first {number}."),
+            EventKind::Moved => format!("{number} moved to {to}."),
+            EventKind::FailedOver => format!("{to} took over {number}."),
+            EventKind::StateLost => {
+                format!("All copies of {number} were lost; subscribers received a gap.")
+            }
+            EventKind::Restored => format!("{to} restored {number} from disk."),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,322 @@
+//! What has happened in a cluster, as one process has seen it. A node stores its journal in
+//! its data directory, as one line of JSON for each entry.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use proto::id::{GatewayId, NodeId, NodeRef};
+use proto::inspection::{EventInfo, EventKind};
+use proto::time::UnixTime;
+use serde::{Deserialize, Serialize};
+
+/// Most entries. The oldest are dropped.
+pub const ENTRIES_MAX: usize = 1_000;
+/// Moves between the same nodes are one entry if they are this close.
+const TOGETHER: Duration = Duration::from_secs(10);
+/// A node that was silent for less has not failed by its silence.
+const SILENT: Duration = Duration::from_millis(250);
+
+/// One event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub at: UnixTime,
+    pub what: Happening,
+}
+
+/// What an entry records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Happening {
+    /// A change of members or owners.
+    Cluster {
+        kind: EventKind,
+        from: Option<NodeRef>,
+        to: Option<NodeRef>,
+        shards: u32,
+    },
+    /// The last beat of a node before its failover.
+    LastBeat(NodeId),
+    /// Another node leads, or none.
+    Leader(Option<NodeId>),
+    /// After a failure, all shards have two copies again.
+    Protected,
+    /// A gateway has stopped, or was declared dead.
+    GatewayGone(GatewayId),
+    /// The recording node has lost the bus, or has it again.
+    Bus { node: NodeId, connected: bool },
+    /// The token `by` did something: "drained n3". `subject` is the process that it affects.
+    Acted {
+        by: String,
+        did: String,
+        subject: String,
+    },
+}
+
+impl From<&EventInfo> for Entry {
+    fn from(event: &EventInfo) -> Self {
+        let EventInfo {
+            at,
+            kind,
+            from,
+            to,
+            shards,
+            ..
+        } = event.clone();
+        let what = Happening::Cluster {
+            kind,
+            from,
+            to,
+            shards,
+        };
+        Self { at, what }
+    }
+}
+
+impl Entry {
+    /// The start of a node.
+    pub fn started(at: UnixTime, node: NodeRef) -> Self {
+        let what = Happening::Cluster {
+            kind: EventKind::Started,
+            from: None,
+            to: Some(node),
+            shards: 0,
+        };
+        Self { at, what }
+    }
+
+    pub(crate) fn is(&self, wanted: EventKind) -> bool {
+        matches!(self.what, Happening::Cluster { kind, .. } if kind == wanted)
+    }
+
+    pub(crate) fn is_failure(&self) -> bool {
+        self.is(EventKind::FailedOver) || self.is(EventKind::StateLost)
+    }
+
+    pub(crate) fn shards(&self) -> usize {
+        match self.what {
+            Happening::Cluster { shards, .. } => shards as usize,
+            _ => 0,
+        }
+    }
+
+    /// The process that the entry is about; for shards, their previous owner.
+    pub(crate) fn subject(&self) -> &str {
+        match &self.what {
+            Happening::Cluster {
+                from: Some(from), ..
+            } => from.id.as_str(),
+            Happening::Cluster { .. } => self.receiver(),
+            Happening::LastBeat(node) | Happening::Bus { node, .. } => node.as_str(),
+            Happening::GatewayGone(gateway) => gateway.as_str(),
+            Happening::Acted { subject, .. } => subject,
+            Happening::Leader(_) | Happening::Protected => "",
+        }
+    }
+
+    /// The new owner of shards.
+    pub(crate) fn receiver(&self) -> &str {
+        match &self.what {
+            Happening::Cluster { to: Some(to), .. } => to.id.as_str(),
+            _ => "",
+        }
+    }
+}
+
+/// The latest entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Journal(Vec<Entry>);
+
+impl Journal {
+    /// The oldest first.
+    pub fn entries(&self) -> &[Entry] {
+        &self.0
+    }
+
+    /// Adds an entry at the place of its time, unless it is there.
+    pub fn add(&mut self, entry: Entry) {
+        // An incarnation starts once, although each node notices it at another time.
+        let is_same = |other: &Entry| {
+            other.what == entry.what && (other.at == entry.at || entry.is(EventKind::Started))
+        };
+        if !self.0.iter().any(is_same) {
+            let place = self.0.partition_point(|other| other.at <= entry.at);
+            self.0.insert(place, entry);
+            self.0.drain(..self.0.len().saturating_sub(ENTRIES_MAX));
+        }
+    }
+
+    /// Adds an event. Shards move a few at a time, which would soon displace all else.
+    pub fn add_event(&mut self, event: &EventInfo) {
+        let mut entry = Entry::from(event);
+        let continued = self.0.iter().rposition(|other| {
+            entry.is(EventKind::Moved)
+                && other.is(EventKind::Moved)
+                && (other.subject(), other.receiver()) == (entry.subject(), entry.receiver())
+                && entry.at.since(other.at) < TOGETHER
+        });
+        if let (Some(place), Happening::Cluster { shards, .. }) = (continued, &mut entry.what) {
+            *shards = shards.saturating_add(self.0.remove(place).shards() as u32);
+        }
+        self.add(entry);
+    }
+
+    /// The text of the file.
+    pub fn encode(&self) -> String {
+        let lines = self
+            .0
+            .iter()
+            .filter_map(|entry| serde_json::to_string(entry).ok());
+        lines.map(|line| line + "\n").collect()
+    }
+
+    /// Reads a file. Also returns the number of lines that are damaged, or of a later release.
+    pub fn decode(text: &str) -> (Self, usize) {
+        let (mut journal, mut skipped) = (Self::default(), 0);
+        for line in text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .filter(|line| !line.trim().is_empty())
+        {
+            match serde_json::from_str(line) {
+                Ok(entry) => journal.add(entry),
+                Err(_) => skipped += 1,
+            }
+        }
+        (journal, skipped)
+    }
+}
+
+/// The state of the cluster, for a [`Recorder`].
+#[derive(Debug)]
+pub struct Observation<'a> {
+    /// Since the node has started, the oldest first.
+    pub events: &'a VecDeque<EventInfo>,
+    pub leader: Option<NodeId>,
+    /// The number of shards without a standby.
+    pub one_copy: usize,
+    /// Since the last observation.
+    pub gateways_gone: Vec<GatewayId>,
+    pub has_bus: bool,
+}
+
+/// Writes the differences between the observations of a node into its journal.
+#[derive(Debug)]
+pub struct Recorder {
+    me: NodeId,
+    last_event: Option<EventInfo>,
+    /// The leader and the bus at the last observation.
+    last: Option<(Option<NodeId>, bool)>,
+    /// The nodes that have failed since the cluster was last protected.
+    failed: Vec<NodeRef>,
+}
+
+impl Recorder {
+    /// For the node with this name.
+    pub fn new(me: NodeId) -> Self {
+        Self {
+            me,
+            last_event: None,
+            last: None,
+            failed: Vec::new(),
+        }
+    }
+
+    /// Returns whether anything was recorded. `silence` is the time since a node's last beat.
+    pub fn observe(
+        &mut self,
+        now: UnixTime,
+        seen: Observation<'_>,
+        silence: impl Fn(&NodeRef) -> Option<Duration>,
+        journal: &mut Journal,
+    ) -> bool {
+        let mut news: Vec<_> = seen
+            .gateways_gone
+            .into_iter()
+            .map(Happening::GatewayGone)
+            .collect();
+        if let Some((leader, had_bus)) = self.last.replace((seen.leader.clone(), seen.has_bus)) {
+            if leader != seen.leader {
+                news.push(Happening::Leader(seen.leader));
+            }
+            if had_bus != seen.has_bus {
+                news.push(Happening::Bus {
+                    node: self.me.clone(),
+                    connected: seen.has_bus,
+                });
+            }
+        }
+        let known = seen
+            .events
+            .iter()
+            .rposition(|event| Some(event) == self.last_event.as_ref());
+        let events = seen.events.range(known.map_or(0, |known| known + 1)..);
+        let has_events = events.len() > 0;
+        for event in events {
+            if let Some(node) = event
+                .from
+                .as_ref()
+                .filter(|_| Entry::from(event).is_failure())
+                && !self.failed.contains(node)
+            {
+                self.failed.push(node.clone());
+                if let Some(silence) = silence(node).filter(|silence| *silence >= SILENT) {
+                    let at = UnixTime(now.0.saturating_sub(silence.as_micros() as u64));
+                    journal.add(Entry {
+                        at,
+                        what: Happening::LastBeat(node.id.clone()),
+                    });
+                }
+            }
+            journal.add_event(event);
+        }
+        self.last_event = seen.events.back().cloned();
+        if seen.one_copy == 0 && !self.failed.is_empty() {
+            self.failed.clear();
+            news.push(Happening::Protected);
+        }
+        let has_news = !news.is_empty();
+        for what in news {
+            journal.add(Entry { at: now, what });
+        }
+        has_events || has_news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every later release has to read these lines.
+    const STORED: &str = r#"{"at":1,"what":{"last_beat":"c"}}
+{"at":2,"what":{"leader":null}}
+{"at":3,"what":{"cluster":{"kind":"failed_over","from":{"id":"c","incarnation":4},"to":{"id":"a","incarnation":2},"shards":7}}}
+{"at":4,"what":"protected"}
+{"at":5,"what":{"gateway_gone":"g"}}
+{"at":6,"what":{"bus":{"node":"a","connected":false}}}
+{"at":7,"what":{"acted":{"by":"on-call","did":"drained b","subject":"b"}}}
+"#;
+
+    #[test]
+    fn the_stored_form_is_fixed_and_a_damaged_line_costs_one_entry() {
+        let (journal, skipped) = Journal::decode(STORED);
+        assert_eq!((journal.encode().as_str(), skipped), (STORED, 0));
+        let edited = format!(
+            "\u{feff}{}\r\n{{\"at\":8,\"wh",
+            STORED.replace('\n', "\r\n")
+        );
+        assert_eq!(Journal::decode(&edited), (journal, 1));
+    }
+
+    #[test]
+    fn entries_are_kept_once_in_order_and_the_oldest_are_dropped() {
+        let mut journal = Journal::default();
+        for at in (0..1_100).rev().chain(0..1_100) {
+            journal.add(Entry {
+                at: UnixTime(at),
+                what: Happening::Protected,
+            });
+        }
+        let times: Vec<_> = journal.entries().iter().map(|entry| entry.at.0).collect();
+        assert_eq!(times, (100..1_100).collect::<Vec<_>>());
+    }
+}

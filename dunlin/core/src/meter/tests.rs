@@ -1,0 +1,87 @@
+use super::*;
+use crate::world::key;
+
+fn second(second: u64) -> Timestamp {
+    Timestamp(second * 1_000)
+}
+
+#[test]
+fn rates_and_delays_cover_ten_seconds_and_trends_a_quarter_of_an_hour() {
+    let mut meter = GatewayMeter::default();
+    for at in 0..=1_000_u64 {
+        // All deliveries are fast, except in the last ten seconds.
+        let (all, fast) = (100 * at, 100 * at.min(990));
+        let delay = Durations {
+            buckets: vec![(0.001, fast), (0.101, all)],
+            count: all,
+            seconds: 0.0,
+        };
+        let totals = GatewayTotals {
+            clients: at as u32,
+            delivered: all,
+            delay,
+            ..GatewayTotals::default()
+        };
+        meter.measure(second(at), &totals);
+    }
+    let vitals = meter.vitals;
+    assert_eq!(
+        (vitals.delivered_per_s, vitals.delay_p99_us),
+        (100.0, Some(100_000))
+    );
+    assert_eq!(vitals.delay_trend[88..], [990, 100_000]);
+    assert_eq!(vitals.clients_trend[..2], [110, 120]);
+}
+
+#[test]
+fn a_gap_is_reported_for_an_hour() {
+    let mut meter = GatewayMeter::default();
+    let mut totals = GatewayTotals::default();
+    let mut reported = Vec::new();
+    for at in 0..4_000 {
+        totals.troubles.gaps_expired = u32::from(at >= 3);
+        meter.measure(second(at), &totals);
+        if meter.vitals.last_hour.gaps_expired == 1 {
+            reported.push(at);
+        }
+    }
+    assert_eq!(reported, (3..3_610).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_load_of_a_shard_is_one_digit() {
+    let mut meter = NodeMeter::default();
+    let shards = |totals: [u64; 3]| {
+        [1, 3, 9]
+            .map(ShardId)
+            .into_iter()
+            .zip(totals)
+            .collect::<Vec<_>>()
+    };
+    meter.measure_shards(second(0), &shards([50, 0, 7]));
+    meter.measure_shards(second(10), &shards([51, 1_000, 7]));
+    assert_eq!(meter.vitals.loads, "010a");
+}
+
+#[test]
+fn a_request_expires_and_each_dashboard_gets_its_first_channels() {
+    let mut demand = Demand::default();
+    assert!(!demand.is_watched(second(0)));
+    for viewer in ["a", "z"] {
+        let channels = (0..100).map(|n| key(&format!("{viewer}{n}"))).collect();
+        demand.add(
+            second(1),
+            Watch {
+                first: false,
+                channels,
+            },
+        );
+    }
+    let channels = demand.channels(second(3));
+    assert_eq!(
+        (channels.len(), &channels[..2]),
+        (TRACED_MAX, &[key("a0"), key("z0")][..])
+    );
+    assert!(demand.is_watched(second(3)) && !demand.is_watched(second(4)));
+    assert_eq!(demand.channels(second(4)), []);
+}

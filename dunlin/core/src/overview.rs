@@ -1,0 +1,329 @@
+//! The state of the cluster as the dashboard and `dunlin top` read it. Rows are members of
+//! objects, so that a [patch](crate::patch) has only the figures that have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::id::{AppId, NodeId};
+use proto::inspection::{BusyChannel, GatewayInfo, NodeInfo};
+use serde::{Deserialize, Serialize};
+
+use crate::board::{Board, Heard, Trace, combine};
+use crate::findings::{Findings, slow};
+use crate::incidents::{self, Incident};
+use crate::messages::{Process, Trend, Troubles};
+use crate::seen::{Members, Seen, drains, is_off_bus};
+use crate::{channel, words};
+
+/// See the [module](self).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Overview {
+    /// Milliseconds since 1970.
+    pub at: u64,
+    pub seen_by: String,
+    pub findings: Findings,
+    pub nodes: BTreeMap<String, NodeRow>,
+    pub gateways: BTreeMap<String, GatewayRow>,
+    pub shards: Shards,
+    pub hot: BTreeMap<String, ChannelRow>,
+    pub events: Vec<Incident>,
+    pub apps: BTreeSet<AppId>,
+    pub published_per_s: Figure,
+    pub one_copy: Figure,
+    pub clients: Figure,
+    /// The 99th percentile at the slowest gateway.
+    pub delay_us: Figure,
+}
+
+/// A figure of the whole cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Figure {
+    pub now: Option<u64>,
+    pub trend: Trend,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NodeRow {
+    /// What needs attention; empty if nothing does.
+    pub note: String,
+    pub responds: bool,
+    pub can_own: bool,
+    pub role: String,
+    pub zone: String,
+    pub address: String,
+    pub version: String,
+    pub shards: u32,
+    /// The age of the following figures, if they are old.
+    pub age_s: Option<u64>,
+    pub process: Option<Process>,
+    pub published_per_s: Option<f64>,
+    pub standby_us: Option<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GatewayRow {
+    /// What needs attention; empty if nothing does.
+    pub note: String,
+    pub clients: u32,
+    /// The age of the following figures, if they are old.
+    pub age_s: Option<u64>,
+    pub process: Option<Process>,
+    pub delivered_per_s: Option<f64>,
+    pub delay_us: Option<u32>,
+    pub waiting_bytes: Option<u64>,
+    pub last_hour: Option<Troubles>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ChannelRow {
+    /// Slow channels come first, then the others by load.
+    pub rank: usize,
+    pub app: String,
+    pub channel: String,
+    /// The channel of a user, whose name is left out.
+    pub is_hidden: bool,
+    pub node: String,
+    pub published_per_s: f64,
+    pub subscribers: Option<u64>,
+    /// The mean at the slowest gateway.
+    pub delay_us: Option<u32>,
+    pub is_slow: bool,
+    pub why: String,
+}
+
+/// All shards, by number.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Shards {
+    pub version: u64,
+    /// `owners` and `standbys` are places in this list.
+    pub nodes: Vec<NodeId>,
+    pub owners: Vec<Option<usize>>,
+    /// Empty if nothing is replicated.
+    pub standbys: Vec<Option<usize>>,
+    /// A digit for each shard, from 0 (no publications) to 4 (the busiest).
+    pub loads: String,
+    pub moves: BTreeMap<u16, NodeId>,
+    pub pins: BTreeMap<u16, NodeId>,
+}
+
+impl Overview {
+    /// Everything that a process knows.
+    pub fn of(seen: &Seen<'_>) -> Self {
+        let (board, members) = (seen.board, seen.members.ok());
+        let (slow_nodes, slow_gateways) = (slow::nodes(seen).0, slow::gateways(seen).0);
+        let nodes = members.into_iter().flat_map(|members| &members.nodes);
+        let gateways = members.into_iter().flat_map(|members| &members.gateways);
+        let gateways: BTreeMap<_, _> = gateways
+            .map(|it| (it.name.to_string(), gateway(seen, it, &slow_gateways)))
+            .collect();
+        let delays = board
+            .gateways
+            .values()
+            .filter_map(|heard| heard.fresh()?.delay_p99_us);
+        Self {
+            at: seen.now.0 / 1_000,
+            seen_by: seen.by.into(),
+            findings: Findings::of(seen),
+            nodes: nodes.map(|it| (it.name.to_string(), node(seen, it, &slow_nodes))).collect(),
+            shards: members.map(|members| shards(board, members)).unwrap_or_default(),
+            hot: hot(board),
+            events: incidents::tell(seen.journal),
+            apps: board.gateways.values().flat_map(|heard| heard.vitals.apps.clone()).collect(),
+            published_per_s: Figure {
+                now: board.published_per_s().map(|rate| rate.ceil() as u64),
+trend: combine(&board.nodes, |it| &it.published_trend, u32::saturating_add),
+            },
+            one_copy: Figure {
+                now: members.map(|it| if it.standbys.is_empty() { it.map.rows.len() } else { it.one_copy() } as u64),
+                trend: combine(&board.nodes, |it| &it.one_copy_trend, u32::max),
+            },
+            clients: Figure {
+                now: members.filter(|_| seen.has_bus).map(|_| gateways.values().map(|row| u64::from(row.clients)).sum()),
+                trend: combine(&board.gateways, |it| &it.clients_trend, u32::saturating_add),
+            },
+            delay_us: Figure {
+                now: delays.max().map(u64::from),
+                trend: combine(&board.gateways, |it| &it.delay_trend, u32::max),
+            },
+            gateways,
+        }
+    }
+}
+
+/// With one decimal below ten.
+fn rounded(rate: f64) -> f64 {
+    if rate < 10.0 {
+        (rate * 10.0).round() / 10.0
+    } else {
+        rate.round()
+    }
+}
+
+fn age_s<T>(heard: &Heard<T>) -> Option<u64> {
+    heard.fresh().is_none().then_some(heard.age.as_secs())
+}
+
+/// The first note that applies.
+fn note<const N: usize>(notes: [(bool, &str); N]) -> String {
+    let first = notes.into_iter().find(|(applies, _)| *applies);
+    first.map(|(_, note)| note.to_owned()).unwrap_or_default()
+}
+
+fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
+    let responds = seen.responds(info);
+    let heard = seen.board.nodes.get(&info.name);
+    let vitals = heard.map(|heard| &heard.vitals);
+    let role = info.role.split(',').next().unwrap_or_default();
+    NodeRow {
+        note: note([
+            (!responds, "does not respond"),
+            (is_off_bus(info), "has lost NATS"),
+            (
+                drains(info),
+                if info.shards > 0 {
+                    "is draining"
+                } else {
+                    "is drained"
+                },
+            ),
+            (
+                heard.and_then(Heard::fresh).is_some_and(|it| it.is_paused),
+                "waits for a lease",
+            ),
+            (slow.contains(&info.name.as_str()), "has slow standbys"),
+        ]),
+        responds,
+        can_own: seen.can_own(info),
+        role: if info.witness {
+            format!("{role}, witness")
+        } else {
+            role.into()
+        },
+        zone: info.zone.clone(),
+        address: info.address.clone(),
+        version: info.version.clone(),
+        shards: info.shards,
+        age_s: heard.and_then(age_s),
+        process: vitals.map(|it| it.process.clone()),
+        published_per_s: vitals.map(|it| rounded(it.published_per_s.into())),
+        standby_us: vitals.and_then(|it| it.standby_p99_us),
+    }
+}
+
+fn gateway(seen: &Seen<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
+    let heard = seen.board.gateways.get(&info.name);
+    let vitals = heard.map(|heard| &heard.vitals);
+    GatewayRow {
+        note: note([
+            (info.heard_ms >= slow::SILENT_MS, "is silent"),
+            (vitals.is_some_and(|it| it.drains), "is draining"),
+            (slow.contains(&info.name.as_str()), "is slow"),
+        ]),
+        clients: heard
+            .and_then(Heard::fresh)
+            .map_or(info.connections, |it| it.clients),
+        age_s: heard.and_then(age_s),
+        process: vitals.map(|it| it.process.clone()),
+        delivered_per_s: vitals.map(|it| rounded(it.delivered_per_s.into())),
+        delay_us: vitals.and_then(|it| it.delay_p99_us),
+        waiting_bytes: vitals.map(|it| it.waiting_bytes),
+        last_hour: vitals.map(|it| it.last_hour),
+    }
+}
+
+fn hot(board: &Board) -> BTreeMap<String, ChannelRow> {
+    let is_slow = |busy: &BusyChannel| {
+        board
+            .traces
+            .get(&busy.key)
+            .is_some_and(|it| it.slowness.is_slow())
+    };
+    let mut busy = board.busy();
+    busy.sort_by_key(|(_, busy)| !is_slow(busy));
+    let rows = busy.into_iter().enumerate().map(|(rank, (owner, busy))| {
+        let trace = board.traces.get(&busy.key);
+        let measured = trace.into_iter().flat_map(|trace| trace.gateways.values());
+        let measured = measured
+            .filter_map(channel::subscribers)
+            .reduce(u64::saturating_add);
+        let row = ChannelRow {
+            rank,
+            app: busy.key.app.to_string(),
+            channel: words::channel(&busy.key).into(),
+            is_hidden: busy.key.channel.user().is_some(),
+            node: owner.to_string(),
+            published_per_s: rounded(busy.publications_per_s),
+            subscribers: busy.subscribers.map(u64::from).or(measured),
+            delay_us: trace.and_then(Trace::delay_us),
+            is_slow: is_slow(busy),
+            why: channel::reason(board, owner, busy).into(),
+        };
+        let id = if row.is_hidden {
+            rank as u64
+        } else {
+            busy.key.fingerprint()
+        };
+        (format!("{id:x}"), row)
+    });
+    rows.collect()
+}
+
+fn shards(board: &Board, members: &Members) -> Shards {
+    let nodes: Vec<_> = members.nodes.iter().map(|node| node.name.clone()).collect();
+    let places: BTreeMap<_, _> = nodes.iter().zip(0..).collect();
+    let count = usize::from(members.map.sharding.count);
+    let (mut owners, mut levels) = (vec![None; count], vec![0; count]);
+    for (shard, row) in &members.map.rows {
+        let number = usize::from(shard.0);
+        if let Some(owner) = members.map.owner(row).filter(|_| number < count) {
+            owners[number] = places.get(&owner.id).copied();
+            let digit = board
+                .nodes
+                .get(&owner.id)
+                .and_then(|heard| heard.vitals.loads.as_bytes().get(number));
+            levels[number] = digit
+                .and_then(|digit| char::from(*digit).to_digit(36))
+                .unwrap_or(0);
+        }
+    }
+    let mut standbys = vec![
+        None;
+        if members.standbys.is_empty() {
+            0
+        } else {
+            count
+        }
+    ];
+    let mut moves = BTreeMap::new();
+    for known in &members.standbys {
+        if let Some(standby) = standbys.get_mut(usize::from(known.shard.0)) {
+            *standby = known
+                .in_sync
+                .first()
+                .and_then(|node| places.get(node))
+                .copied();
+        }
+        moves.extend(known.moves_to.clone().map(|node| (known.shard.0, node)));
+    }
+    // Each step is a quarter of the one above, so that equal loads look equal.
+    let highest = levels.iter().copied().max().unwrap_or(0);
+    let step = |level: &u32| match level {
+        0 => '0',
+        level => ['4', '3', '2', '1'][((highest - level) / 2).min(3) as usize],
+    };
+    Shards {
+        version: members.map.version,
+        owners,
+        standbys,
+        loads: levels.iter().map(step).collect(),
+        moves,
+        pins: members
+            .pins
+            .iter()
+            .map(|(shard, node)| (shard.0, node.clone()))
+            .collect(),
+        nodes,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,118 @@
+//! Everything that a process knows about its cluster at one moment.
+
+use proto::id::NodeId;
+use proto::inspection::{EventKind, GatewayInfo, NodeInfo, StandbyInfo};
+use proto::shard::{MapUpdate, ShardId};
+use proto::time::UnixTime;
+
+use crate::board::Board;
+use crate::journal::{Entry, Happening};
+
+/// The answers of one node about the cluster.
+#[derive(Debug, Clone)]
+pub struct Members {
+    pub nodes: Vec<NodeInfo>,
+    pub gateways: Vec<GatewayInfo>,
+    pub map: MapUpdate,
+    /// Empty if the only node runs without a cluster.
+    pub standbys: Vec<StandbyInfo>,
+    pub pins: Vec<(ShardId, NodeId)>,
+}
+
+/// See the [module](self).
+#[derive(Debug, Clone, Copy)]
+pub struct Seen<'a> {
+    pub now: UnixTime,
+    /// The name of this process.
+    pub by: &'a str,
+    /// Whether this process is connected to the bus.
+    pub has_bus: bool,
+    /// `Err`: why no node has answered.
+    pub members: Result<&'a Members, &'a str>,
+    /// The oldest first.
+    pub journal: &'a [Entry],
+    pub board: &'a Board,
+}
+
+impl Seen<'_> {
+    /// Whether a node is alive. A failover shows a death some seconds before gossip does.
+    pub(crate) fn responds(&self, node: &NodeInfo) -> bool {
+        let is_its_failure = |entry: &Entry| match &entry.what {
+            Happening::Cluster {
+                kind: EventKind::FailedOver,
+                from: Some(from),
+                ..
+            } => from.id == node.name && Some(from.incarnation) == node.incarnation,
+            _ => false,
+        };
+        let has_failed = node.shards == 0
+            && node.name.as_str() != self.by
+            && self.board.node(&node.name).is_none()
+            && self.journal.iter().any(is_its_failure);
+        node.gossip != "down" && !has_failed
+    }
+
+    /// Whether a node can own shards, or be their standby.
+    pub(crate) fn can_own(&self, node: &NodeInfo) -> bool {
+        self.responds(node) && !node.witness && !drains(node) && !is_off_bus(node)
+    }
+
+    /// The nodes that do not respond.
+    pub(crate) fn silent<'m>(&self, members: &'m Members) -> Vec<&'m str> {
+        members.names(|node| !self.responds(node))
+    }
+
+    /// The gateways without current vitals.
+    pub(crate) fn unheard_gateways<'m>(&self, members: &'m Members) -> Vec<&'m str> {
+        let names = members.gateways.iter().map(|gateway| &gateway.name);
+        let unheard = names.filter(|name| self.board.gateway(name).is_none());
+        unheard.map(|name| name.as_str()).collect()
+    }
+
+    /// The living processes without current vitals.
+    pub fn unheard(&self) -> Vec<&str> {
+        let Ok(members) = self.members else {
+            return Vec::new();
+        };
+        let mut names =
+            members.names(|node| self.responds(node) && self.board.node(&node.name).is_none());
+        names.extend(self.unheard_gateways(members));
+        names
+    }
+}
+
+impl Members {
+    pub(crate) fn names(&self, filter: impl Fn(&NodeInfo) -> bool) -> Vec<&str> {
+        let nodes = self.nodes.iter().filter(|node| filter(node));
+        nodes.map(|node| node.name.as_str()).collect()
+    }
+
+    /// The number of shards without a standby.
+    pub(crate) fn one_copy(&self) -> usize {
+        self.standbys
+            .iter()
+            .filter(|shard| shard.in_sync.is_empty())
+            .count()
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        self.nodes.iter().any(leads)
+    }
+}
+
+/// Whether a node is the leader.
+pub fn leads(node: &NodeInfo) -> bool {
+    node.role.starts_with("leader")
+}
+
+pub(crate) fn votes(node: &NodeInfo) -> bool {
+    !node.role.starts_with("learner")
+}
+
+pub(crate) fn drains(node: &NodeInfo) -> bool {
+    node.role.contains("drains")
+}
+
+pub(crate) fn is_off_bus(node: &NodeInfo) -> bool {
+    node.role.contains("off the bus")
+}

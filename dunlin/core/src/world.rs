@@ -1,0 +1,198 @@
+//! A healthy cluster for tests, with the nodes n1, n2, … and the gateways g1, g2, ….
+
+use proto::channel::ChannelKey;
+use proto::id::{ClusterUuid, Incarnation, NodeRef};
+use proto::inspection::{
+    BusyChannel, EventInfo, EventKind, GatewayInfo, HotReason, NodeInfo, StandbyInfo,
+};
+use proto::shard::{Fence, MapUpdate, Row, ShardId, Sharding};
+use proto::time::{Timestamp, UnixTime};
+
+use crate::board::Board;
+use crate::journal::Journal;
+use crate::messages::{GatewayVitals, NodeVitals, Report};
+use crate::seen::{Members, Seen};
+
+pub(crate) fn before(secs: u64) -> UnixTime {
+    UnixTime((1_800_000_000 - secs) * 1_000_000)
+}
+
+pub(crate) fn key(channel: &str) -> ChannelKey {
+    ChannelKey {
+        app: "app".parse().unwrap(),
+        channel: channel.parse().unwrap(),
+    }
+}
+
+fn node(name: &str) -> Option<NodeRef> {
+    Some(NodeRef {
+        id: name.parse().ok()?,
+        incarnation: Incarnation(1),
+    })
+}
+
+/// An event of four shards. An empty name is no node.
+pub(crate) fn event(kind: EventKind, from: &str, to: &str, secs: u64) -> EventInfo {
+    EventInfo {
+        at: before(secs),
+        version: 1,
+        kind,
+        from: node(from),
+        to: node(to),
+        shards: 4,
+    }
+}
+
+pub(crate) fn busy(key: ChannelKey, per_s: f64) -> BusyChannel {
+    BusyChannel {
+        key,
+        shard: ShardId(0),
+        publications_per_s: per_s,
+        gateways: 2,
+        subscribers: None,
+        bytes_mean: 100,
+        is_shared: false,
+        load_per_s: 3.0 * per_s,
+        load_ratio: 0.5,
+        reason: Some(HotReason::Publications),
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) members: Members,
+    pub(crate) journal: Journal,
+    pub(crate) board: Board,
+    pub(crate) has_bus: bool,
+    now: Timestamp,
+}
+
+impl World {
+    pub(crate) fn new(nodes: u16, gateways: u16) -> Self {
+        Self::with_shards(nodes, gateways, 12)
+    }
+
+    /// The shards belong to the nodes in turn.
+    pub(crate) fn with_shards(nodes: u16, gateways: u16, count: u16) -> Self {
+        let refs: Vec<_> = (1..=nodes).filter_map(|n| node(&format!("n{n}"))).collect();
+        let info = |node: &NodeRef| NodeInfo {
+            name: node.id.clone(),
+            incarnation: Some(node.incarnation),
+            address: String::new(),
+            zone: String::new(),
+            witness: false,
+            role: if *node == refs[0] { "leader" } else { "voter" }.into(),
+            gossip: "alive".into(),
+            shards: (count / nodes).into(),
+            version: String::new(),
+        };
+        let gateway = |n| GatewayInfo {
+            name: format!("g{n}").parse().unwrap(),
+            incarnation: Incarnation(1),
+            heard_ms: 100,
+            map_version: 1,
+            connections: 0,
+        };
+        let standby = |shard| StandbyInfo {
+            shard: ShardId(shard),
+            fence: Fence(1),
+            in_sync: vec![refs[usize::from((shard + 1) % nodes)].id.clone()],
+            moves_to: None,
+        };
+        let row = |shard| {
+            (
+                ShardId(shard),
+                Row {
+                    owner: shard % nodes,
+                    fence: Fence(1),
+                },
+            )
+        };
+        let members = Members {
+            nodes: refs.iter().map(info).collect(),
+            gateways: (1..=gateways).map(gateway).collect(),
+            standbys: (0..count).map(standby).collect(),
+            pins: Vec::new(),
+            map: MapUpdate {
+                cluster: ClusterUuid(1),
+                sharding: Sharding { seed: 1, count },
+                since: 0,
+                version: 1,
+                rows: (0..count).map(row).collect(),
+                nodes: refs,
+            },
+        };
+        let (mut board, now) = (Board::default(), Timestamp(0));
+        for node in &members.nodes {
+            board.hear(now, Report::Node(node.name.clone(), NodeVitals::default()));
+        }
+        for gateway in &members.gateways {
+            board.hear(
+                now,
+                Report::Gateway(gateway.name.clone(), GatewayVitals::default()),
+            );
+        }
+        Self {
+            members,
+            journal: Journal::default(),
+            board,
+            has_bus: true,
+            now,
+        }
+    }
+
+    pub(crate) fn seen(&self) -> Seen<'_> {
+        Seen {
+            now: before(0),
+            by: "n1",
+            has_bus: self.has_bus,
+            members: Ok(&self.members),
+            journal: self.journal.entries(),
+            board: &self.board,
+        }
+    }
+
+    pub(crate) fn kill(&mut self, place: usize) {
+        self.members.nodes[place].gossip = "down".into();
+    }
+
+    pub(crate) fn node(&mut self, name: &str) -> &mut NodeVitals {
+        &mut self
+            .board
+            .nodes
+            .get_mut(&name.parse().unwrap())
+            .unwrap()
+            .vitals
+    }
+
+    pub(crate) fn gateway(&mut self, name: &str) -> &mut GatewayVitals {
+        &mut self
+            .board
+            .gateways
+            .get_mut(&name.parse().unwrap())
+            .unwrap()
+            .vitals
+    }
+
+    /// Time passes, and all processes except one repeat their vitals.
+    pub(crate) fn pass(&mut self, secs: u64, silent: &str) {
+        self.now.0 += secs * 1_000;
+        let nodes = self
+            .board
+            .nodes
+            .iter()
+            .filter(|(name, _)| name.as_str() != silent);
+        let mut reports: Vec<_> = nodes
+            .map(|(name, it)| Report::Node(name.clone(), it.vitals.clone()))
+            .collect();
+        let gateways = self
+            .board
+            .gateways
+            .iter()
+            .filter(|(name, _)| name.as_str() != silent);
+        reports.extend(gateways.map(|(name, it)| Report::Gateway(name.clone(), it.vitals.clone())));
+        for report in reports {
+            self.board.hear(self.now, report);
+        }
+        self.board.tick(self.now);
+    }
+}

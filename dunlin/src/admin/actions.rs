@@ -1,0 +1,143 @@
+//! What all requests that change something have in common: a plan on request, its
+//! confirmation, and an event with the name of the token.
+//!
+//! | body | effect |
+//! |---|---|
+//! | none | the action is done |
+//! | `{"plan": true}` | nothing is done; the response is the plan |
+//! | `{"expect": "…"}` | the action is done if that plan still holds; otherwise 409 with the new plan |
+
+use admin_core::journal::Entry;
+use admin_core::messages::Order;
+use admin_core::plans::{Action, Preview};
+use axum::extract::{FromRequest, Request};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Json, Response};
+use bytes::Bytes;
+use node::core::cluster::placement::requests::PlacementRequest;
+use proto::inspection::{Answer, Question};
+use proto::subject::Address;
+use proto::time::UnixTime;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::inspect::answer;
+use super::tokens::Holder;
+use super::{Admin, Role, problem};
+
+/// A request for a change.
+pub(super) struct Change {
+    pub(super) admin: Admin,
+    pub(super) body: ChangeBody,
+    by: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ChangeBody {
+    plan: bool,
+    expect: Option<String>,
+    pub(super) app: Option<String>,
+    pub(super) user: Option<String>,
+}
+
+impl FromRequest<Admin> for Change {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, admin: &Admin) -> Result<Self, Response> {
+        let holder = request.extensions().get::<Holder>();
+        let by = holder.map(|holder| holder.name.clone()).unwrap_or_default();
+        let bytes = Bytes::from_request(request, admin)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        let text = proto::text::decode(&bytes).unwrap_or_default();
+        // Any other body is ignored. A mistyped request for a plan must not be carried out.
+        let body = if ["{", "plan", "expect"]
+            .iter()
+            .any(|sign| text.contains(sign))
+        {
+            serde_json::from_str(&text).map_err(|error| {
+                problem(
+                    StatusCode::BAD_REQUEST,
+                    format!("expected JSON such as {{\"plan\": true}}: {error}"),
+                )
+            })?
+        } else {
+            ChangeBody::default()
+        };
+        Ok(Self {
+            admin: admin.clone(),
+            body,
+            by,
+        })
+    }
+}
+
+impl Change {
+    /// Answers with the plan of an action, or awaits `perform` and records its success.
+    pub(super) async fn run(
+        &self,
+        action: Action,
+        perform: impl Future<Output = Response>,
+    ) -> Response {
+        let Self { admin, body, by } = self;
+        if body.plan || body.expect.is_some() {
+            let preview = preview(admin, &action).await;
+            let plan = admin.look(|seen| action.plan(seen, preview)).await;
+            let Some(expect) = body.expect.as_ref().filter(|_| !body.plan) else {
+                return Json(plan).into_response();
+            };
+            if let Some(error) = plan.refusal(expect) {
+                let body = json!({ "error": error, "status": 409, "plan": plan });
+                return (StatusCode::CONFLICT, Json(body)).into_response();
+            }
+        }
+        // Before its consequences.
+        let entry = Entry {
+            at: UnixTime::now(),
+            what: action.done_by(by),
+        };
+        let response = perform.await;
+        if response.status().is_success() {
+            tracing::info!(by, ?action, "an operator has changed the cluster");
+            admin
+                .journal
+                .send_modify(|journal| journal.add(entry.clone()));
+            if admin.role == Role::Node {
+                admin.relay.send(Address::Orders, &Order::Record(entry));
+            }
+        }
+        response
+    }
+}
+
+async fn preview(admin: &Admin, action: &Action) -> Result<Preview, String> {
+    let (shard, request) = match action {
+        Action::Move(shard, node) => (shard, PlacementRequest::Move(node.clone())),
+        Action::Pin(shard, node) => (shard, PlacementRequest::Pin(node.clone())),
+        Action::Unpin(shard) => (shard, PlacementRequest::Unpin),
+        Action::Disconnect(key) => {
+            let Answer::Channel(info) = answer(admin, Question::Channel { key: key.clone() }).await
+            else {
+                return Err("The node that knows the user does not answer.".into());
+            };
+            let followers = info.state.into_iter().flat_map(|state| state.followers);
+            let gateways = followers.map(|(gateway, _)| gateway.id).collect();
+            return Ok(Preview {
+                gateways,
+                ..Preview::default()
+            });
+        }
+        Action::DrainNode(_) | Action::RemoveNode(_) | Action::DrainGateway(_) => {
+            return Ok(Preview::default());
+        }
+    };
+    let nodes = admin.nodes.as_ref().ok_or("This process is not a node.")?;
+    let moves = nodes
+        .would_place(*shard, &request)
+        .map_err(|why| format!("Not possible: {why}."))?;
+    Ok(Preview {
+        moves,
+        ..Preview::default()
+    })
+}

@@ -1,0 +1,185 @@
+// Actions. Each shows its plan first, and the command that does the same.
+
+import { fill, foreign, h, part } from "./dom.js";
+import { named } from "./format.js";
+import { Refused, json, session } from "./server.js";
+
+/**
+ * @typedef {object} Action
+ * @property {string} verb
+ * @property {string} object
+ * @property {(node: string) => string} path
+ * @property {(node: string) => string} [command] without it, the request is shown as a command
+ * @property {object} [body]
+ * @property {string[]} [nodes] to choose from
+ * @property {boolean} [isFinal] the name of the object has to be typed
+ */
+
+export const dialog = /** @type {HTMLDialogElement} */ (part("dialog"));
+
+/** @param {string} name @param {NodeRow} node */
+export const nodeActions = (name, node) =>
+  session.mode !== "dev" && [
+    node.can_own &&
+      button({
+        verb: "Drain",
+        object: name,
+        path: () => `/admin/nodes/${name}/drain`,
+        command: () => `dunlin nodes drain ${name}`,
+      }),
+    !node.can_own &&
+      button({
+        verb: "Remove",
+        object: name,
+        path: () => `/admin/nodes/${name}/remove`,
+        command: () => `dunlin nodes remove ${name}`,
+        isFinal: true,
+      }),
+  ];
+
+/** @param {string} name */
+export const gatewayActions = (name) =>
+  session.mode !== "dev" && button({ verb: "Drain", object: name, path: () => `/admin/gateways/${name}/drain` });
+
+/** @param {string} app @param {string} user */
+export const userActions = (app, user) =>
+  button(
+    { verb: "Disconnect", object: user, path: () => "/admin/users/disconnect", body: { app, user } },
+    "Disconnect",
+  );
+
+/** @param {State} state @param {number} number @param {string} owner */
+export function shardActions(state, number, owner) {
+  const others = named(state.nodes)
+    .filter((node) => node.can_own && node.name !== owner)
+    .map((node) => node.name);
+  /** @param {string} verb @param {string[]} [nodes] */
+  const action = (verb, nodes) => {
+    const word = verb.toLowerCase();
+    const path = (/** @type {string} */ node) => `/admin/shards/${number}/${word}${node && `/${node}`}`;
+    return button({
+      verb,
+      object: `shard ${number}`,
+      nodes,
+      path,
+      command: (node) => `dunlin shards ${word} ${number} ${node}`,
+    });
+  };
+  if (state.shards.pins[number]) return action("Unpin");
+  return others.length > 0 && [action("Move", others), action("Pin", [owner, ...others])];
+}
+
+/** @param {Action} action */
+const button = (action, text = `${action.verb} ${action.object}`) =>
+  h("button", { onclick: () => open(action) }, `${text}…`);
+
+/** Why this viewer can only be shown the command. */
+function restriction() {
+  if (session.mode === "gateway")
+    return "A gateway cannot change the cluster. Use the dashboard of a node, or this command with the admin address of a node:";
+  if (!session.tokens) return "Without admin tokens, the dashboard only reads. Use this command:";
+  return (
+    !session.scopes.includes("cluster:admin") && "This needs a token with the scope cluster:admin. The command is:"
+  );
+}
+
+/** @param {Action} action @param {string} node */
+function command(action, node) {
+  const admin = session.mode === "gateway" ? "http://NODE:9611" : location.origin;
+  if (action.command) return `${action.command(node).trim()} --admin ${admin}`;
+  const token = session.tokens ? ' -H "Authorization: Bearer $DUNLIN_ADMIN_TOKEN"' : "";
+  // With this escape of JSON, a quote in a user's id cannot end the quotes of the shell.
+  const body = action.body ? ` -d '${JSON.stringify(action.body).replaceAll("'", "\\u0027")}'` : "";
+  return `curl -X POST${token}${body} ${admin}${action.path(node)}`;
+}
+
+/** The number of the latest request. Answers to earlier ones are ignored. */
+let latest = 0;
+
+/** @param {Action} action */
+function open(action) {
+  const restricted = restriction();
+  let [node, typed, problem, isDone] = [action.nodes?.[0] ?? "", "", "", false];
+  /** @type {Plan | undefined} */
+  let plan;
+  /** @param {{ plan: true } | { expect?: string }} wish */
+  const send = async (wish) => {
+    const mine = ++latest;
+    [plan, problem] = [undefined, ""];
+    draw();
+    if (restricted) return;
+    const answer = await json(action.path(node), { ...action.body, ...wish }).catch((error) => error);
+    if (mine !== latest) return;
+    if (answer instanceof Refused) [plan, problem] = [answer.plan, answer.message];
+    else if (answer instanceof Error) problem = "There was no answer. The events show whether anything was done.";
+    else if ("plan" in wish) plan = answer;
+    else isDone = true;
+    draw();
+  };
+  const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).value;
+  const onchange = (/** @type {Event} */ event) => {
+    node = valueOf(event);
+    void send({ plan: true });
+  };
+  const oninput = (/** @type {Event} */ event) => {
+    typed = valueOf(event).trim();
+    draw();
+  };
+  const confirm = () => {
+    part("dialog [autofocus]").focus();
+    void send({ expect: plan?.expect });
+  };
+  const draw = () => {
+    const waiting = isDone ? "Done. It is recorded in the events." : !problem && "Asking the cluster…";
+    const disabled = !plan || Boolean(plan.blocked) || (action.isFinal && typed !== action.object);
+    fill(
+      dialog,
+      h("h2", { id: "action" }, `${action.verb} `, foreign(action.object)),
+      action.nodes &&
+        h(
+          "label",
+          {},
+          "To node ",
+          h(
+            "select",
+            { onchange, disabled: isDone },
+            action.nodes.map((name) => h("option", {}, name)),
+          ),
+        ),
+      h(
+        "div",
+        { role: "status" },
+        h("p.bad", {}, plan?.blocked ?? problem),
+        (plan?.says ?? [restricted || waiting]).map((text) => h("p", {}, text)),
+      ),
+      h("code", {}, foreign(command(action, node))),
+      action.isFinal &&
+        !restricted &&
+        h("label", {}, `Type ${action.object} to confirm`, h("input", { oninput, autocomplete: "off" })),
+      h(
+        "p.buttons",
+        {},
+        h("button", { autofocus: true, onclick: () => dialog.close() }, restricted || isDone ? "Close" : "Cancel"),
+        !restricted && !isDone && h("button.main", { disabled, onclick: confirm }, action.verb),
+      ),
+    );
+  };
+  dialog.replaceChildren();
+  void send({ plan: true });
+  dialog.showModal();
+}
+
+/** Shows a text selected. A page without TLS has no access to the clipboard. @param {string} text */
+export function offerCopy(text) {
+  latest++;
+  const area = /** @type {HTMLTextAreaElement} */ (
+    h("textarea", { readonly: true, rows: 9, "aria-labelledby": "action" }, text)
+  );
+  dialog.replaceChildren(
+    h("h2", { id: "action" }, "Copy as text"),
+    area,
+    h("p.buttons", {}, h("button", { onclick: () => dialog.close() }, "Close")),
+  );
+  dialog.showModal();
+  area.select();
+}

@@ -1,0 +1,42 @@
+// What the numbers mean.
+
+import { facts, title } from "../dom.js";
+
+/** @type {View} */
+export const help = () => [
+  title("What the numbers mean"),
+  facts([
+    [
+      "Figures",
+      "Each process reports its own figures once a second. Rates and delays cover the last 10 seconds, and the lines of the overview up to 15 minutes.",
+    ],
+    [
+      "Shard",
+      "Channels are divided into shards. One node owns a shard and puts its publications in order. Another node, the standby, has a copy and takes over if the owner fails.",
+    ],
+    ["One copy", "The shard has no standby at the moment. If its owner fails now, its channels lose their history."],
+    [
+      "Darkness",
+      "The darkest shards have most publications. Each lighter step has about a quarter as many, and the lightest has none.",
+    ],
+    [
+      "Hot",
+      "The eight channels of each node with the highest load. A publication adds 1, 1 for each gateway that follows the channel, and 1 for each KiB.",
+    ],
+    [
+      "Delay",
+      "The time from accepting a publication until it is written to the last client. For a channel, it is the mean at the slowest gateway. It is only as exact as the clocks of the gateways.",
+    ],
+    ["Standby, p99", "99% of the changes are confirmed by the standby within this time."],
+    [
+      "Slow",
+      "For 30 seconds, a delay is above 25 ms and three times that of the others, or above 250 ms. Channels are measured only while a dashboard is open.",
+    ],
+    ["Waiting", "Bytes for clients whose sockets are full."],
+    ["CPU", "100% is one core."],
+    [
+      "Keys",
+      "/ moves to the search field, ? shows this page, arrow keys read out the squares of a node, and Esc closes a dialog.",
+    ],
+  ]),
+];

@@ -1,0 +1,107 @@
+// Gateways: which is crowded, which drains. Nodes: can one be restarted, drained, removed.
+
+import { gatewayActions, nodeActions } from "../actions.js";
+import { link } from "../address.js";
+import { facts, foreign, h, title } from "../dom.js";
+import { count, delay, megabytes, named, percent, size } from "../format.js";
+import { aged, condition, nodeMap, shardsOf } from "../map.js";
+import { numbers, table } from "../table.js";
+
+/** @template T @typedef {import("../table.js").Column<T & { name: string }>} Column */
+
+/** @type {Column<ProcessRow>} */
+const STATE = ["State", (row) => (row.note || aged(row) ? condition(row) : "runs"), (row) => row.note];
+/** @type {Column<ProcessRow>[]} */
+const PROCESS = [
+  numbers("~CPU", (row) => row.process?.cpu_percent, percent),
+  numbers("~Memory", (row) => row.process?.memory_mb, megabytes),
+];
+/** @type {Column<GatewayRow>[]} */
+const GATEWAY = [
+  ["Gateway", (row) => link(["gateways", row.name]), (row) => row.name],
+  STATE,
+  numbers("Clients", (row) => row.clients, count),
+  numbers("~Delivered/s", (row) => row.delivered_per_s, count),
+  numbers("Delay, p99", (row) => row.delay_us, delay),
+  numbers("~Waiting", (row) => row.waiting_bytes, size),
+  numbers("~Slow clients", (row) => row.last_hour?.slow_clients, count),
+  numbers("~Limited", (row) => row.last_hour?.limited, count),
+  ...PROCESS,
+];
+/** @type {Column<NodeRow>[]} */
+const NODE = [
+  ["Node", (row) => link(["nodes", row.name]), (row) => row.name],
+  STATE,
+  ["Role", (row) => row.role, (row) => row.role],
+  ["~Version", (row) => row.version, (row) => row.version],
+  numbers("Shards", (row) => row.shards, count),
+  numbers("~Published/s", (row) => row.published_per_s, count),
+  numbers("~Standby, p99", (row) => row.standby_us, delay),
+  ...PROCESS,
+];
+
+/** Rows that need attention come first. @template {ProcessRow} T @param {string} caption @param {Record<string, T>} rows @param {Column<T>[]} columns */
+const list = (caption, rows, columns) =>
+  table(
+    caption,
+    named(rows).sort((a, b) => Number(!a.note) - Number(!b.note)),
+    columns,
+    { sortable: true, look: aged },
+  );
+
+/** The columns of one row, as facts. @template T @param {T & { name: string }} row @param {Column<T>[]} columns */
+const cells = (row, columns) => columns.slice(1).map(([heading, cell]) => [heading.replace(/[#~]/g, ""), cell(row)]);
+
+/** @param {State} state @param {string} question */
+function answer(state, question) {
+  const found = state.findings.answers.find((it) => it.question === question);
+  return found && h("p", {}, `${found.ask} `, h(`b.${found.state}`, {}, `${found.say}. `), found.why);
+}
+
+/** The address of a node's dashboard, if this browser can be expected to reach it. @param {NodeRow} node */
+export function dashboardOf({ process, address }) {
+  const [, bound, port] = /^([\d.]+|\[[\da-f:]+\]):(\d+)$/.exec(process?.admin ?? "") ?? [];
+  const host = address.replace(/:\d+$/, "");
+  return [host, "0.0.0.0", "[::]"].includes(bound) && `http://${host}:${port}/`;
+}
+
+/** @type {View} */
+export function gateways(state, [name]) {
+  if (name === undefined)
+    return [
+      title("Gateways"),
+      answer(state, "slow"),
+      list("Gateways", state.gateways, GATEWAY),
+      h("p.dim", {}, "Slow clients and operations that were limited are counted over the last hour."),
+    ];
+  const row = state.gateways[name];
+  return [
+    h("div.top.narrow", {}, title(foreign(name)), row && gatewayActions(name)),
+    row
+      ? facts([...cells({ ...row, name }, GATEWAY), ["Version", row.process?.version]])
+      : h("p", {}, "No gateway of this name is running."),
+  ];
+}
+
+/** @type {View} */
+export function nodes(state, [name]) {
+  if (name === undefined) return [title("Nodes"), answer(state, "restart"), list("Nodes", state.nodes, NODE)];
+  const row = state.nodes[name];
+  const top = h("div.top.narrow", {}, title(foreign(name)), row && nodeActions(name, row));
+  if (!row) return [top, h("p", {}, "The cluster has no node of this name.")];
+  const href = dashboardOf(row);
+  return [
+    top,
+    answer(state, "restart"),
+    facts([
+      ...cells({ ...row, name }, NODE),
+      ["Zone", row.zone],
+      ["Address", row.address],
+      ["Dashboard", href && h("a", { href }, href)],
+    ]),
+    nodeMap(
+      { ...state, nodes: { [name]: row } },
+      shardsOf(state).filter((shard) => shard.owner === name),
+    ),
+  ];
+}

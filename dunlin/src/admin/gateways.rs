@@ -1,0 +1,121 @@
+//! Changes that a gateway carries out: draining it, and disconnecting a user. A node sends them
+//! to a gateway as an order over the bus.
+
+use std::time::Duration;
+
+use admin_core::messages::{Order, Report, Task};
+use admin_core::plans::{self, Action};
+use axum::Router;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::post;
+use proto::channel::{ChannelKey, ChannelName};
+use proto::id::GatewayId;
+use proto::subject::Address;
+use serde_json::json;
+
+use super::actions::{Change, ChangeBody};
+use super::{Admin, NOT_A_NODE, Role, problem};
+
+/// Maximum time for a gateway's answer; longer than a publish can take.
+const PATIENCE: Duration = Duration::from_secs(7);
+
+pub(super) fn routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/drain", post(leave))
+        .route("/admin/gateways/{name}/drain", post(drain))
+        .route("/admin/users/disconnect", post(disconnect))
+}
+
+fn draining() -> Response {
+    (StatusCode::ACCEPTED, Json(json!({ "draining": true }))).into_response()
+}
+
+async fn leave(change: Change) -> Response {
+    let (Some(leave), Ok(name)) = (&change.admin.leave, change.admin.name().parse()) else {
+        let error = "this process is not a gateway; to drain a node, use POST /admin/nodes/NAME/drain, and to stop it, SIGTERM";
+        return problem(StatusCode::NOT_FOUND, error.to_owned());
+    };
+    let perform = async {
+        // The channel is full or closed if the gateway is already stopping.
+        let _ = leave.try_send(());
+        draining()
+    };
+    change.run(Action::DrainGateway(name), perform).await
+}
+
+async fn drain(Path(name): Path<String>, change: Change) -> Response {
+    let name = match name.parse::<GatewayId>() {
+        _ if change.admin.role != Role::Node => {
+            return problem(StatusCode::NOT_FOUND, NOT_A_NODE.into());
+        }
+        Err(error) => return problem(StatusCode::NOT_FOUND, format!("name: {error}")),
+        Ok(name) => name,
+    };
+    let perform = order(&change.admin, name.clone(), Task::Drain, draining());
+    change.run(Action::DrainGateway(name), perform).await
+}
+
+async fn disconnect(change: Change) -> Response {
+    let user = match user(&change.body) {
+        _ if change.admin.role == Role::Gateway => {
+            return problem(StatusCode::NOT_FOUND, NOT_A_NODE.into());
+        }
+        Err(error) => return problem(StatusCode::BAD_REQUEST, error),
+        Ok(user) => user,
+    };
+    let task = Task::Disconnect(user.clone());
+    let perform = async {
+        match change.admin.look(plans::messenger).await {
+            Some(gateway) => {
+                order(
+                    &change.admin,
+                    gateway,
+                    task,
+                    Json(json!({})).into_response(),
+                )
+                .await
+            }
+            None => problem(StatusCode::SERVICE_UNAVAILABLE, plans::NO_MESSENGER.into()),
+        }
+    };
+    change.run(Action::Disconnect(user), perform).await
+}
+
+fn user(body: &ChangeBody) -> Result<ChannelKey, String> {
+    let (Some(app), Some(user)) = (&body.app, &body.user) else {
+        return Err(r#"expected the body {"app": "ID", "user": "ID"}"#.into());
+    };
+    Ok(ChannelKey {
+        app: app.parse().map_err(|error| format!("app: {error}"))?,
+        channel: ChannelName::of_user(user).map_err(|error| format!("user: {error}"))?,
+    })
+}
+
+/// Sends an order, and returns `done` when the gateway has confirmed it.
+async fn order(admin: &Admin, gateway: GatewayId, task: Task, done: Response) -> Response {
+    let mut reports = admin.relay.subscribe(Address::Vitals).await;
+    let silent = format!(
+        "gateway {gateway} has not confirmed the order; check its name, its version and its permissions at NATS"
+    );
+    let id = proto::random::number();
+    admin
+        .relay
+        .send(Address::Orders, &Order::Do { id, gateway, task });
+    let result = async {
+        loop {
+            if let Report::Done { id: its, error } = reports.next().await
+                && its == id
+            {
+                return error;
+            }
+        }
+    };
+    let error = tokio::time::timeout(PATIENCE, result)
+        .await
+        .unwrap_or(Some(silent));
+    error.map_or(done, |error| {
+        problem(StatusCode::SERVICE_UNAVAILABLE, error)
+    })
+}

@@ -1,0 +1,87 @@
+//! The few metrics that the dashboard shows, without the cost of collecting all of them.
+
+use std::sync::PoisonError;
+
+use prometheus::Histogram;
+use prometheus::core::Collector;
+use proto::channel::ChannelKey;
+use proto::position::GapReason;
+
+use super::Metrics;
+use crate::core::limits::Limiter;
+
+/// The present values. Counters are totals since the start.
+#[derive(Debug)]
+pub struct Reading {
+    /// Connected clients.
+    pub clients: u64,
+    /// Publications that were written to clients.
+    pub delivered: u64,
+    /// Bytes that wait for full sockets.
+    pub waiting_bytes: u64,
+    /// Times that a client read too slowly.
+    pub slow_clients: u64,
+    /// Operations that exceeded a limit.
+    pub limited: u64,
+    /// Clients that resumed and received a gap.
+    pub late_resumes: u64,
+    /// Gaps for clients that were connected.
+    pub gaps: LiveGaps,
+    /// Whether the gateway is disconnecting its clients.
+    pub drains: bool,
+    /// Time from accepting a publication until its last write.
+    pub delay: Histogram,
+}
+
+/// Gaps in channels that the gateway was following.
+#[derive(Debug, Clone, Default)]
+pub struct LiveGaps {
+    /// The channel had lost its state.
+    pub reset: u64,
+    /// The gateway had missed publications that the owner does not keep any more.
+    pub expired: u64,
+    /// The channel of the latest gap.
+    pub latest: Option<ChannelKey>,
+}
+
+impl Metrics {
+    /// The present values.
+    pub fn read(&self) -> Reading {
+        let clients = self.clients.collect();
+        let clients = clients.iter().flat_map(|family| family.get_metric());
+        let limited = |limiter: Limiter| self.limited.with_label_values(&[limiter.as_str()]).get();
+        let gaps = self
+            .live_gaps
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        Reading {
+            clients: clients
+                .map(|of_app| of_app.get_gauge().get_value() as u64)
+                .sum(),
+            delivered: self.deliveries_ok.get(),
+            waiting_bytes: self.outbox_bytes.get().max(0) as u64,
+            slow_clients: self.slow_disconnected.get() + self.slow_gap.get(),
+            limited: Limiter::ALL.into_iter().map(limited).sum(),
+            late_resumes: self.recoveries_gap.get(),
+            gaps: gaps.clone(),
+            drains: self.draining.get() > 0,
+            delay: self.e2e_latency.clone(),
+        }
+    }
+
+    /// Counts a gap for all subscribers of a channel.
+    pub(crate) fn count_live_gap(&self, key: &ChannelKey, reason: GapReason) {
+        self.gaps_announced
+            .with_label_values(&[reason.as_str()])
+            .inc();
+        let mut gaps = self
+            .live_gaps
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        match reason {
+            GapReason::NewEpoch => gaps.reset += 1,
+            GapReason::Expired | GapReason::Ahead | GapReason::Forgotten => gaps.expired += 1,
+        }
+        gaps.latest = Some(key.clone());
+    }
+}
