@@ -24,6 +24,7 @@ mod cluster_restarts;
 mod cluster_settings;
 mod cluster_shards;
 mod cluster_upkeep;
+mod costs;
 mod delivery;
 mod docs;
 mod frames;

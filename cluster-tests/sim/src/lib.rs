@@ -26,6 +26,7 @@
 pub mod agreement;
 pub mod client;
 pub mod clock;
+pub mod costs;
 pub mod faults;
 pub mod gateway;
 pub mod invariants;
