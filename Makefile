@@ -40,6 +40,7 @@ test:
 
 verify:
 	cargo fmt --all --check
+	if command -v shellcheck >/dev/null; then shellcheck scripts/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --workspace --locked $(plain) --lib
 	cargo test --workspace --locked --bins --test '*' -- --skip alone:: --test-threads=2
