@@ -33,10 +33,17 @@ async function act(page, verb, plan, meanwhile = async () => {}) {
   await page.locator("main button", { hasText: new RegExp(`^${verb}`) }).click();
   await reads(page, "dialog", plan);
   await meanwhile();
-  // The cluster may change by itself. An operator then confirms the new plan.
-  for (let n = 0; n < 5 && (await page.locator("dialog button.main").count()); n++) {
-    await page.locator("dialog button.main").click();
-    await reads(page, "dialog", /Done\.|has changed/);
+  await confirm(page, () => page.locator("dialog button.main").click());
+}
+
+/** Confirms again if the cluster has changed by itself, or if a new leader cannot decide yet. */
+async function confirm(page, push) {
+  for (let n = 0; n < 40; n++) {
+    await page.locator("dialog button.main:enabled").waitFor();
+    await push();
+    await page.locator("dialog", { hasNotText: "Asking the cluster" }).waitFor();
+    if (!(await page.locator("dialog button.main").count())) break;
+    await sleep(1_000);
   }
   await reads(page, "dialog", "Done.");
   await page.keyboard.press("Escape");
@@ -165,9 +172,7 @@ test("a shard is found and pinned by keyboard alone", async (t) => {
   await press("Tab", "Tab", "Enter");
   await reads(page, "dialog", /Shard 17 stays at n\d/);
   await reads(page, "button:focus", "Cancel");
-  await press("Tab", "Enter");
-  await reads(page, "dialog", "Done.");
-  await press("Escape");
+  await confirm(page, () => press("Tab", "Enter"));
   await reads(page, "dt", "Pinned to");
 });
 

@@ -93,6 +93,8 @@ function command(action, node) {
   return `curl -X POST${token}${body} ${admin}${action.path(node)}`;
 }
 
+/** Time until a blocked plan is requested again. */
+const RETRY_MS = 3_000;
 /** The number of the latest request. Answers to earlier ones are ignored. */
 let latest = 0;
 
@@ -105,16 +107,20 @@ function open(action) {
   /** @param {{ plan: true } | { expect?: string }} wish */
   const send = async (wish) => {
     const mine = ++latest;
+    // After a passing problem, such as a change of the leader, it can be confirmed again.
+    const confirmed = "plan" in wish ? undefined : plan;
     [plan, problem] = [undefined, ""];
     draw();
     if (restricted) return;
     const answer = await json(action.path(node), { ...action.body, ...wish }).catch((error) => error);
     if (mine !== latest) return;
-    if (answer instanceof Refused) [plan, problem] = [answer.plan, answer.message];
+    if (answer instanceof Refused) [plan, problem] = [answer.plan ?? confirmed, answer.message];
     else if (answer instanceof Error) problem = "There was no answer. The events show whether anything was done.";
     else if ("plan" in wish) plan = answer;
     else isDone = true;
     draw();
+    // What blocks a plan often passes by itself.
+    if (plan?.blocked) setTimeout(() => mine === latest && dialog.open && send({ plan: true }), RETRY_MS);
   };
   const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).value;
   const onchange = (/** @type {Event} */ event) => {
