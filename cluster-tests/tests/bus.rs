@@ -845,7 +845,11 @@ async fn roles_are_kept_apart_by(binary: &Path) -> Result<()> {
         }
     }
     for refusal in &refusals {
-        let words = ["ERROR", "refuses permissions", "docs/operating/bus.md"];
+        let words = if refusal.contains(".shared") || refusal.contains(".admin.") {
+            ["WARN", "refuses a permission", "docs/operating/bus.md"]
+        } else {
+            ["ERROR", "refuses permissions", "docs/operating/bus.md"]
+        };
         log.line(&[&words[..], &[&refusal.replace('"', "\\\"")]].concat())
             .await;
     }

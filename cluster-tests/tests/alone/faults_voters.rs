@@ -315,8 +315,9 @@ async fn a_node_catches_up_over_a_slow_link() -> Result<()> {
         (node["shards"] == 0).then_some(())
     })
     .await;
-    // The new standbys of most shards make large entries.
     cluster.protected().await;
+    // The whole log takes several messages.
+    std::fs::remove_dir_all(cluster.data("n3"))?;
     link.throttle(250_000);
     cluster.add_node("n3", &[]).await?;
     cluster.ready().await;

@@ -9,11 +9,12 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result, bail};
-use cluster_tests::client::{EventStream, Pusher, metric, publish};
+use cluster_tests::client::{EventStream, Pusher, batch_request, exchange, metric, publish};
 use cluster_tests::member::ask_to_enter;
 use cluster_tests::network::{Network, SERVER};
 use cluster_tests::process::{Dev, binary, command, command_of};
 use cluster_tests::{eventually, skipped};
+use proto::time::UnixTime;
 use serde_json::{Value, json};
 
 /// Bytes of a publication. The kernel buffers some hundred of them for a client that does
@@ -190,6 +191,15 @@ async fn a_slow_client_is_notified_of_what_left_the_history_meanwhile() -> Resul
     socket.subscribe("flood").await?;
     publish_all(&server, 0..1_000).await?;
     assert!(fell_behind(&server).await? >= 1.0);
+    // The gateway itself keeps the last 16,384 publications of a channel.
+    let event = json!({ "channel": "flood", "name": "e", "data": "skipped" });
+    let batch = json!({ "batch": vec![event; 10] }).to_string();
+    for _ in 0..1_640 {
+        let request = batch_request(&server.clients, &batch, UnixTime::now());
+        let request = request.replacen("\r\n", "\r\nconnection: close\r\n", 1);
+        let answer = exchange(&server.clients, request.as_bytes()).await?;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
     let mut expected = 0;
     let gap = loop {
         let frame = socket.frame().await?;

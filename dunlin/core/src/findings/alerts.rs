@@ -32,8 +32,7 @@ mod tests {
 
     #[test]
     fn the_rules_for_prometheus_have_the_same_sentences() {
-        let rules =
-            include_str!("../../../../charts/monitoring/generated/rules.yaml").replace('"', "");
+        let rules = include_str!("../../../../charts/monitoring/generated/rules.yaml");
         for Alert { name, summary } in [
             NO_LEADER,
             UNASSIGNED,
@@ -46,10 +45,9 @@ mod tests {
             let rule = rules
                 .split("- alert: ")
                 .find(|rule| rule.lines().next() == Some(name));
-            assert!(
-                rule.expect(name).contains(&format!("summary: {summary}\n")),
-                "{name}"
-            );
+            let mut lines = rule.expect(name).lines().map(str::trim);
+            lines.find(|line| line.starts_with("summary:"));
+            assert_eq!(lines.next(), Some(summary));
         }
     }
 }
