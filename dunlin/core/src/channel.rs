@@ -16,7 +16,7 @@ use crate::board::{Board, Trace, mean_us};
 use crate::messages::Trend;
 use crate::words::{count, counted, duration};
 
-/// What is known about one channel, besides its state at the owner.
+/// What is known about one channel, apart from its state at the owner.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ChannelFindings {
     /// The verdict in a few words.
