@@ -285,11 +285,11 @@ async fn what_is_counted_of_a_shard_goes_with_it() {
         let counts: Vec<usize> = of_shards.map(|family| family.get_metric().len()).collect();
         counts
     };
-    assert_eq!(exported(&mesh.registry), [8; 9]);
+    assert_eq!(exported(&mesh.registry), [8; 12]);
     mesh.set_map(map(2, me, other));
     mesh.ask(gateway(1), publish(2, 1));
     mesh.published().await.expect_err("it has followed the map");
-    assert_eq!(exported(&mesh.registry), [7; 9]);
+    assert_eq!(exported(&mesh.registry), [7; 12]);
     assert_eq!(mesh.metrics.map_version.get(), 2);
     mesh.end().await;
 }
