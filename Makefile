@@ -5,7 +5,7 @@ export RUST_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify fix sim reproduce soak bars compare bench image kubernetes screenshots
+.PHONY: help dev cluster test verify fix sim reproduce soak bars compare bench packages packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
@@ -18,6 +18,8 @@ help:
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
 	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
 	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
+	@echo 'make packages   make a tarball and a Debian package in target/packages'
+	@echo 'make packages-test   make the packages and the image, install them and start them (as root)'
 	@echo 'make image   make the container image, as an archive in target/images'
 	@echo 'make kubernetes   test the Helm chart on the cluster of KUBECONFIG'
 	@echo 'make screenshots   take the pictures of the dashboard for the documentation'
@@ -40,7 +42,7 @@ test:
 
 verify:
 	cargo fmt --all --check
-	if command -v shellcheck >/dev/null; then shellcheck scripts/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
+	if command -v shellcheck >/dev/null; then shellcheck scripts/* packaging/deb/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --workspace --locked $(plain) --lib
 	cargo test --workspace --locked --bins --test '*' -- --skip alone:: --test-threads=2
@@ -68,7 +70,7 @@ soak_test = cargo test --release --workspace --test all --
 soak:
 	for n in 1 2 3 4 5 6 7 8 9 10; do $(soak_test) delivery:: || exit 1; done
 	for n in 1 2 3; do $(soak_test) cluster:: cluster_growth:: cluster_restarts:: cluster_bus:: cluster_refusals:: || exit 1; done
-	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: alone::presence:: alone::dashboard:: --test-threads=1 --nocapture
+	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: durable:: alone::presence:: alone::dashboard:: --test-threads=1 --nocapture
 	older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older $(soak_test) moves::nodes_are_restarted --nocapture
 	$(soak_test) cluster_bars:: pusher_bars:: --test-threads=1 --nocapture
 	SEEDS=300 $(soak_test) frames:: --nocapture
@@ -87,6 +89,12 @@ compare:
 
 bench:
 	cargo run --release -- bench fanout
+
+packages:
+	scripts/packages
+
+packages-test: packages image
+	scripts/packages-test
 
 image:
 	scripts/image

@@ -17,6 +17,7 @@ const EXCUSED = {
   "the server is not shutting down": ["ready 503", "readyHead 503", "up 503", "upHead 503", "upApp 503", "upAppHead 503"],
   "the server is not full": ["over_capacity", "acceptTraffic 503", "acceptTrafficHead 503"],
   "the owner of each channel is in the same process and answers": ["unavailable", "overloaded", "unknown_outcome"],
+  "no channel is durable": ["disk_full"],
   "no namespace requires a standby": ["no_standby", "unprotected"],
   "it takes 131,072 keys": ["idempotency_full"],
 };

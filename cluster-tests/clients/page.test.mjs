@@ -2,11 +2,12 @@
 // through it.
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import http from "node:http";
 import { after, before } from "node:test";
 import { chromium } from "playwright-core";
-import { RawClient, browser as executablePath, browserFlags, channelName, publisher, server, unless, withoutBrowser } from "./support.mjs";
+import { Inbox, RawClient, browser as executablePath, browserFlags, channelName, publisher, server, unless, withoutBrowser } from "./support.mjs";
 
 const PANELS = ["ws", "sse"];
 
@@ -97,12 +98,77 @@ test("[P11] the channel can be changed, and is part of the address", async (t) =
   for (const panel of PANELS) assert.equal((await shown(page, panel, 1)).text, "new");
 });
 
-test("[P17 P83] a refusal shows the reason", async (t) => {
-  const { page } = await open(t, new URL(`/#${channelName("private-")}`, server));
-  for (const [panel, status] of [["ws", /^401 ./], ["sse", /^403 ./]]) {
+test("after a cut, the missed messages arrive with their offsets, also on a phone", async (t) => {
+  const { page, complaints } = await openPlayground(t, channelName());
+  await page.clock.install();
+  await page.click("#cut");
+  for (let left = 10; left > 0; left -= 1) {
+    await page.waitForFunction((n) => !(document.querySelector("#ws [data-role=reason]").textContent.match(/\d+/)?.[0] > n), left);
+    if (left === 10) assert.equal(await page.locator("li").count(), 0);
+    await page.clock.fastForward(1_000);
+  }
+  const numbers = Array.from({ length: 10 }, (_, n) => n + 1);
+  for (const panel of PANELS) {
+    await shown(page, panel, 10);
+    const column = (role) => page.locator(`#${panel} [data-kind=missed] [data-role=${role}]`).allTextContents();
+    assert.deepEqual(await column("offset"), numbers.map((n) => `#${n}`));
+    assert.deepEqual(await column("text"), numbers.map((n) => `${n} of 10`));
+  }
+  await page.click("button[value=pusher]");
+  for (const width of [1_200, 360]) {
+    await page.setViewportSize({ width, height: 1900 });
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/playground-${width}.png`, fullPage: true });
+  }
+  assert.deepEqual(complaints, []);
+});
+
+test("private and presence channels can be tried", async (t) => {
+  const name = channelName();
+  const { page, complaints } = await openPlayground(t, `private-${name}`);
+  await page.click("#send");
+  for (const panel of PANELS) assert.equal((await shown(page, panel, 1)).text, "hello");
+  await page.getByRole("button", { name: "Presence" }).click();
+  await page.getByText(/^Members: you$/).waitFor();
+  const other = await open(t, new URL(`/#presence-${name}`, server));
+  await page.getByText(/^Members: you, \w{4}$/).waitFor();
+  await other.page.close();
+  await page.getByText(/^Members: you$/).waitFor();
+  assert.deepEqual(complaints, []);
+  const signed = await fetch(new URL("/dev/sign", server), { method: "POST", body: JSON.stringify({ channel: "private-a" }) });
+  assert.equal(signed.status, 403, "only the page gets signatures");
+});
+
+test("the snippets work as they are, and the links lead to the manual", async (t) => {
+  const { page } = await openPlayground(t, channelName());
+  const printed = new Inbox();
+  const run = async (name, first = "") => {
+    await page.click(`button[value=${name}]`);
+    const code = first + (await page.textContent("#commands"));
+    const node = spawn("node", ["--input-type=module", "-e", code], { cwd: import.meta.dirname });
+    t.after(() => node.kill());
+    node.stdout.on("data", (text) => String(text).includes("hello") && printed.push(name));
+    return node;
+  };
+  await run("pusher");
+  await run("stream", 'import { EventSource } from "eventsource";');
+  // Nothing shows when the clients are subscribed.
+  for (let round = 0; round < 30 && new Set(printed.items).size < 2; round += 1) {
+    assert.deepEqual(await once(await run("backend"), "exit"), [0, null]);
+  }
+  assert.deepEqual(new Set(printed.items), new Set(["pusher", "stream"]));
+  const links = await page.locator("footer a").evaluateAll((all) => all.map(({ href }) => href));
+  assert.equal(links.length, 5);
+  for (const link of links) assert.match(await (await fetch(link)).text(), /^# /);
+});
+
+test("a refusal shows the reason", async (t) => {
+  const { page } = await open(t, new URL("/#no!name", server));
+  for (const [panel, status] of [["ws", /^4\d+ ./], ["sse", /^400 ./]]) {
     await page.waitForSelector(`#${panel}[data-state=refused]`);
     assert.match(await page.textContent(`#${panel} [data-role=reason]`), status);
   }
+  await page.fill("#channel", channelName());
   await page.fill("#event", "pusher:x");
   await page.click("#send");
   await page.waitForSelector("#result[data-result=error]");

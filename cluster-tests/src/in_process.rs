@@ -129,6 +129,7 @@ async fn begin_gateway_of(
         drain_delay: Duration::ZERO,
         leaving: Pace::AT_ONCE,
         playground: None,
+        mode: gateway::Mode::Gateway,
     };
     Ok(gateway::start(config, Arc::clone(bus), metrics, shutdown).await?)
 }
@@ -158,6 +159,6 @@ pub async fn start_node(bus: &BusHandle, shutdown: watch::Receiver<bool>) -> Res
         version: String::new(),
     };
     let view = node::View::fixed(ShardMap::standalone(ClusterUuid(1), 7, me), member);
-    let kept = node::Checkpoint::default();
+    let kept = node::Saved::default();
     Ok(node::start(config, view, kept, Arc::clone(bus), metrics, shutdown).await?)
 }

@@ -31,6 +31,7 @@ pub mod network;
 pub mod probes;
 pub mod process;
 pub mod proxy;
+pub mod single;
 pub mod traffic;
 pub mod verify;
 

@@ -65,6 +65,11 @@ impl Verify {
     /// has begun to publish.
     pub async fn start(cluster: &Cluster, load: Load, arguments: &[&str]) -> Result<Self> {
         let urls: Vec<String> = cluster.gateways.values().map(|dev| dev.url()).collect();
+        Self::start_at(&urls, load, arguments).await
+    }
+
+    /// The same against these addresses.
+    pub async fn start_at(urls: &[String], load: Load, arguments: &[&str]) -> Result<Self> {
         let mut command = command(["verify", "--json", "--app", APP]);
         command
             .args(["--url", &urls.join(","), "--duration", LONG])

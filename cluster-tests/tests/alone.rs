@@ -4,6 +4,7 @@
 mod cluster_bars;
 mod cluster_scale;
 mod dashboard;
+mod durable;
 mod faults;
 mod faults_gateways;
 mod faults_interest;

@@ -35,6 +35,7 @@ mod limits;
 mod lossy_bus;
 mod make_cluster;
 mod monitoring;
+mod one_server;
 mod operations;
 mod publishing;
 mod recovery;

@@ -87,6 +87,7 @@ const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Dev,
+    Server,
     Gateway,
     Node,
 }

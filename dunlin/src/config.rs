@@ -29,6 +29,8 @@ pub(crate) use address::{
 use app::AppConfig;
 use file::{File, LimitsConfig, NamespaceConfig};
 use flags::{Config, Flags, Group};
+pub(crate) use single::Single;
+use single::Storage;
 use values::LogFormat;
 
 mod address;
@@ -40,6 +42,7 @@ pub(crate) mod flags;
 mod keys;
 pub(crate) mod reference;
 pub(crate) mod reload;
+mod single;
 #[cfg(test)]
 mod tests;
 pub(crate) mod values;
@@ -134,7 +137,9 @@ pub(crate) struct Node {
     pub(crate) bus: Bus,
     #[serde(flatten)]
     pub(crate) server: Server,
-    pub(crate) data: PathBuf,
+    #[serde(flatten)]
+    pub(crate) storage: Storage,
+    pub(crate) disk_wait_s: u32,
     #[schemars(with = "String")]
     pub(crate) quic: SocketAddr,
     /// `None` means the actual address of `quic`, whose port is 0.
@@ -431,13 +436,7 @@ impl Gateway {
     }
 
     fn from_file(file: &File) -> Result<Self, String> {
-        if file.sections.apps.is_empty() {
-            return Err(
-                "a gateway needs at least one app: set --app ID:KEY:SECRET or DUNLIN_APPS, \
-                 or add [[apps]] to the configuration file (only `dunlin dev` has a default app)"
-                    .into(),
-            );
-        }
+        require_apps(file, "gateway")?;
         let server = Server::from_file(file, 9601)?;
         let clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server)?;
         let name = file.bus.name.clone().or_else(|| {
@@ -486,7 +485,12 @@ impl Gateway {
 
 impl Config for Node {
     fn groups(file: &mut File) -> Vec<&mut dyn Group> {
-        vec![&mut file.bus, &mut file.server, &mut file.node]
+        vec![
+            &mut file.bus,
+            &mut file.server,
+            &mut file.storage,
+            &mut file.node,
+        ]
     }
 }
 
@@ -501,19 +505,14 @@ impl Node {
         let name = file.bus.name.clone().or_else(environment::node_name);
         let name = name.ok_or_else(no_host_name)?;
         certs::check_name(&name).map_err(|error| format!("name: {error}"))?;
-        let directory = |key: &Option<PathBuf>, what: &str| {
-            let missing = || format!("a node needs {what}");
-            key.clone()
-                .filter(|path| !path.as_os_str().is_empty())
-                .ok_or_else(missing)
-        };
-        let data = directory(
-            &file.node.data,
-            "its own directory for data that must survive a restart: set it with --data DIR",
-        )?;
-        let certs = directory(
-            &file.node.certs,
-            "certificates: create them with `dunlin certs` and set their directory with --certs DIR",
+        let storage = Storage::from_file(file, "node")?;
+        let certs = file
+            .node
+            .certs
+            .clone()
+            .filter(|path| !path.as_os_str().is_empty());
+        let certs = certs.ok_or(
+            "a node needs certificates: create them with `dunlin certs` and set their directory with --certs DIR",
         )?;
         let quic = file.node.quic.unwrap_or((Ipv4Addr::LOCALHOST, 7601).into());
         let bound = (quic.port() != 0).then(|| HostPort::from(quic));
@@ -533,7 +532,8 @@ impl Node {
             name,
             bus: Bus::from_file(file)?,
             server: Server::from_file(file, 9611)?,
-            data,
+            storage,
+            disk_wait_s: file.node.disk_wait_s.unwrap_or(600),
             quic,
             quic_advertise,
             join: file
@@ -559,8 +559,18 @@ impl Node {
     }
 
     pub(crate) fn namespaces(&self) -> Namespaces {
-        namespaces(&self.namespaces)
+        namespaces(&self.namespaces).durable_by_default(self.storage.durable)
     }
+}
+
+fn require_apps(file: &File, role: &str) -> Result<(), String> {
+    if file.sections.apps.is_empty() {
+        return Err(format!(
+            "a {role} needs at least one app: set --app ID:KEY:SECRET or DUNLIN_APPS, \
+             or add [[apps]] to the configuration file (only `dunlin dev` has a default app)"
+        ));
+    }
+    Ok(())
 }
 
 fn no_host_name() -> String {

@@ -2,10 +2,15 @@
 //! the bus to start, and stores nothing on disk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use gateway::core::leaving::Pace;
 use prometheus::Registry;
+use proto::app::Apps;
 use proto::bus::{BusHandle, NatsBus, NatsOptions};
 use proto::id::{GatewayRef, Incarnation};
+use proto::namespace::Namespaces;
+use proto::subject::ClusterName;
 use proto::time::UnixTime;
 use serde_json::json;
 use tokio::signal::unix::SignalKind;
@@ -53,24 +58,20 @@ async fn serve(
     );
     let (admin_listener, admin_address) = process::bind_admin(config.server.admin).await?;
 
+    let me = GatewayRef {
+        id: config.name.clone(),
+        incarnation: Incarnation(UnixTime::now().0),
+    };
     let gateway_config = gateway::Config {
-        cluster: config.bus.cluster.clone(),
-        gateway: GatewayRef {
-            id: config.name.clone(),
-            incarnation: Incarnation(UnixTime::now().0),
-        },
-        listen: config.clients.listen,
-        apps: current_apps,
-        workers,
-        activity_timeout: config.clients.activity_timeout(),
-        http_idle_timeout: config.clients.http_idle_timeout(),
-        tls: config.clients.tls(),
-        limits: config.clients.limits(process::file_limit()),
-        outbox: config.clients.outbox(),
-        namespaces: config.namespaces(),
         drain_delay: config.drain_delay(),
         leaving: config.leaving(),
-        playground: None,
+        ..configure(
+            &config.clients,
+            config.bus.cluster.clone(),
+            me,
+            current_apps,
+            config.namespaces(),
+        )
     };
     let gateway = gateway::start(
         gateway_config,
@@ -151,6 +152,33 @@ async fn serve(
     let patience =
         config.drain_delay() + config.leaving().takes(clients) + process::SHUTDOWN_PATIENCE;
     signals.end_within(patience, on_request, rest).await
+}
+
+/// The configuration of a gateway that stops without delay.
+pub(crate) fn configure(
+    clients: &config::Clients,
+    cluster: ClusterName,
+    gateway: GatewayRef,
+    apps: watch::Receiver<Arc<Apps>>,
+    namespaces: Namespaces,
+) -> gateway::Config {
+    gateway::Config {
+        cluster,
+        gateway,
+        listen: clients.listen,
+        apps,
+        workers: clients.workers(),
+        activity_timeout: clients.activity_timeout(),
+        http_idle_timeout: clients.http_idle_timeout(),
+        tls: clients.tls(),
+        limits: clients.limits(process::file_limit()),
+        outbox: clients.outbox(),
+        namespaces,
+        drain_delay: Duration::ZERO,
+        leaving: Pace::AT_ONCE,
+        playground: None,
+        mode: gateway::Mode::Gateway,
+    }
 }
 
 /// Opens the bus of a cluster, which connects and reconnects in the background.

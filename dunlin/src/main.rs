@@ -1,4 +1,4 @@
-//! The `dunlin` binary: the servers (`dev`, `gateway`, `node`) and the tools.
+//! The `dunlin` binary: the servers (`dev`, `server`, `gateway`, `node`) and the tools.
 
 /// Returns memory to the system after a load peak, from a background thread
 /// (docs/adr/0024).
@@ -14,11 +14,12 @@ mod bench;
 mod certs;
 mod cli;
 mod client;
-mod config;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: creates identities, starts the components"
 )]
+mod combined;
+mod config;
 mod dev;
 mod exit;
 mod follow;
@@ -39,6 +40,7 @@ mod process;
     reason = "shell: reads random numbers from the system"
 )]
 mod random;
+mod server;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: measures the runtime from a thread"
@@ -59,7 +61,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::config::environment::Variables;
 use crate::config::flags::Flags;
-use crate::config::{Dev, Gateway, Node};
+use crate::config::{Dev, Gateway, Node, Single};
 use crate::exit::{Exit, Failure};
 
 /// Version, commit and wire version.
@@ -82,6 +84,8 @@ struct Cli {
 enum Command {
     /// Run a gateway and a node in one process, for development.
     Dev(Flags<Dev>),
+    /// Run a gateway and a node in one process, for production on one machine.
+    Server(Flags<Single>),
     /// Run a gateway: it serves clients and reaches the nodes over the bus.
     Gateway(Flags<Gateway>),
     /// Run a node: it owns channels, with their order, history and members.
@@ -180,6 +184,7 @@ fn run(command: Command) -> Result<(), Failure> {
     let variables = || Variables::of(&Cli::command());
     match command {
         Command::Dev(options) => dev::run(&options, &variables()),
+        Command::Server(options) => server::run(&options, &variables()),
         Command::Gateway(options) => gateway::run(&options, &variables()),
         Command::Node(options) => node::run(&options, &variables()),
         Command::Pub(options) => cli::publish::run(&options),

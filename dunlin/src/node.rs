@@ -89,7 +89,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         nodes: Some(Arc::new(inside.clone())),
         role: Role::Node,
         relay,
-        journal: watch::Sender::new(journal::load(&config.data)),
+        journal: watch::Sender::new(journal::load(&config.storage.data)),
         watcher: Arc::default(),
         leave: None,
     };
@@ -103,7 +103,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     };
     let stored = tokio::spawn(journal::store(
         admin.journal.subscribe(),
-        config.data.clone(),
+        config.storage.data.clone(),
         shutdown.clone(),
     ));
     let serving = tokio::spawn(admin.clone().run(admin_listener, parts, shutdown.clone()));
@@ -125,7 +125,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
                 workers,
             };
             let view = membership.view.clone();
-            let kept = membership.take_checkpoint();
+            let kept = membership.take_saved().map_err(failed)?;
             match node::start(node_config, view, kept, bus, metrics, shutdown).await {
                 Err(error) => Err(Exit::Unavailable.with(error)),
                 Ok(node) => {
@@ -178,7 +178,7 @@ fn membership_config(config: &Node) -> membership::Config {
     membership::Config {
         cluster: config.bus.cluster.clone(),
         name: config.name.clone(),
-        data: config.data.clone(),
+        data: config.storage.data.clone(),
         quic: config.quic,
         advertise: config.quic_advertise.as_ref().map(ToString::to_string),
         join: config.join.iter().map(ToString::to_string).collect(),
@@ -186,6 +186,8 @@ fn membership_config(config: &Node) -> membership::Config {
         zone: config.zone.clone(),
         witness: config.witness,
         certs: config.certs.clone(),
+        namespaces: config.namespaces(),
+        disk_wait: Duration::from_secs(config.disk_wait_s.into()),
         version: env!("CARGO_PKG_VERSION"),
     }
 }
@@ -313,7 +315,7 @@ fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -
 }
 
 /// The exit code for an error of the membership.
-fn failed(error: membership::Error) -> Failure {
+pub(crate) fn failed(error: membership::Error) -> Failure {
     let exit = match error {
         membership::Error::Listen { .. }
         | membership::Error::Store(_)

@@ -48,6 +48,18 @@ pub struct Config {
     /// The address of the dashboard, for the page at `/`. `None`: neither this page nor
     /// `POST /dev/publish` is served.
     pub playground: Option<SocketAddr>,
+    /// How the gateway starts and stops.
+    pub mode: Mode,
+}
+
+/// How a gateway starts and stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Clients may have other gateways, so connections are refused until this one serves.
+    Gateway,
+    /// Clients have no other gateway, so their connections wait until this one serves. Its node
+    /// stops with it, so the API is refused from the beginning of the shutdown.
+    Server,
 }
 
 /// Limits of clients and backends that hold for all apps.

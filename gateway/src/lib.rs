@@ -43,12 +43,18 @@ mod load;
     reason = "shell: owns the clock of the edge"
 )]
 mod mesh;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: dates tokens by the wall clock"
+)]
 mod playground;
 mod probes;
 mod problem;
 mod publisher;
 pub mod rebinding;
 mod request;
+#[expect(clippy::disallowed_methods, reason = "shell: waits for clients")]
+mod restart;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: accepts, waits and spawns"
@@ -78,7 +84,7 @@ use proto::inspection::{Answer, Question};
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
-pub use config::{Config, Limits, OutboxLimits};
+pub use config::{Config, Limits, Mode, OutboxLimits};
 pub use error::Error;
 pub use metrics::{LiveGaps, Metrics, Reading, Tracer};
 pub use publisher::Publisher;
@@ -142,6 +148,9 @@ pub async fn start(
     let bound = server::Bound::new(config.listen)?;
     let address = bound.address;
     let tls = config.tls.clone().map(tls::Tls::load).transpose()?;
+    if config.mode == Mode::Server {
+        bound.queue_connections()?;
+    }
     metrics.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
     let (ready, is_ready) = watch::channel(false);
@@ -194,13 +203,6 @@ async fn serve(
     let mut begun = shutdown.clone();
     // Load balancers need time to notice that the gateway is no longer ready.
     let (stop, stopping) = watch::channel(false);
-    let mut delay = std::pin::pin!(async {
-        let _ = begun.wait_for(|stop| *stop).await;
-        tokio::select! {
-            () = tokio::time::sleep(config.drain_delay) => {}
-            () = hurried.notified() => {}
-        }
-    });
     let draining = metrics.draining.clone();
     let mut tasks = JoinSet::new();
     let mut workers = Vec::new();
@@ -222,6 +224,15 @@ async fn serve(
             ended.await.map_err(|_| Error::WorkerPanicked)
         });
     }
+    let (to_mesh, to_workers) = (mesh.handle(), workers.clone());
+    let mut delay = std::pin::pin!(async {
+        let _ = begun.wait_for(|stop| *stop).await;
+        tokio::select! {
+            () = tokio::time::sleep(config.drain_delay) => {}
+            () = hurried.notified() => {}
+        }
+        restart::announce(&config, &to_mesh, &to_workers).await;
+    });
     let _probe = lag::start(probed).map_err(Error::Thread)?;
     let context = context::Context {
         config: Arc::clone(&config),

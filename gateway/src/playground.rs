@@ -1,28 +1,54 @@
-//! The demo page of `dunlin dev`, and `POST /dev/publish` for it. No other command serves them.
+//! The demo page of `dunlin dev`, and the routes `/dev/…` that stand in for its backend. No
+//! other command serves them.
 //!
 //! The page has no secret, so its requests are not signed. Instead, they are accepted only from
 //! the page itself. Pages of other origins are recognised by the `Origin` header of the browser.
 //! Pages whose host name was made to point here (DNS rebinding) are recognised by the `Host`
 //! header, which has to be an address or `localhost`.
 
+use std::sync::Arc;
+
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{Path, Request, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::any;
+use proto::app::App;
 use proto::error::ErrorCode;
-use serde::Serialize;
+use proto::time::UnixTime;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::connect::refuse_path;
 use crate::context::Context;
+use crate::core::token;
 use crate::problem::Problem;
-use crate::protocol::pusher::event;
+use crate::protocol::pusher::{auth, event};
 use crate::rebinding::is_rebindable;
 use crate::request::wants_websocket;
 use crate::{api, probes};
 
-const PAGE: &str = include_str!("playground/index.html");
+const PAGE: &str = concat!(
+    include_str!("playground/index.html"),
+    "<script>\n",
+    include_str!("playground/page.js"),
+    "</script>\n"
+);
+/// The pages of the manual that the page links to. They belong to this version, and need no
+/// network.
+const MANUAL: [(&str, &str); 5] = [
+    ("pusher", include_str!("../../docs/protocol/pusher.md")),
+    ("sse", include_str!("../../docs/protocol/sse.md")),
+    ("http", include_str!("../../docs/protocol/http.md")),
+    ("laravel", include_str!("../../docs/protocol/laravel.md")),
+    (
+        "one-server",
+        include_str!("../../docs/operating/one-server.md"),
+    ),
+];
+/// How long a token of the page is valid, in seconds.
+const TOKEN_S: u64 = 3_600;
 /// The page loads nothing from other servers, and cannot be framed.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
     connect-src 'self' ws: wss:; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
@@ -34,6 +60,8 @@ pub(crate) fn routes() -> Router<Context> {
         .route("/", any(page).options(probes::options))
         .route("/dev/app", any(app))
         .route("/dev/publish", any(publish))
+        .route("/dev/sign", any(sign))
+        .route("/dev/docs/{*page}", any(manual))
 }
 
 async fn page(context: State<Context>, request: Request) -> Response {
@@ -78,21 +106,13 @@ async fn publish(State(context): State<Context>, request: Request) -> Response {
         return Problem::method_not_allowed("POST").into_response();
     }
     match try_publish(&context, request).await {
-        Ok(()) => Json(serde_json::json!({})).into_response(),
+        Ok(()) => Json(json!({})).into_response(),
         Err(problem) => problem.into_response(),
     }
 }
 
 async fn try_publish(context: &Context, request: Request) -> Result<(), Problem> {
-    if !is_own_page(request.headers()) {
-        let message = "only the page that this server serves may publish here; use the API";
-        return Err(Problem::new(ErrorCode::ForbiddenOrigin, message).closing());
-    }
-    let apps = context.apps();
-    let app = apps
-        .iter()
-        .next()
-        .ok_or_else(|| Problem::new(ErrorCode::UnknownApp, "there is no app"))?;
+    let app = &app_of_page(context, &request)?;
     let (head, body) = request.into_parts();
     let body = api::read_body(&head.headers, body, BODY_BYTES_MAX).await?;
     let event = event::parse(body.text(), app)
@@ -105,6 +125,62 @@ async fn try_publish(context: &Context, request: Request) -> Result<(), Problem>
         .with_label_values(&["playground", result])
         .inc();
     published.map(drop)
+}
+
+/// Signs a subscription, as a backend does. An event stream has no socket id, and gets a token.
+async fn sign(State(context): State<Context>, request: Request) -> Result<Response, Problem> {
+    #[derive(Deserialize)]
+    struct Subscription {
+        channel: String,
+        socket_id: Option<String>,
+        channel_data: Option<String>,
+    }
+    if request.method() != Method::POST {
+        return Err(Problem::method_not_allowed("POST"));
+    }
+    let app = app_of_page(&context, &request)?;
+    let (head, body) = request.into_parts();
+    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX).await?;
+    let invalid = |why: String| Problem::new(ErrorCode::BadRequest, why);
+    let asked: Subscription =
+        serde_json::from_slice(body.text()).map_err(|error| invalid(error.to_string()))?;
+    let channel = app.bounds.channel(&asked.channel).map_err(invalid)?;
+    let Some(socket_id) = asked.socket_id else {
+        let claims = token::Claims {
+            exp: UnixTime::now().secs() + TOKEN_S,
+            nbf: None,
+            subscribe: vec![asked.channel],
+            publish: Vec::new(),
+        };
+        let token = token::issue(&app.key, &app.secret, &claims);
+        return Ok(Json(json!({ "token": token })).into_response());
+    };
+    let connection = socket_id
+        .parse()
+        .map_err(|_| invalid("socket_id is not valid".into()))?;
+    let signature = auth::channel_signature(
+        &app.secret,
+        connection,
+        &channel,
+        asked.channel_data.as_deref(),
+    );
+    Ok(Json(json!({ "auth": format!("{}:{signature}", app.key) })).into_response())
+}
+
+async fn manual(Path(name): Path<String>, request: Request) -> Result<&'static str, Problem> {
+    let page = MANUAL.iter().find(|(known, _)| *known == name);
+    page.map(|(_, text)| *text)
+        .ok_or_else(|| Problem::unknown_route(request.uri().path()))
+}
+
+/// The app for which the page acts, if the request comes from the page.
+fn app_of_page(context: &Context, request: &Request) -> Result<Arc<App>, Problem> {
+    if !is_own_page(request.headers()) {
+        let message = "only the page that this server serves may use this path; use the API";
+        return Err(Problem::new(ErrorCode::ForbiddenOrigin, message).closing());
+    }
+    let app = context.apps().iter().next().cloned();
+    app.ok_or_else(|| Problem::new(ErrorCode::UnknownApp, "there is no app"))
 }
 
 /// Whether a request comes from the page itself.

@@ -88,6 +88,15 @@ impl Bound {
         bind().map_err(|error| Error::Listen { address, error })
     }
 
+    /// Makes connections wait in the kernel until [`listen`](Self::listen).
+    pub(crate) fn queue_connections(&self) -> Result<(), Error> {
+        let listening = rustix::net::listen(&self.socket, BACKLOG as i32);
+        listening.map_err(|error| Error::Listen {
+            address: self.address,
+            error: error.into(),
+        })
+    }
+
     pub(crate) fn listen(self) -> Result<TcpListener, Error> {
         let Self { socket, address } = self;
         let listening = socket.listen(BACKLOG);

@@ -29,7 +29,7 @@ use crate::door::Seat;
 use crate::load::Pending;
 use crate::mesh;
 use crate::metrics::Metrics;
-use crate::protocol::{Close, Protocol};
+use crate::protocol::{Close, CloseCode, Protocol};
 pub(crate) use socket::{patience, tune};
 use tasks::Worker;
 
@@ -84,6 +84,16 @@ pub(crate) enum Client {
 }
 
 impl Client {
+    /// An event stream is accepted and ends soon, because browsers give up after a refusal.
+    fn during_restart(self) -> Self {
+        let Self::WebSocket(seat, protocol) = self else {
+            return self;
+        };
+        let message = "the server is restarting; connect again in a moment".to_owned();
+        let code = CloseCode::Restarting;
+        Self::Refused(seat, protocol, Close { code, message })
+    }
+
     /// The seat that counts the connection.
     pub(crate) fn seat(&mut self) -> &mut Seat {
         match self {
@@ -100,6 +110,7 @@ pub(crate) struct Handle {
     mailbox: mpsc::Sender<Input>,
     accepts: mpsc::Sender<Takeover>,
     runtime: tokio::runtime::Handle,
+    restart: watch::Sender<Option<CloseCode>>,
 }
 
 impl Handle {
@@ -110,6 +121,11 @@ impl Handle {
 
     pub(crate) fn mailbox(&self) -> mpsc::Sender<Input> {
         self.mailbox.clone()
+    }
+
+    /// Closes all connections with this code, and later ones with [`CloseCode::Restarting`].
+    pub(crate) fn restart(&self, code: CloseCode) {
+        self.restart.send_replace(Some(code));
     }
 
     /// Hands a connection over. `false`: the worker has ended, and it is closed.
@@ -133,17 +149,19 @@ pub(crate) fn spawn(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let (restart, restarts) = watch::channel(None);
     let handle = Handle {
         mailbox,
         accepts,
         runtime: runtime.handle().clone(),
+        restart,
     };
     std::thread::Builder::new()
         .name(format!("worker-{}", id.0))
         .spawn(move || {
             let local = LocalSet::new();
             let worker = Rc::new(Worker::new(id, config, mesh, metrics));
-            local.block_on(&runtime, run(worker, mail, takeovers, shutdown));
+            local.block_on(&runtime, run(worker, mail, takeovers, restarts, shutdown));
             let _ = ended.send(());
         })?;
     Ok((handle, has_ended))
@@ -153,6 +171,7 @@ async fn run(
     worker: Rc<Worker>,
     mut mailbox: mpsc::Receiver<Input>,
     mut takeovers: mpsc::Receiver<Takeover>,
+    mut restarts: watch::Receiver<Option<CloseCode>>,
     mut shutdown: watch::Receiver<bool>,
 ) {
     let mut tick = tokio::time::interval(TICK);
@@ -168,6 +187,8 @@ async fn run(
         // Not biased: many new connections must not delay deliveries, nor the reverse.
         tokio::select! {
             _ = shutdown.wait_for(|stop| *stop), if !leaving => {
+                // The announcement may not have been seen yet.
+                worker.restart(*restarts.borrow());
                 worker.begin_to_leave();
                 leaving = true;
             }
@@ -176,7 +197,13 @@ async fn run(
                     break;
                 }
             }
-            Some(takeover) = takeovers.recv() => worker.accept(takeover),
+            Ok(()) = restarts.changed() => worker.restart(*restarts.borrow()),
+            Some(mut takeover) = takeovers.recv() => {
+                if restarts.borrow().is_some() {
+                    takeover.client = takeover.client.during_restart();
+                }
+                worker.accept(takeover);
+            }
             _ = tick.tick() => worker.tick().await,
             Ok(()) = apps.changed() => worker.replace_apps(),
             count = mailbox.recv_many(&mut mail, ROUND), if wants_mail => {
@@ -197,7 +224,7 @@ async fn run(
         }
     }
     // Clients are left if the mesh has ended first.
-    worker.leave_now();
+    worker.leave_now(CloseCode::GoingAway);
     // A client that has not read its close frame by then never will.
     let _ = tokio::time::timeout(FAREWELL, worker.all_gone()).await;
 }

@@ -25,7 +25,7 @@ const FRAME_BYTES: usize = 1024 * 1024;
 
 /// The shards that a node has written.
 #[derive(Debug, Default)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     pub(crate) shards: Vec<ShardCheckpoint>,
     /// The time since then, by the wall clock.
     pub(crate) ago: Duration,

@@ -35,6 +35,14 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
     to.parent().map_or(Ok(()), sync)
 }
 
+/// Deletes a file, unless it is gone already.
+pub(crate) fn remove(file: &Path) -> Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => file.parent().map_or(Ok(()), sync),
+    }
+}
+
 fn sync(directory: &Path) -> Result<()> {
     match File::open(directory)?.sync_all() {
         // Some network file systems cannot sync a directory.

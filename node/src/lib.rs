@@ -18,6 +18,11 @@ mod beats;
 )]
 mod checkpoint;
 mod directory;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: writes the log from a thread"
+)]
+mod disk;
 #[expect(clippy::disallowed_methods, reason = "shell: owns the clock of gossip")]
 mod gossip;
 #[expect(
@@ -39,6 +44,11 @@ mod raft;
     reason = "shell: owns the clock of leases and replicas"
 )]
 mod replicator;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: reads files and the clock"
+)]
+mod saved;
 mod view;
 
 mod egress;
@@ -71,16 +81,19 @@ use tokio::task::JoinSet;
 use crate::beats::{Beats, Progress};
 use crate::core::cluster::gateways::Silence;
 use crate::core::serving::checkpoint::ShardCheckpoint;
-use crate::core::serving::shards::Part;
+use crate::core::serving::shards::{Input, Part};
+use crate::disk::Log;
+use crate::disk::compactor::Compactor;
 use crate::replicator::{Replicator, ShardAssignment};
 pub use agreement::{MapSnapshot, MapWatch};
-pub use checkpoint::Checkpoint;
 pub use inspect::Inspector;
 pub use membership::recover::Recovery;
+pub use membership::single::Single;
 pub use membership::{Membership, NotDecided, NotPlaced, PlacedShard};
 pub use metrics::{ClusterMetrics, Metrics};
 pub use peers::tls;
 pub use raft::store;
+pub use saved::Saved;
 pub use view::View;
 
 /// The configuration of a running node.
@@ -130,6 +143,9 @@ pub enum Error {
         /// The error of the system.
         problem: String,
     },
+    /// The log cannot be begun or deleted.
+    #[error("could not prepare the folder `log` in the data directory: {0}")]
+    Log(std::io::Error),
     /// A task panicked, which is a bug. Its shards are no longer served, so the node stops.
     #[error("a task of the node panicked: {0}")]
     Panicked(tokio::task::JoinError),
@@ -203,14 +219,14 @@ async fn rested<T>(
 }
 
 /// Starts a node. It serves the shards that the view gives to it, until `shutdown` is true.
-/// The checkpoint provides the state of shards that the node was given back for it.
+/// `saved` provides the state of shards that the node was given back for it.
 ///
 /// # Errors
 /// [`Error::Subscribe`].
 pub async fn start(
     config: Config,
     view: View,
-    checkpoint: Checkpoint,
+    mut saved: Saved,
     bus: BusHandle,
     metrics: Arc<Metrics>,
     shutdown: watch::Receiver<bool>,
@@ -232,13 +248,15 @@ pub async fn start(
     let (leaves, has_left) = watch::channel(false);
     let (silence, silences) = watch::channel(None);
     let silence = view.agreement.is_some().then_some(silence);
+    let log = start_log(&config, &mut saved, &metrics).map_err(Error::Log)?;
+    let mut restored = Vec::new();
     let (to_standbys, duty) = if let Some(agreement) = &view.agreement {
         let (replicator, duty) = Replicator::new(
             config.node.clone(),
             Arc::clone(&namespaces),
             agreement.clone(),
-            checkpoint,
-            pairs,
+            (saved, log.clone()),
+            pairs.clone(),
             Arc::clone(&metrics),
         );
         let (to_standbys, mail) = mpsc::channel(replicator::MAILBOX);
@@ -272,6 +290,7 @@ pub async fn start(
     } else {
         let mut snapshot = view.snapshot.clone();
         let first = ShardAssignment::alone(Arc::clone(&snapshot.borrow_and_update()));
+        restored = saved.successions(&config.node, first.snapshot.map(), &namespaces);
         let (alone, duty) = watch::channel(first);
         let following = follow_snapshot(snapshot, alone, shutdown.clone());
         tasks.spawn(without_failure(following));
@@ -283,7 +302,10 @@ pub async fn start(
         mailboxes.push(mailbox);
         let (duty, namespaces) = (duty.clone(), Arc::clone(&namespaces));
         let part = Part { index, of };
-        let worker = worker::Worker::new(&config, part, namespaces, duty, Arc::clone(&metrics));
+        let mut worker = worker::Worker::new(&config, part, namespaces, duty, Arc::clone(&metrics));
+        let own = restored.extract_if(.., |it| usize::from(it.tenure.shard.0) % of == index);
+        let disk = log.clone().map(|log| (log, pairs[index].clone()));
+        worker.begin(disk, own.map(|it| Input::Begin(Box::new(it))));
         busiest.push(worker.busiest());
         let ears = worker::Inboxes { mail, news, turned };
         let mouths = worker::Outputs {
@@ -316,6 +338,15 @@ pub async fn start(
         to_standbys,
         leaves,
     };
+    if let Some(log) = log {
+        let compactor = Compactor {
+            log,
+            workers: workers.clone(),
+            snapshot: view.snapshot.clone(),
+            metrics: Arc::clone(&metrics.disk),
+        };
+        tasks.spawn(without_failure(compactor.run(shutdown.clone())));
+    }
     let ingress = ingress::Ingress::new(config, namespaces, view, mailboxes, out, silence, metrics)
         .with_busiest(busiest);
     tasks.spawn(ingress.run(ears, shutdown));
@@ -326,6 +357,22 @@ pub async fn start(
         workers,
         tasks,
     })
+}
+
+/// Starts to write the log, or deletes it if nothing is durable any more.
+fn start_log(
+    config: &Config,
+    saved: &mut Saved,
+    metrics: &Metrics,
+) -> std::io::Result<Option<Log>> {
+    let Some(mut segments) = saved.log.take() else {
+        return Ok(None);
+    };
+    if !config.namespaces.has_durable() {
+        return segments.discard().map(|()| None);
+    }
+    let (incarnation, rules) = (config.node.incarnation, config.namespaces.durable_digest());
+    Log::start(segments, incarnation, rules, Arc::clone(&metrics.disk)).map(Some)
 }
 
 /// The assignment of a node without a cluster: the snapshot, without leases.

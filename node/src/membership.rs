@@ -16,6 +16,7 @@ mod monitor;
 mod place;
 pub mod recover;
 mod shown;
+pub mod single;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -31,19 +32,19 @@ use tokio::sync::{mpsc, watch};
 
 use crate::View;
 use crate::agreement::{MapSnapshot, MapWatch};
-use crate::checkpoint::Checkpoint;
 use crate::core::cluster::Claims;
 use crate::core::cluster::gossip::{GossipStates, NodeReport};
 use crate::core::cluster::placement::{self, Unprotected};
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Outcome, Registration};
-use crate::core::serving::checkpoint::claims;
+use crate::core::disk::recovery::Label;
 use crate::gossip::Gossip;
 use crate::metrics::ClusterMetrics;
 use crate::peers::Peers;
 use crate::peers::tls;
 use crate::raft::Consensus;
 use crate::raft::store::{self, Store};
+use crate::saved::Saved;
 use certificates::Certificates;
 pub use config::Config;
 pub use drain::NotDecided;
@@ -118,7 +119,7 @@ pub struct Membership {
     pub view: View,
     phase: watch::Receiver<Phase>,
     host: Arc<Host>,
-    checkpoint: Mutex<Checkpoint>,
+    saved: Mutex<Saved>,
     ended: watch::Receiver<bool>,
 }
 
@@ -146,6 +147,7 @@ impl Membership {
         })?;
         let reset_key = identity::reset_key(&store)?;
         let host = Arc::new(Host::new(config.clone(), identity, store, metrics)?);
+        let saved = keep::open(&host)?;
         let (datagrams, heard) = mpsc::channel(DATAGRAMS);
         let node = Arc::clone(&host) as _;
         let peers = Peers::bind(config.quic, tls, &reset_key, node, datagrams);
@@ -168,9 +170,9 @@ impl Membership {
         let (phase, phase_seen) = watch::channel(Phase::Starting("it has just begun".into()));
         let shown = Shown { snapshot, phase };
         let (end, ended) = watch::channel(false);
-        let checkpoint = keep::open(&host);
         let driver = Driver {
-            claims: claims(&checkpoint.shards),
+            claims: keep::claims(&saved),
+            labels: saved.recovered.iter().map(|it| it.label).collect(),
             host: Arc::clone(&host),
             peers,
             shown,
@@ -190,7 +192,7 @@ impl Membership {
             },
             phase: phase_seen,
             host,
-            checkpoint: Mutex::new(checkpoint),
+            saved: Mutex::new(saved),
             ended,
         })
     }
@@ -283,8 +285,10 @@ impl Membership {
 
 /// The task that runs the membership.
 struct Driver {
-    /// The shards in the node's checkpoint.
+    /// The shards in the node's data directory.
     claims: Claims,
+    /// The shards in its log.
+    labels: Vec<Label>,
     host: Arc<Host>,
     peers: Peers,
     shown: Shown,
@@ -334,7 +338,7 @@ impl Driver {
         datagrams: mpsc::Receiver<crate::peers::Datagram>,
         shutdown: watch::Receiver<bool>,
     ) -> Error {
-        let node = match self.register(consensus).await {
+        let node = match self.register_and_claim(consensus).await {
             Ok(node) => node,
             Err(error) => return error,
         };
@@ -355,9 +359,9 @@ impl Driver {
     }
 
     /// Registers the node, and repeats the proposal until it is decided.
-    async fn register(&self, consensus: &Consensus) -> Result<NodeRef, Error> {
+    async fn register(&self, consensus: &Consensus, kept: Claims) -> Result<NodeRef, Error> {
         let registration = Registration {
-            kept: self.claims.clone(),
+            kept,
             ..self.host.registration()
         };
         let name = registration.name.clone();

@@ -2,9 +2,11 @@
 //! counting needs no look-up.
 
 mod agreeing;
+mod disk;
 mod shards;
 mod summary;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{
@@ -18,6 +20,7 @@ use crate::core::cluster::detection::Cause;
 use crate::core::cluster::placement::{self, Targets};
 use crate::core::cluster::raft_status::RaftStatus;
 pub(crate) use agreeing::{GossipMetrics, RaftMetrics};
+pub(crate) use disk::DiskMetrics;
 use shards::ShardFamilies;
 pub(crate) use shards::ShardMetrics;
 
@@ -34,6 +37,7 @@ pub struct Metrics {
     /// Messages on the bus.
     pub bus: BusMetrics,
     shards: ShardFamilies,
+    pub(crate) disk: Arc<DiskMetrics>,
     /// Shards that this node serves.
     pub shards_owned: IntGauge,
     /// Requests that were not valid.
@@ -252,6 +256,7 @@ impl Metrics {
             },
             malformed: errors.with_label_values(&[bus, "malformed"]),
             shards: add(registry, ShardFamilies::new()?)?,
+            disk: Arc::new(DiskMetrics::register(registry)?),
             shards_owned: gauge("dunlin_shards_owned", "Shards that this node serves.")?,
             map_version: gauge(
                 "dunlin_map_version",

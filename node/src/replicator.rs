@@ -13,6 +13,7 @@
 //! sent again on the next one.
 
 mod ways;
+mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,9 +27,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
 use crate::agreement::{MapSnapshot, MapWatch};
-use crate::checkpoint::Checkpoint;
 use crate::core::cluster::lease::{NodeLease, RENEW_PACE};
 use crate::core::cluster::{Replica, ReplicaSet, Standby};
+use crate::core::disk::confirmations::Confirmations;
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::pairs::{self, Pairs};
 use crate::core::serving::replicas::{self, Replicas};
@@ -36,8 +37,11 @@ use crate::core::serving::shards::Input;
 use crate::core::shard::effect::{Proposal, ToReplicator};
 use crate::core::shard::replication::Leases;
 use crate::core::wire;
+use crate::disk::Log;
+use crate::disk::compactor::Visit;
 use crate::metrics::{Begun, Metrics};
 use crate::peers::streams::Stream;
+use crate::saved::Saved;
 use ways::{Event, Frames};
 
 /// Most rounds of mail that wait for the replicator. Beyond it, workers wait.
@@ -60,6 +64,8 @@ const TELL_LEASES: Duration = Duration::from_millis(10);
 pub(crate) enum Mail {
     /// An effect of a shard.
     Effect(ToReplicator),
+    /// Measure or write the state of a replica.
+    Visit(Visit),
     /// Stop taking over shards, and return the state of those that were still to begin.
     Rest(oneshot::Sender<Vec<ShardCheckpoint>>),
 }
@@ -113,6 +119,10 @@ pub(crate) struct Replicator {
     agreement: MapWatch,
     pairs: Pairs,
     replicas: Replicas,
+    log: Option<Log>,
+    confirmations: Confirmations,
+    /// The number of the last write that is on disk.
+    synced: watch::Sender<u64>,
     lease: NodeLease,
     applied: u64,
     renewed_at: Option<Timestamp>,
@@ -138,13 +148,21 @@ impl Replicator {
         me: NodeRef,
         namespaces: Arc<Namespaces>,
         agreement: MapWatch,
-        checkpoint: Checkpoint,
+        (saved, log): (Saved, Option<Log>),
         workers: Vec<mpsc::UnboundedSender<Input>>,
         metrics: Arc<Metrics>,
     ) -> (Self, watch::Receiver<ShardAssignment>) {
         let known = Arc::clone(&agreement.snapshot.borrow());
         let mut replicas = Replicas::new(me.clone(), namespaces, Arc::clone(&known.agreed));
-        replicas.restore(Timestamp::now(), checkpoint.ago, checkpoint.shards);
+        if log.is_some() {
+            replicas.use_disk(Timestamp::now());
+        }
+        replicas.recover(Timestamp::now(), saved.recovered);
+        replicas.restore(
+            Timestamp::now(),
+            saved.checkpoint.ago,
+            saved.checkpoint.shards,
+        );
         let (assignment, watched) =
             watch::channel(ShardAssignment::before_any_lease(Arc::clone(&known)));
         let (events, inbox) = mpsc::channel(EVENTS);
@@ -153,6 +171,9 @@ impl Replicator {
         let replicator = Self {
             pairs: Pairs::new(me.clone()),
             replicas,
+            log,
+            confirmations: Confirmations::default(),
+            synced: watch::Sender::default(),
             lease: NodeLease::default(),
             applied: known.applied,
             renewed_at: None,
@@ -193,6 +214,7 @@ impl Replicator {
         age.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut mail = Vec::with_capacity(ROUND);
         let mut events = Vec::with_capacity(ROUND);
+        let mut synced = self.synced.subscribe();
         loop {
             let mut is_due = false;
             tokio::select! {
@@ -205,6 +227,7 @@ impl Replicator {
                         return;
                     }
                 }
+                Ok(()) = synced.changed() => self.confirm(),
                 _ = tick.tick() => is_due = true,
                 _ = age.tick() => self.replicas.tick(Timestamp::now()),
             }
@@ -259,6 +282,7 @@ impl Replicator {
     }
 
     fn tick(&mut self, now: Timestamp) {
+        self.check_disk(now);
         let mut effects = Vec::new();
         self.pairs.tick(now, &mut effects);
         self.perform_pairs(effects);
@@ -324,7 +348,7 @@ impl Replicator {
             Event::Echo { to, number, echo } => {
                 let is_present = self.outgoing.get(&to).is_some_and(|w| w.number == number);
                 if is_present && echo.from == to {
-                    if !echo.confirmed.is_empty() {
+                    if !echo.confirmed.is_empty() && echo.sent_at > 0 {
                         let lag = now.since(Timestamp(echo.sent_at));
                         self.metrics.replication_lag.observe(lag.as_secs_f64());
                     }
@@ -378,6 +402,10 @@ impl Replicator {
             Mail::Effect(ToReplicator::Propose(proposal)) => {
                 self.proposals.insert(proposal.shard, proposal);
             }
+            Mail::Visit(visit) => {
+                let state = self.replicas.durable_state(now, visit.shard);
+                visit.answer(state);
+            }
             Mail::Rest(answer) => {
                 // The receiver is gone if the node was stopped by force.
                 let _ = answer.send(self.replicas.rest(now));
@@ -414,16 +442,13 @@ impl Replicator {
     }
 
     fn perform_replicas(&mut self, effects: Vec<replicas::Effect>) {
+        self.write();
         let (mut taken_over, mut moved) = (0, 0);
         for effect in effects {
             match effect {
-                replicas::Effect::Echo(echo) => {
-                    let way = self.incoming.get(&echo.to.id);
-                    let sent = way.is_some_and(|w| w.frames.try_send(wire::encode(&echo)).is_ok());
-                    if !sent {
-                        // The owner has to open a new stream.
-                        self.incoming.remove(&echo.to.id);
-                    }
+                replicas::Effect::Echo(mut echo) => {
+                    self.confirmations.hold(Timestamp::now(), &mut echo);
+                    self.echo(&echo);
                 }
                 replicas::Effect::Begin(succession) => {
                     let tenure = &succession.tenure;
@@ -451,6 +476,14 @@ impl Replicator {
         }
         if moved > 0 {
             tracing::info!(shards = moved, "serves shards that were moved to this node");
+        }
+    }
+
+    fn echo(&mut self, echo: &pairs::Echo) {
+        let way = self.incoming.get(&echo.to.id);
+        if way.is_none_or(|way| way.frames.try_send(wire::encode(echo)).is_err()) {
+            // The owner has to open a new stream.
+            self.incoming.remove(&echo.to.id);
         }
     }
 

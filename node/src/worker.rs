@@ -17,11 +17,14 @@ use tokio::time::MissedTickBehavior;
 
 use crate::beats::Progress;
 use crate::core::busiest::{self, Sketch};
+use crate::core::disk::{Entry, Receipt};
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::reports::Reports;
 use crate::core::serving::shards::{Input, Lease, Part, Shards};
 use crate::core::shard::effect::{Count, Effect, ToEgress, ToWorker};
 use crate::core::shard::work::Work;
+use crate::disk::Log;
+use crate::disk::compactor::Visit;
 use crate::lease_clock::LeaseClock;
 use crate::metrics::{Metrics, ShardMetrics};
 use crate::replicator::{self, ShardAssignment};
@@ -58,6 +61,8 @@ pub(crate) enum Mail {
     DescribeShard(ShardId, oneshot::Sender<Answer>),
     /// Return the work for each shard since this node became its owner.
     Work(oneshot::Sender<Vec<(ShardId, Fence, Work)>>),
+    /// Measure or write the state of a shard.
+    Visit(Visit),
     /// Stop serving, return the state of all shards, and end.
     Rest(oneshot::Sender<Vec<ShardCheckpoint>>),
 }
@@ -86,6 +91,10 @@ pub(crate) struct Worker {
     effects: Vec<Effect>,
     /// What this round sends to the replicator.
     for_replicator: Vec<replicator::Mail>,
+    /// The log, and the way by which its receipts return.
+    disk: Option<(Log, mpsc::UnboundedSender<Input>)>,
+    /// What this round sends to the log.
+    for_disk: (Vec<Entry>, Vec<Receipt>),
     metrics: Arc<Metrics>,
     by_shard: BTreeMap<ShardId, ShardMetrics>,
     /// The numbers of members that the gauges include, by app.
@@ -114,16 +123,18 @@ impl Worker {
             config.node.clone(),
             part,
             namespaces,
-            Arc::clone(&agreed),
+            agreed,
             Arc::clone(&known.leases),
         );
-        let mut worker = Self {
+        Self {
             shards,
             assignments,
             clock: LeaseClock::new(Arc::clone(&known.leases)),
             known,
             effects: Vec::new(),
             for_replicator: Vec::new(),
+            disk: None,
+            for_disk: Default::default(),
             metrics,
             by_shard: BTreeMap::new(),
             members: HashMap::new(),
@@ -132,9 +143,19 @@ impl Worker {
             busiest: watch::Sender::default(),
             checked_at: Timestamp::now(),
             lacking: BTreeMap::new(),
-        };
-        worker.handle([Input::Agreed(agreed)]);
-        worker
+        }
+    }
+
+    /// Begins to serve, with the saved shards of a node that has no cluster.
+    pub(crate) fn begin(
+        &mut self,
+        disk: Option<(Log, mpsc::UnboundedSender<Input>)>,
+        saved: impl Iterator<Item = Input>,
+    ) {
+        let first = disk.as_ref().map(|_| Input::UseDisk);
+        self.disk = disk;
+        let agreed = Input::Agreed(Arc::clone(&self.known.snapshot.agreed));
+        self.handle(first.into_iter().chain(saved).chain([agreed]));
     }
 
     /// The busiest channels of the last period.
@@ -160,6 +181,10 @@ impl Worker {
             mut news,
             turned,
         } = inboxes;
+        let mut is_full = self
+            .disk
+            .as_ref()
+            .map_or_else(|| watch::channel(false).1, |(log, _)| log.is_full.clone());
         let answer = loop {
             turned.record(Timestamp::now());
             let effects = tokio::select! {
@@ -167,6 +192,10 @@ impl Worker {
                 _ = shutdown.wait_for(|stop| *stop) => return,
                 // Before the mail, so that a shard that has moved away is not served.
                 () = View::changed(&mut self.assignments) => self.follow(),
+                () = View::changed(&mut is_full) => {
+                    let is_full = *is_full.borrow_and_update();
+                    self.handle([Input::DiskFull(is_full)])
+                }
                 // Also before the mail, so that a busy worker ticks, too.
                 _ = tick.tick() => self.tick(),
                 _ = turn.tick() => self.check_leases(),
@@ -203,6 +232,13 @@ impl Worker {
                         let work = served.map(|(id, shard)| (id, shard.fence(), shard.work()));
                         let _ = answer.send(work.collect());
                         continue;
+                    }
+                    Some(Mail::Visit(visit)) => {
+                        // The shard may be on its way from the replicator.
+                        let effects = self.handle(std::iter::from_fn(|| news.try_recv().ok()));
+                        let state = self.shards.durable_state(Timestamp::now(), visit.shard);
+                        visit.answer(state);
+                        effects
                     }
                     Some(Mail::Rest(answer)) => break answer,
                     None => return,
@@ -419,11 +455,17 @@ impl Worker {
                 Effect::Count(count) => self.count(count),
             }
         }
+        if let Some((log, news)) = self.disk.as_ref().filter(|_| !self.for_disk.0.is_empty()) {
+            let ((entries, receipts), news) = (std::mem::take(&mut self.for_disk), news.clone());
+            // The worker has ended if the node stops.
+            log.write(entries, move || drop(news.send(Input::Synced(receipts))));
+        }
         for_egress
     }
 
     fn note(&mut self, effect: ToWorker) {
         match effect {
+            ToWorker::Write(entry, receipt) => self.for_disk.extend([(entry, receipt)]),
             ToWorker::Started(shard) => {
                 self.by_shard.insert(shard, self.metrics.shard(shard));
                 self.metrics.shards_owned.inc();

@@ -100,7 +100,7 @@ impl Running {
         };
         let view = self.membership.view.clone();
         let shutdown = self.stop.subscribe();
-        let kept = self.membership.take_checkpoint();
+        let kept = self.membership.take_saved().unwrap();
         let node = node::start(config, view, kept, bus, Arc::new(metrics), shutdown).await;
         let node = node.expect("it starts");
         tokio::spawn(async move { node.join().await.expect("it stops when it is told to") });
@@ -153,6 +153,8 @@ fn config(scratch: &Scratch, name: &str, port: u16, join: &[u16]) -> membership:
         zone: String::new(),
         witness: false,
         certs: scratch.path.clone(),
+        namespaces: Namespaces::default(),
+        disk_wait: Duration::ZERO,
         version: "test",
     }
 }

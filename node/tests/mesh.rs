@@ -153,7 +153,7 @@ impl Mesh {
         let node = node::start(
             config,
             view,
-            node::Checkpoint::default(),
+            node::Saved::default(),
             Arc::clone(&bus),
             Arc::clone(&metrics),
             shutdown,
@@ -465,7 +465,7 @@ async fn a_view_that_never_changes_ends_nothing() {
     };
     let metrics = Arc::new(Metrics::register(&Registry::new(), "memory").expect("fresh"));
     let (stop, shutdown) = watch::channel(false);
-    let kept = node::Checkpoint::default();
+    let kept = node::Saved::default();
     let node = node::start(config, view, kept, bus, metrics, shutdown).await;
     let node = node.expect("it starts");
     let answer = node.inspector.ask(Question::Nodes).await;

@@ -699,6 +699,8 @@ pub enum Refusal {
     AcceptedUnreplicated,
     /// The channel has reached its limit of present users.
     RosterFull,
+    /// The channel is durable, and the owner cannot write to its disk.
+    DiskFull,
 }
 
 /// Consecutive entries of a link: `first`, `first + 1`, … A batch without entries is a tail

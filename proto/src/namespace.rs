@@ -91,6 +91,10 @@ pub struct Namespace {
     /// decode it.
     #[serde(skip)]
     pub presence: Presence,
+    /// Whether publications are acknowledged only when they are on disk. Only nodes need it,
+    /// so it is not sent.
+    #[serde(skip)]
+    pub is_durable: bool,
 }
 
 /// All namespaces, in order. The first match applies.
@@ -98,6 +102,8 @@ pub struct Namespace {
 pub struct Namespaces {
     rules: Vec<Namespace>,
     rest: HistoryLimits,
+    #[serde(skip)]
+    is_durable_by_default: bool,
 }
 
 impl Namespaces {
@@ -106,7 +112,52 @@ impl Namespaces {
         Self {
             rules,
             rest: HistoryLimits::default(),
+            is_durable_by_default: false,
         }
+    }
+
+    /// Makes all channels durable, except those that are not replicated.
+    #[must_use]
+    pub fn durable_by_default(self, is_durable_by_default: bool) -> Self {
+        Self {
+            is_durable_by_default,
+            ..self
+        }
+    }
+
+    /// See [`Self::durable_by_default`].
+    pub fn is_durable_by_default(&self) -> bool {
+        self.is_durable_by_default
+    }
+
+    /// Whether publications in a channel are acknowledged only when they are on disk.
+    pub fn is_durable(&self, key: &ChannelKey) -> bool {
+        self.rule(key)
+            .map_or(self.is_durable_by_default, |rule| self.makes_durable(rule))
+    }
+
+    /// Whether any channel is durable.
+    pub fn has_durable(&self) -> bool {
+        self.is_durable_by_default || self.rules.iter().any(|rule| rule.is_durable)
+    }
+
+    /// Whether all channels are durable.
+    pub fn has_only_durable(&self) -> bool {
+        self.is_durable_by_default && self.rules.iter().all(|rule| self.makes_durable(rule))
+    }
+
+    /// A hash that changes when other channels are durable.
+    pub fn durable_digest(&self) -> u64 {
+        let rules = self.rules.iter().map(|rule| rule.is_durable);
+        let flags: Vec<u8> = rules
+            .chain([self.is_durable_by_default])
+            .map(u8::from)
+            .collect();
+        xxhash_rust::xxh3::xxh3_64_with_seed(&flags, self.digest())
+    }
+
+    fn makes_durable(&self, rule: &Namespace) -> bool {
+        rule.is_durable || self.is_durable_by_default && rule.standby != Standby::None
     }
 
     /// A hash of the encoded namespaces, to compare those of two processes.
@@ -219,6 +270,7 @@ mod tests {
                 _ => Slow::Disconnect,
             },
             presence: Presence::default(),
+            is_durable: false,
         };
         let namespaces = Namespaces::new(vec![
             rule("chat-*", Some("a"), 1),
@@ -264,6 +316,7 @@ mod tests {
             standby: Standby::default(),
             slow,
             presence,
+            is_durable: false,
         };
         let of = |slow, presence| Namespaces::new(vec![rule(slow, presence)]);
         let default = of(Slow::Disconnect, Presence::List);
@@ -287,6 +340,7 @@ mod tests {
             standby: Standby::default(),
             slow: Slow::default(),
             presence: Presence::Count,
+            is_durable: false,
         };
         let namespaces = Namespaces::new(vec![rule]);
         let presence = |channel: &str| {

@@ -22,7 +22,7 @@ const panels = (dashboard) => dashboard.panels.filter(({ type }) => type !== "ro
 
 /** The names of all metrics that a text mentions, without the endings of histograms. */
 const metrics = (text) => {
-  const names = text.match(/(?<![\w:])(?:dunlin|process)_[a-z0-9_]*[a-z0-9](?![a-z0-9_]*[(*…])/g) ?? [];
+  const names = text.match(/(?<![\w:])(?:dunlin|process)_(?!\d)[a-z0-9_]*[a-z0-9](?![a-z0-9_]*[(*…])/g) ?? [];
   return new Set(names);
 };
 const reference = read("docs/reference/metrics.md");

@@ -33,6 +33,7 @@ pub mod invariants;
 pub mod mistakes;
 pub mod network;
 pub mod node;
+pub mod power;
 pub mod random;
 #[expect(clippy::disallowed_methods, reason = "shell: measures its own speed")]
 pub mod sweep;

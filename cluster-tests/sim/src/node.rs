@@ -587,7 +587,7 @@ impl Node {
         let (shard, begins) = match effect {
             ToWorker::Started(shard) => (shard, true),
             ToWorker::Stopped(shard) => (shard, false),
-            ToWorker::Forget(_) => return,
+            ToWorker::Forget(_) | ToWorker::Write(..) => return,
         };
         trace.add(Fact::Serves {
             node: self.number,

@@ -106,6 +106,7 @@ pub fn namespaces() -> Namespaces {
     let namespace = |pattern: &str, channel| Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        is_durable: false,
         pattern: pattern.into(),
         app: None,
         history: kept(channel),

@@ -96,7 +96,8 @@ async fn channel(
     };
     let judged = admin.look(|seen| {
         // An owner without vitals may be of a release that does not know the next question.
-        let is_current = admin.role == Role::Dev || seen.board.nodes.contains_key(&info.owner.id);
+        let is_current = matches!(admin.role, Role::Dev | Role::Server)
+            || seen.board.nodes.contains_key(&info.owner.id);
         (
             ChannelFindings::of(seen.board, &key, &info.owner.id),
             is_current,

@@ -189,7 +189,7 @@ impl Known {
         let events = async {
             match admin.role {
                 Role::Gateway => ask(Question::Events).await,
-                Role::Node | Role::Dev => Answer::Events(Vec::new()),
+                Role::Node | Role::Dev | Role::Server => Answer::Events(Vec::new()),
             }
         };
         let answers = tokio::join!(

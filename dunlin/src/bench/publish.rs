@@ -175,6 +175,7 @@ async fn join(
         drain_delay: Duration::ZERO,
         leaving: Pace::AT_ONCE,
         playground: None,
+        mode: gateway::Mode::Gateway,
     };
     let publisher = Publisher::join(config, bus, Arc::new(metrics), shutdown).await?;
     publisher.context("stopped before a node was found")

@@ -45,6 +45,15 @@ enum Command {
         #[arg(long)]
         renew: bool,
     },
+    /// Create the authority and the certificates of these nodes, as far as they do not exist.
+    Cluster {
+        /// Directory for the files; created if it does not exist.
+        #[arg(value_parser = values::path())]
+        dir: PathBuf,
+        /// Names of the nodes.
+        #[arg(required = true)]
+        names: Vec<NodeId>,
+    },
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
@@ -56,7 +65,18 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             valid_days,
             renew,
         } => node(dir, name, *valid_days, *renew),
+        Command::Cluster { dir, names } => cluster(dir, names),
     }
+}
+
+fn cluster(dir: &Path, names: &[NodeId]) -> Result<(), Failure> {
+    const VALID_DAYS: u32 = 3_650;
+    let is_missing = |name: &str| !Files::of(dir, name).certificate.exists();
+    if is_missing("ca") {
+        init(dir, VALID_DAYS)?;
+    }
+    let mut missing = names.iter().filter(|name| is_missing(name.as_str()));
+    missing.try_for_each(|name| node(dir, name, VALID_DAYS, false))
 }
 
 /// The files of a certificate and its key.

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::config::flags::Flags;
-use crate::config::{Dev, Gateway, Node, to_toml};
+use crate::config::{Dev, Gateway, Node, Single, to_toml};
 use crate::exit::Failure;
 
 #[derive(Debug, Args)]
@@ -20,6 +20,8 @@ pub(crate) struct Options {
 enum Command {
     /// Print the configuration of `dunlin dev`.
     Dev(Flags<Dev>),
+    /// Print the configuration of `dunlin server`.
+    Server(Flags<Single>),
     /// Print the configuration of `dunlin gateway`.
     Gateway(Flags<Gateway>),
     /// Print the configuration of `dunlin node`.
@@ -30,6 +32,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let text = match &options.command {
         None => to_toml(&Dev::resolve(&options.dev)?),
         Some(Command::Dev(options)) => to_toml(&Dev::resolve(options)?),
+        Some(Command::Server(options)) => to_toml(&Single::resolve(options)?),
         Some(Command::Gateway(options)) => to_toml(&Gateway::resolve(options)?),
         Some(Command::Node(options)) => to_toml(&Node::resolve(options)?),
     };

@@ -17,7 +17,7 @@ use toml::de::DeTable;
 
 use super::address::LISTEN;
 use super::app::AppConfig;
-use super::keys::{BusKeys, ClientKeys, GatewayKeys, NodeKeys, ServerKeys};
+use super::keys::{BusKeys, ClientKeys, GatewayKeys, NodeKeys, ServerKeys, StorageKeys};
 use super::written;
 use crate::exit::{Exit, Failure};
 
@@ -34,6 +34,8 @@ pub(crate) struct File {
     pub(crate) gateway: GatewayKeys,
     #[schemars(flatten)]
     pub(crate) node: NodeKeys,
+    #[schemars(flatten)]
+    pub(crate) storage: StorageKeys,
     #[schemars(flatten)]
     pub(crate) sections: Sections,
 }
@@ -127,7 +129,8 @@ pub(crate) struct NamespaceConfig {
     /// Maximum bytes in the history of a channel.
     #[serde(deserialize_with = "written::bytes", default = "history_bytes")]
     pub(crate) history_bytes: u32,
-    /// When a publication is acknowledged: `standby` waits until another node has a copy; `owner` does not, which
+    /// When a publication is acknowledged: `standby` waits until another node has a copy; `disk` also waits until each
+    /// copy is on disk; `owner` waits for nothing, which
     /// suits cursors, typing indicators and telemetry. If the owner of such a channel dies, the channel starts
     /// without history, and its subscribers receive a gap.
     #[serde(deserialize_with = "written::word", default)]
@@ -173,6 +176,7 @@ pub(crate) enum AckConfig {
     #[default]
     Standby,
     Owner,
+    Disk,
 }
 
 /// What happens to publications while there is no standby.
@@ -233,6 +237,7 @@ impl File {
             bus: read_keys(text, &mut problems),
             gateway: read_keys(text, &mut problems),
             node: read_keys(text, &mut problems),
+            storage: read_keys(text, &mut problems),
             sections: read_keys(text, &mut problems),
         };
         // Each group reports its first problem.
@@ -446,9 +451,10 @@ impl NamespaceConfig {
             },
             standby: match (self.ack, self.standby) {
                 (AckConfig::Owner, _) => Standby::None,
-                (AckConfig::Standby, StandbyConfig::Prefer) => Standby::Prefer,
-                (AckConfig::Standby, StandbyConfig::Require) => Standby::Require,
+                (_, StandbyConfig::Prefer) => Standby::Prefer,
+                (_, StandbyConfig::Require) => Standby::Require,
             },
+            is_durable: self.ack == AckConfig::Disk,
             slow: match self.slow {
                 SlowConfig::Disconnect => Slow::Disconnect,
                 SlowConfig::Gap => Slow::Gap,

@@ -209,14 +209,32 @@ pub(crate) struct GatewayKeys {
     pub(crate) drain_per_s: Option<u32>,
 }
 
+/// Keys of servers with a data directory.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct StorageKeys {
+    /// Directory for the state that must survive a restart, used by this process only. Required.
+    #[arg(long, env = "DUNLIN_DATA", value_name = "DIR", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub(crate) data: Option<PathBuf>,
+    /// Acknowledge a publication only when it is on disk, so that it survives a crash or a power cut [default: false].
+    ///
+    /// The same as `ack = "disk"` for all channels, except those with `ack = "owner"`. Give all nodes of a cluster the same value.
+    #[arg(long, env = "DUNLIN_DURABLE", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub(crate) durable: Option<bool>,
+}
+
 /// Keys of nodes.
 #[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct NodeKeys {
-    /// Directory for the state that must survive a restart, used by this node only. Required.
-    #[arg(long, env = "DUNLIN_DATA", value_name = "DIR", value_parser = values::path())]
-    #[serde(deserialize_with = "written::optional")]
-    pub(crate) data: Option<PathBuf>,
+    /// Seconds for which the cluster waits for a node that has the only copy of a shard on its disk, as after a power cut [default: 600].
+    ///
+    /// Applies if any channel is durable. The shard is not served meanwhile. Afterwards its channels begin without history on another node.
+    #[arg(long, env = "DUNLIN_DISK_WAIT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u32>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) disk_wait_s: Option<u32>,
     /// Address for connections from other nodes (QUIC, which uses UDP) [default: 127.0.0.1:7601].
     #[arg(long, env = "DUNLIN_QUIC", value_name = "IP:PORT", value_parser = values::by(listen_address))]
     #[serde(deserialize_with = "written::optional")]

@@ -7,10 +7,13 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::file::File;
-use super::{Dev, Gateway, Node};
+use super::{Dev, Gateway, Node, Single};
 
 /// Defaults that are described in words: command, key, description.
-const IN_WORDS: [(&str, &str, &str); 9] = [
+const IN_WORDS: [(&str, &str, &str); 12] = [
+    ("server", "apps", "required"),
+    ("server", "data", "required"),
+    ("server", "limits", "see below"),
     (
         "dev",
         "apps",
@@ -69,7 +72,7 @@ pub(crate) fn page() -> String {
         "# Configuration\n\nFlags override environment variables, which override the file, which overrides the defaults. \
          The file is in TOML format; set its path with `--config` or `DUNLIN_CONFIG`. The key `some_key` has the flag `--some-key` and the variable \
          `DUNLIN_SOME_KEY`. Apps have `--app` and `DUNLIN_APPS`. Limits and namespaces can only be set in the file. \
-         `dunlin config`, `dunlin config gateway` and `dunlin config node` print the effective configuration, with masked secrets.\n\n\
+         `dunlin config`, `dunlin config server`, `dunlin config gateway` and `dunlin config node` print the effective configuration, with masked secrets.\n\n\
          All commands can use the same file: a command checks the keys of other commands, and then ignores them. \
          An unknown key or an invalid value is an error, which names the file, the line, the key and the expected value (exit code 78).\n\n\
          Changes of `[[apps]]` and of the files for tokens and certificates apply [without a restart](../operating/maintenance.md#change-apps-and-tokens); \
@@ -78,10 +81,12 @@ pub(crate) fn page() -> String {
          variable or key counts as not set. A time is a number of seconds, or has a unit: `30s`, `5m`, `2h`, `1d`. A size is a number of \
          bytes, or has a unit: `64k`, `10MB`, `1GiB`. k, M and G are always powers of 1024. The items of a list are separated by commas, spaces or line ends. \
          In the file, a number can be in quotes, and a text can be a number.\n\n\
-         ## Top level\n\nThe columns `dev`, `gateway` and `node` contain the default of each command, or – if the command does not use the key.\n",
+         ## Top level\n\nThe columns `dev`, `server`, `gateway` and `node` contain the default of each command, or – if the command does not use the key.\n",
     );
     let columns = columns();
-    page.push_str("\n| key | dev | gateway | node | meaning |\n|---|---|---|---|---|\n");
+    page.push_str(
+        "\n| key | dev | server | gateway | node | meaning |\n|---|---|---|---|---|---|\n",
+    );
     for (key, property) in schema["properties"].as_object().into_iter().flatten() {
         let cells: Vec<String> = columns.iter().map(|column| column.cell(key)).collect();
         let _ = writeln!(
@@ -103,11 +108,12 @@ pub(crate) fn page() -> String {
     page
 }
 
-fn columns() -> [Column; 3] {
+fn columns() -> [Column; 4] {
     let required = "apps = [{ id = \"a\", key = \"k\", secret = \"s\" }]\nname = \"n\"\ndata = \"d\"\ncerts = \"c\"\n";
     let file = File::parse(required).unwrap_or_default();
     [
         Column::of("dev", Dev::from_file(&file)),
+        Column::of("server", Single::from_file(&file)),
         Column::of("gateway", Gateway::from_file(&file)),
         Column::of("node", Node::from_file(&file)),
     ]

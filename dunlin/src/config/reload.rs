@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::flags::{Config, Flags};
-use super::{Dev, Gateway};
+use super::{Dev, Gateway, Single};
 use crate::exit::{Exit, Failure};
 
 /// The configuration of a server with apps.
@@ -37,6 +37,16 @@ impl WithApps for Dev {
     fn apps(&self) -> Apps {
         let number = Self::NUMERIC_ID.parse().expect("digits are a valid id");
         Apps::new(self.clients.apps()).with_alias(number)
+    }
+}
+
+impl WithApps for Single {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+
+    fn apps(&self) -> Apps {
+        Apps::new(self.clients.apps())
     }
 }
 

@@ -601,10 +601,13 @@ fn every_key_is_explained_and_used() {
             .unwrap_or_else(|| panic!("{key} has a row"))
             .split(" | ")
             .collect();
-        assert_eq!(cells.len(), 5, "{cells:?}");
-        assert!(cells[1..4].iter().any(|cell| *cell != "–"), "{cells:?}");
-        assert!(cells[4].len() > 5, "{cells:?}");
-        for (command, cell) in ["dev", "gateway", "node"].into_iter().zip(&cells[1..4]) {
+        assert_eq!(cells.len(), 6, "{cells:?}");
+        assert!(cells[1..5].iter().any(|cell| *cell != "–"), "{cells:?}");
+        assert!(cells[5].len() > 5, "{cells:?}");
+        for (command, cell) in ["dev", "server", "gateway", "node"]
+            .into_iter()
+            .zip(&cells[1..5])
+        {
             assert_eq!(
                 has_flag(command, key),
                 *cell != "–" && !["limits", "namespaces"].contains(&key.as_str()),

@@ -340,6 +340,7 @@ impl Uplink {
             Err(Refusal::Overloaded) => Err(ErrorCode::Overloaded),
             Err(Refusal::IdempotencyMismatch) => Err(ErrorCode::IdempotencyMismatch),
             Err(Refusal::IdempotencyFull) => Err(ErrorCode::IdempotencyFull),
+            Err(Refusal::DiskFull) => Err(ErrorCode::DiskFull),
             Err(Refusal::NoStandby) => Err(ErrorCode::NoStandby),
             Err(Refusal::AcceptedUnreplicated) => Err(ErrorCode::Unprotected),
             Err(Refusal::RosterFull) => Err(ErrorCode::RosterFull),

@@ -9,6 +9,7 @@ use proto::app::App;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
 
+use crate::config::Mode;
 use crate::context::Context;
 use crate::core::admission::Refusal;
 use crate::core::token;
@@ -82,6 +83,12 @@ pub(super) fn allowed(context: &Context, app: &App, token: &str) -> Result<token
 pub(super) fn admit(context: &Context, app: &Arc<App>) -> Result<(), Problem> {
     if !app.enabled {
         return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
+    }
+    if context.config.mode == Mode::Server && *context.draining.borrow() {
+        return Err(Problem::new(
+            ErrorCode::Unavailable,
+            "the server is restarting",
+        ));
     }
     let message = "API rate limit of this app exceeded";
     let within = context.door.request(app);

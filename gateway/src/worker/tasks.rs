@@ -25,6 +25,7 @@ use crate::core::worker::{self, Effect, Gauges, Input, NewClient, Opening};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::mesh;
 use crate::metrics::Metrics;
+use crate::protocol::CloseCode;
 
 /// Bytes that one read takes. All connections share one buffer.
 const READ_BYTES: usize = 16 * 1_024;
@@ -325,11 +326,18 @@ impl Worker {
         ended
     }
 
+    /// Disconnects all clients if the gateway has announced a restart with this code.
+    pub(super) fn restart(self: &Rc<Self>, code: Option<CloseCode>) {
+        if let Some(code) = code {
+            self.leave_now(code);
+        }
+    }
+
     /// Disconnects all clients that are left.
-    pub(super) fn leave_now(self: &Rc<Self>) {
+    pub(super) fn leave_now(self: &Rc<Self>, code: CloseCode) {
         self.call(|state| {
             let effects = &mut state.effects;
-            state.core.leave_now(Timestamp::now(), effects);
+            state.core.leave_now(Timestamp::now(), code, effects);
         });
         self.flush();
     }

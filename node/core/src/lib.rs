@@ -5,6 +5,7 @@
 //! | [`shard`] | what happens in the channels of one shard: offsets, history, interest, members |
 //! | [`serving`] | which shards this node serves, and how standbys follow them |
 //! | [`cluster`] | what all nodes agree on: members, owners, leases, dead processes |
+//! | [`disk`] | what is written to the log on disk, and what a start makes of it |
 //! | [`busiest`] | which channels cause most of the load |
 //!
 //! ```text
@@ -22,6 +23,7 @@
 
 pub mod busiest;
 pub mod cluster;
+pub mod disk;
 #[cfg(test)]
 mod golden;
 pub mod serving;

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::gateways::LiveGateways;
+use crate::disk::Receipt;
 use crate::sharing::Sharing;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, GatewayId, GatewayRef, NodeRef};
@@ -122,6 +123,10 @@ pub enum Input {
     Reopened(NodeRef),
     /// A standby has lost its copy, or has stopped.
     Lost(NodeRef),
+    /// An entry of the log is on disk.
+    Synced(Receipt),
+    /// Whether the log cannot grow.
+    DiskFull(bool),
     /// Time has passed.
     Tick,
 }
@@ -165,6 +170,7 @@ pub struct Shard {
     interest: usize,
     timers: Timers<ChannelKey>,
     replication: Replication,
+    is_disk_full: bool,
     sharing: Sharing,
     work: Work,
 }
@@ -217,6 +223,7 @@ impl Shard {
             interest: 0,
             timers: Timers::default(),
             replication: Replication::default(),
+            is_disk_full: false,
             sharing: Sharing::default(),
             work: Work::default(),
         }
@@ -246,6 +253,8 @@ impl Shard {
             }
             Input::Reopened(node) => self.replication.reopened(&node),
             Input::Lost(node) => self.replication.leave_out(&node),
+            Input::Synced(receipt) => self.synced(receipt),
+            Input::DiskFull(is_full) => self.is_disk_full = is_full,
             Input::Tick => {
                 self.expire(now);
                 self.expire_members(now, decisions);

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use proto::id::NodeId;
+use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
 
 /// The configuration of a node in a cluster.
@@ -29,6 +31,10 @@ pub struct Config {
     pub witness: bool,
     /// The directory with `ca.crt`, and `NAME.crt` and `NAME.key` or `tls.crt` and `tls.key`.
     pub certs: PathBuf,
+    /// The settings of channels, for reading the log.
+    pub namespaces: Namespaces,
+    /// How long the leader waits for a node that has the only copy of a shard on its disk.
+    pub disk_wait: Duration,
     /// The version of the program, reported to other nodes.
     pub version: &'static str,
 }

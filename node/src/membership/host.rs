@@ -5,6 +5,7 @@ mod calls;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use super::config::Config;
 use super::identity::Identity;
 use super::leases::Leases;
 use super::monitor::Monitor;
+use super::single::Origin;
 use crate::addresses::Addresses;
 use crate::core::cluster::detection::Unavailable;
 use crate::core::cluster::formation::Status;
@@ -55,7 +57,8 @@ pub(crate) struct Host {
     pub(crate) monitor: Monitor,
     identity: Identity,
     /// Random, one per start of the process.
-    start: u64,
+    start: AtomicU64,
+    origin: Mutex<Option<Origin>>,
     address: OnceLock<String>,
     inspect: OnceLock<Inspect>,
     /// Receives the streams that owners open to this node.
@@ -90,6 +93,7 @@ impl Host {
         Ok(Self {
             config,
             affiliation: Affiliation::open(store.clone())?,
+            origin: Mutex::new(Origin::read(&store)?),
             store,
             metrics,
             addresses: Addresses::default(),
@@ -98,7 +102,7 @@ impl Host {
             leases: Leases::default(),
             monitor: Monitor::new(identity.raft_id),
             identity,
-            start: random::number(),
+            start: random::number().into(),
             address: OnceLock::new(),
             inspect: OnceLock::new(),
             ways: OnceLock::new(),
@@ -134,11 +138,21 @@ impl Host {
         let _ = self.ways.set(ways);
     }
 
+    /// The single server whose shards this node is about to bring into its cluster.
+    pub(super) fn origin(&self) -> MutexGuard<'_, Option<Origin>> {
+        self.origin.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The next registration gets a new incarnation.
+    pub(super) fn start_again(&self) {
+        self.start.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) fn registration(&self) -> Registration {
         Registration {
             raft_id: self.identity.raft_id,
             name: self.identity.name.clone(),
-            start: self.start,
+            start: self.start.load(Ordering::Relaxed),
             address: self.address(),
             zone: self.config.zone.clone(),
             witness: self.config.witness,

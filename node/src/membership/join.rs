@@ -109,7 +109,8 @@ async fn find(host: &Host, peers: &Peers, waits: impl Fn(String)) -> Result<(), 
         let me = host.status();
         let mut addresses: BTreeSet<String> = host.config.join.iter().cloned().collect();
         addresses.extend(host.callers());
-        addresses.retain(|address| *address != me.address);
+        // The shards of a single server fit only into a cluster that it founds itself.
+        addresses.retain(|address| *address != me.address && host.origin().is_none());
         let (heard, failures) = ask_all(peers, &addresses).await?;
         // One of the addresses may belong to this node, and several may belong to the same
         // node.

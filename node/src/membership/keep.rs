@@ -1,34 +1,33 @@
-//! The checkpoint of a node: the shards that it writes when it stops, and gets back when it
-//! starts.
+//! The shards in a node's data directory, and how the node gets them back when it starts.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
-use proto::random;
-use tokio::task::spawn_blocking;
+use proto::id::{ClusterUuid, NodeRef};
+use proto::shard::ShardId;
 
-use super::Membership;
 use super::host::Host;
-use crate::checkpoint::{self, Checkpoint, Writer};
-use crate::core::serving::checkpoint::ShardCheckpoint;
-
-/// The nonce of the last checkpoint that was used.
-const USED: &str = "checkpoint-used";
+use super::single::Origin;
+use super::{Driver, Error, Membership};
+use crate::agreement::MapSnapshot;
+use crate::checkpoint::Writer;
+use crate::core::cluster::{Claims, Command};
+use crate::core::serving::checkpoint::{ShardCheckpoint, by_fence};
+use crate::raft::Consensus;
+use crate::saved::{self, Saved};
 
 impl Membership {
-    /// The checkpoint of this node. It is marked as used, so that no later start uses it
-    /// again. If the node stops before this call, the checkpoint remains valid.
-    pub fn take_checkpoint(&self) -> Checkpoint {
-        let checkpoint = self.checkpoint.lock();
-        let checkpoint = std::mem::take(&mut *checkpoint.unwrap_or_else(PoisonError::into_inner));
-        if checkpoint.shards.is_empty() {
-            return checkpoint;
+    /// The saved shards of this node. No later start uses the same checkpoint again. If the
+    /// node stops before this call, the checkpoint remains valid.
+    ///
+    /// # Errors
+    /// [`Error::Store`].
+    pub fn take_saved(&self) -> Result<Saved, Error> {
+        let saved = std::mem::take(&mut *self.saved.lock().unwrap_or_else(PoisonError::into_inner));
+        if self.host.origin().take().is_some() {
+            Origin::remove(&self.host.store)?;
+            tracing::info!("the cluster has taken over the channels of the single server");
         }
-        if let Err(why) = self.host.store.put(USED, &checkpoint.nonce) {
-            tracing::error!(%why, "the checkpoint cannot be marked as used, so it is ignored: channels begin new epochs, and their followers are informed");
-            return Checkpoint::default();
-        }
-        checkpoint::remove(&self.host.config.data);
-        checkpoint
+        Ok(saved.consume(&self.host.config.data, &self.host.store))
     }
 
     /// Writes shards to the data directory. They must not be served any more.
@@ -36,56 +35,92 @@ impl Membership {
     /// # Errors
     /// Why they could not be written, for the log.
     pub async fn keep(&self, shards: Vec<ShardCheckpoint>) -> Result<(), String> {
-        let Some(by) = writer(&self.host).filter(|_| !shards.is_empty()) else {
+        if shards.is_empty() {
             return Ok(());
+        }
+        saved::keep(&self.host.config.data, writer(&self.host), shards).await
+    }
+}
+
+impl Driver {
+    /// Registers the node with its claims. The agreed state may then show that more shards in
+    /// the directory are the node's. Only a registration can claim them, so a second one follows.
+    pub(super) async fn register_and_claim(&self, consensus: &Consensus) -> Result<NodeRef, Error> {
+        let me = self.register(consensus, self.claims.clone()).await?;
+        let origin = *self.host.origin();
+        let more = if let Some(origin) = origin {
+            // Otherwise the members of the single server would stay for a minute.
+            let gone = Command::GatewaysGone(vec![origin.gateway()]);
+            let _ = self.host.propose(consensus, gone).await;
+            self.all_shards(&me).await?
+        } else {
+            let cluster = Arc::clone(&self.shown.snapshot.borrow().cluster);
+            let labels = self.labels.iter();
+            by_fence(labels.filter_map(|it| Some((it.shard, it.unwritten_fence(&cluster, &me)?))))
         };
-        let data = self.host.config.data.clone();
-        let count = shards.len();
-        let writing =
-            spawn_blocking(move || checkpoint::write(&data, by, random::number(), shards));
-        let written = writing.await.map_err(|error| error.to_string())?;
-        let bytes = written?;
-        tracing::info!(
-            shards = count,
-            bytes,
-            "wrote its shards to a checkpoint for the next start"
-        );
-        Ok(())
+        if more.is_empty() {
+            return Ok(me);
+        }
+        self.host.start_again();
+        self.register(consensus, [self.claims.clone(), more].concat())
+            .await
+    }
+
+    /// Waits until the leader has assigned all shards, and claims them.
+    async fn all_shards(&self, me: &NodeRef) -> Result<Claims, Error> {
+        let mut known = self.shown.snapshot.subscribe();
+        let is_assigned = |known: &Arc<MapSnapshot>| {
+            let owners = &known.map().nodes;
+            !owners.is_empty() && owners.iter().all(|it| it.id != me.id || it == me)
+        };
+        let known = known.wait_for(is_assigned).await;
+        let known = known.map_err(|_| Error::Failed("the Raft task has ended".into()))?;
+        let fences = known.map().rows.iter().map(|row| row.fence);
+        Ok(by_fence((0..=u16::MAX).map(ShardId).zip(fences)))
     }
 }
 
-/// Reads the checkpoint. One that cannot be used is logged and ignored.
-pub(super) fn open(host: &Host) -> Checkpoint {
-    let by = writer(host);
-    let read = by.map_or(Ok(None), |by| checkpoint::read(&host.config.data, &by));
-    match read {
-        Ok(Some(checkpoint)) if is_used(host, checkpoint.nonce) => {
-            tracing::warn!("the checkpoint has been used before, so it is ignored");
-            checkpoint::remove(&host.config.data);
-            Checkpoint::default()
-        }
-        Ok(Some(checkpoint)) => {
-            let (shards, seconds) = (checkpoint.shards.len(), checkpoint.ago.as_secs());
-            tracing::info!(shards, seconds, "found the checkpoint of the last stop");
-            checkpoint
-        }
-        Ok(None) => Checkpoint::default(),
-        Err(why) => {
-            tracing::warn!(%why, "the checkpoint cannot be used: channels begin new epochs, and their followers are informed");
-            Checkpoint::default()
-        }
+/// Reads the shards in the data directory.
+pub(super) fn open(host: &Host) -> Result<Saved, Error> {
+    let (config, origin) = (&host.config, *host.origin());
+    let founds_alone = config.bootstrap_expect == Some(1) && !config.witness;
+    if origin.is_some() && host.member_of().is_none() && !founds_alone {
+        return Err(Error::Refused(format!(
+            "the data directory {} belongs to `dunlin server`: start this node with --bootstrap-expect 1 and without --witness to keep its channels, and let the other nodes join it; or use another --data",
+            config.data.display()
+        )));
     }
+    let by = origin.map_or_else(|| writer(host), Origin::writer);
+    let saved = Saved::read(&config.data, &host.store, &by, &config.namespaces)?;
+    if origin.is_none() && host.member_of().is_none() && !saved.recovered.is_empty() {
+        return Err(Error::Refused(format!(
+            "the data directory {} has the log of an earlier node, but not its data file: move the folder `log` away to start as a new node",
+            config.data.display()
+        )));
+    }
+    Ok(saved)
 }
 
-/// If this cannot be read, the checkpoint counts as used.
-fn is_used(host: &Host, nonce: u64) -> bool {
-    let used = host.store.get::<u64>(USED);
-    used.map_or(true, |used| used == Some(nonce))
+/// The claims of the first registration.
+pub(super) fn claims(saved: &Saved) -> Claims {
+    let kept = saved
+        .checkpoint
+        .shards
+        .iter()
+        .map(|it| (it.shard, it.fence));
+    by_fence(
+        kept.chain(
+            saved
+                .recovered
+                .iter()
+                .map(|it| (it.label.shard, it.label.fence)),
+        ),
+    )
 }
 
-fn writer(host: &Host) -> Option<Writer> {
-    Some(Writer {
-        cluster: host.member_of()?,
+fn writer(host: &Host) -> Writer {
+    Writer {
+        cluster: host.member_of().unwrap_or(ClusterUuid(0)),
         node: host.config.name.clone(),
-    })
+    }
 }

@@ -1,5 +1,6 @@
 //! The work of the leader: it proposes what [`placement`] has planned.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proto::id::NodeRef;
@@ -8,9 +9,10 @@ use proto::shard::{SHARDS_DEFAULT, Sharding};
 use proto::time::Timestamp;
 
 use super::host::Host;
+use crate::core::cluster::detection::Unavailable;
 use crate::core::cluster::placement::exchange::REPORT_EVERY;
 use crate::core::cluster::placement::{
-    self, Absences, LeaderView, Plan, RaftNodes, Targets, Unregistered,
+    self, Absences, LeaderView, Outages, Plan, RaftNodes, Targets, Unregistered,
 };
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Founding};
@@ -23,6 +25,7 @@ pub(super) struct Leader {
     warned: bool,
     unregistered: Unregistered,
     absences: Absences,
+    outages: Outages,
     /// Some leases are withheld until this entry is applied.
     withheld_until: Option<u64>,
     /// When the loads of the nodes were last compared.
@@ -36,6 +39,7 @@ impl Leader {
             warned: false,
             unregistered: Unregistered::default(),
             absences: Absences::default(),
+            outages: Outages::default(),
             withheld_until: None,
             compared_at: None,
         }
@@ -68,7 +72,10 @@ impl Leader {
         let founding = Founding {
             uuid,
             sharding: Sharding {
-                seed: random::number(),
+                seed: self
+                    .host
+                    .origin()
+                    .map_or_else(random::number, |origin| origin.seed),
                 count: SHARDS_DEFAULT,
             },
             expect: status.voters.len() as u16,
@@ -135,7 +142,8 @@ impl Leader {
     ) -> Result<(), raft::Error> {
         let (now, term) = (Timestamp::now(), status.term);
         self.grant_again(consensus, term);
-        let out = self.host.out(cluster, status);
+        let mut out = self.host.out(cluster, status);
+        out.unreachable.extend(self.awaited(cluster, &out));
         let plan = self.host.leases.in_term(term, |table| {
             let lapsed = |node: &NodeRef, told| table.lapsed_unless_told(now, node, told);
             let plan = placement::plan(
@@ -161,6 +169,30 @@ impl Leader {
             self.grant_again(consensus, term);
         }
         proposed
+    }
+
+    /// Nodes that count as unreachable: they get no shards, and lose only those with a standby.
+    fn awaited(&mut self, cluster: &Cluster, out: &Unavailable) -> BTreeSet<NodeRef> {
+        let config = &self.host.config;
+        if self.host.origin().is_some() {
+            // This node has the state of all shards.
+            let others = cluster
+                .members()
+                .iter()
+                .filter(|(id, _)| **id != config.name);
+            return others
+                .map(|(id, member)| NodeRef {
+                    id: id.clone(),
+                    incarnation: member.incarnation,
+                })
+                .collect();
+        }
+        if !config.namespaces.has_durable() {
+            return BTreeSet::new();
+        }
+        let serves = |node: &NodeRef| self.host.monitor.silence(node).is_some();
+        self.outages
+            .awaited(Timestamp::now(), config.disk_wait, (cluster, out), serves)
     }
 
     /// Declares gateways dead that a majority of the nodes has reported.

@@ -42,6 +42,16 @@ pub enum Error {
         /// What is wrong.
         problem: String,
     },
+    /// The log of durable channels cannot be read.
+    #[error(
+        "could not read the log {file}: {problem}. Nothing was changed. To start without the history of durable channels, move the whole folder `log` away"
+    )]
+    Log {
+        /// The segment.
+        file: String,
+        /// What is wrong.
+        problem: String,
+    },
     /// Another process is using it.
     #[error("the data directory {0} is in use by another process; give each node its own --data")]
     InUse(String),

@@ -388,6 +388,7 @@ fn golden_map() {
     let namespaces = Namespaces::new(vec![Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        is_durable: false,
         pattern: "chat-*".into(),
         app: None,
         history: HistoryLimits::default(),
@@ -405,6 +406,7 @@ fn golden_map() {
     let namespaces = Namespaces::new(vec![Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        is_durable: false,
         pattern: "pay-*".into(),
         app: None,
         history: HistoryLimits::default(),

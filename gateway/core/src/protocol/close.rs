@@ -34,6 +34,8 @@ pub enum CloseCode {
     TooManyMessages,
     /// 4100: no room for another connection. Reconnect after a while.
     Full,
+    /// 4100: the only gateway restarts. Reconnect after a while.
+    Restarting,
     /// 4200: going away. Reconnect at once.
     GoingAway,
     /// 4200: a subscription was not acknowledged. Reconnect at once.
@@ -44,7 +46,7 @@ pub enum CloseCode {
 
 impl CloseCode {
     /// All of them, for the reference page.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::ProtocolError,
         Self::Unsupported,
         Self::TooLarge,
@@ -60,6 +62,7 @@ impl CloseCode {
         Self::OverCapacity,
         Self::TooManyMessages,
         Self::Full,
+        Self::Restarting,
         Self::GoingAway,
         Self::Unacknowledged,
         Self::PongMissing,
@@ -78,7 +81,7 @@ impl CloseCode {
             Self::InvalidVersion => 4006,
             Self::UnsupportedVersion => 4007,
             Self::Unauthorized | Self::Terminated | Self::Unauthenticated => 4009,
-            Self::OverCapacity | Self::TooManyMessages | Self::Full => 4100,
+            Self::OverCapacity | Self::TooManyMessages | Self::Full | Self::Restarting => 4100,
             Self::GoingAway | Self::Unacknowledged => 4200,
             Self::PongMissing => 4201,
         }
@@ -102,6 +105,7 @@ impl CloseCode {
             Self::OverCapacity => "slow_consumer",
             Self::TooManyMessages => "too_many_messages",
             Self::Full => "over_capacity",
+            Self::Restarting => "restarting",
             Self::GoingAway => "going_away",
             Self::Unacknowledged => "unacknowledged",
             Self::PongMissing => "pong_missing",
@@ -139,6 +143,9 @@ impl CloseCode {
             }
             Self::Full => {
                 "The server has reached its maximum number of connections, in total or from this address. Reconnect after a while."
+            }
+            Self::Restarting => {
+                "The server is shutting down, and there is no other gateway. Reconnect after a second."
             }
             Self::GoingAway => {
                 "The server is shutting down, or the app has got another id. Reconnect at once."

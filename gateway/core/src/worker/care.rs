@@ -177,15 +177,15 @@ impl<S: io::Write> Worker<S> {
             Some(leaving) => leaving.due(now, staying),
             None => 0,
         };
-        self.send_away(due);
+        self.send_away(due, CloseCode::GoingAway);
         effects.append(&mut self.effects);
         staying == due
     }
 
     /// Disconnects all clients at once.
-    pub fn leave_now(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    pub fn leave_now(&mut self, now: Timestamp, code: CloseCode, effects: &mut Vec<Effect>) {
         self.now = now;
-        self.send_away(usize::MAX);
+        self.send_away(usize::MAX, code);
         effects.append(&mut self.effects);
     }
 

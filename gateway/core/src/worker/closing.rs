@@ -139,11 +139,10 @@ impl<S: io::Write> Worker<S> {
     }
 
     /// The server is shutting down: disconnects this many clients, which should reconnect.
-    pub(super) fn send_away(&mut self, count: usize) {
+    pub(super) fn send_away(&mut self, count: usize, code: CloseCode) {
         let clients: Vec<usize> = self.staying().take(count).collect();
         for client in clients {
             let message = "the server is shutting down; connect again".to_owned();
-            let code = CloseCode::GoingAway;
             self.end(client, Close { code, message }, SHUTDOWN);
         }
     }

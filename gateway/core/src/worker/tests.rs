@@ -67,6 +67,7 @@ impl Bench {
             standby: Default::default(),
             slow,
             presence,
+            is_durable: false,
         };
         let config = Config {
             gateway: GatewayRef {

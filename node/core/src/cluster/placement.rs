@@ -29,6 +29,7 @@
 mod absence;
 pub mod exchange;
 mod loads;
+mod outage;
 mod protection;
 pub mod requests;
 mod targets;
@@ -42,6 +43,7 @@ use proto::shard::ShardId;
 
 pub use absence::Absences;
 pub use exchange::Exchanges;
+pub use outage::Outages;
 pub use protection::{Unprotected, protection};
 pub use targets::{MOVES_MAX, SPREAD, Target, Targets, moves, remaining, targets, unsettled};
 pub use voting::{RaftNodes, Unregistered, voters};

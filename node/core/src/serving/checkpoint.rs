@@ -30,10 +30,17 @@ pub struct ShardCheckpoint {
 
 /// The shards that a node with these checkpoints may claim, by fence.
 pub fn claims(kept: &[ShardCheckpoint]) -> Claims {
+    by_fence(
+        kept.iter()
+            .map(|checkpoint| (checkpoint.shard, checkpoint.fence)),
+    )
+}
+
+/// Groups shards by the fences under which they are claimed.
+pub fn by_fence(shards: impl Iterator<Item = (ShardId, Fence)>) -> Claims {
     let mut claims: BTreeMap<Fence, Vec<ShardId>> = BTreeMap::new();
-    for checkpoint in kept {
-        let shards = claims.entry(checkpoint.fence).or_default();
-        shards.push(checkpoint.shard);
+    for (shard, fence) in shards {
+        claims.entry(fence).or_default().push(shard);
     }
     claims.into_iter().collect()
 }

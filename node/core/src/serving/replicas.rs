@@ -14,6 +14,8 @@
 //! owner until the new one sends what it continues from ([`Record::Attach`]). If the
 //! replica has something else, it is useless.
 
+mod writing;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +29,7 @@ use super::checkpoint::ShardCheckpoint;
 use super::pairs::{Batch, Confirmation, Echo};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
+use crate::disk::{Entry, durable_part};
 use crate::shard::record::Changes;
 use crate::shard::record::{Held, Record};
 use crate::shard::{Shard, Tenure};
@@ -55,6 +58,8 @@ pub struct Succession {
     pub is_released: bool,
     /// The time since this node learned that it is the owner.
     pub after: Duration,
+    /// Whether the log of this node has the state.
+    pub is_on_disk: bool,
 }
 
 /// See the [module](self).
@@ -71,6 +76,9 @@ pub struct Replicas {
     /// The node stops, and takes over nothing any more.
     rests: bool,
     owners: BTreeMap<NodeRef, Owner>,
+    /// Entries that are still to be written. `None`: the node writes no log.
+    unwritten: Option<Vec<Entry>>,
+    is_disk_full: bool,
 }
 
 #[derive(Debug)]
@@ -84,6 +92,7 @@ struct Replica {
     released: Option<Vec<Held>>,
     /// The node does not serve the shard before this time.
     waits_until: Option<Timestamp>,
+    is_on_disk: bool,
     shard: Shard,
 }
 
@@ -121,6 +130,8 @@ impl Replicas {
             begun: BTreeMap::new(),
             rests: false,
             owners: BTreeMap::new(),
+            unwritten: None,
+            is_disk_full: false,
         }
     }
 
@@ -225,6 +236,7 @@ impl Replicas {
         };
         let replica = self.replicas.get(&id);
         let released = replica.and_then(|replica| Some((replica, replica.released.as_ref()?)));
+        let is_on_disk = replica.is_some_and(|replica| replica.is_on_disk);
         let is_released = released.is_some();
         let by = released.map(|(replica, _)| &replica.owner);
         let mut others = coming.earlier.iter().filter(|(owner, _)| Some(owner) != by);
@@ -252,6 +264,7 @@ impl Replicas {
             shard,
             is_released,
             after,
+            is_on_disk,
         })));
     }
 
@@ -345,6 +358,10 @@ impl Replicas {
         if known.as_ref().is_some_and(|known| known.fence > fence) {
             return;
         }
+        if self.is_disk_full {
+            echo.lost.push((shard, fence));
+            return;
+        }
         let tenure = || Tenure {
             shard,
             fence,
@@ -359,7 +376,8 @@ impl Replicas {
             match (head.map(|record| &**record), known) {
                 (Some(Record::Begin(_)), _) => {
                     let shard_state = Shard::new(tenure(), Arc::clone(&self.namespaces));
-                    let replica = Replica::new(from.clone(), fence, fill, shard_state);
+                    let mut replica = Replica::new(from.clone(), fence, fill, shard_state);
+                    replica.is_on_disk = self.unwritten.is_some();
                     self.replicas.insert(shard, replica);
                 }
                 (Some(Record::Attach(held)), Some(known)) if known.holds(held) => {
@@ -380,8 +398,12 @@ impl Replicas {
         if (replica.fence, replica.fill) != (fence, fill) {
             return;
         }
+        let mut durable = Vec::new();
         for (number, record) in (first..=u64::MAX).zip(records) {
             if replica.received.checked_add(1) == Some(number) {
+                if self.unwritten.is_some() {
+                    durable.extend(durable_part(&record, &self.namespaces));
+                }
                 let record = Arc::unwrap_or_clone(record);
                 if let Record::Release(held) = &record {
                     replica.released = Some(held.clone());
@@ -389,6 +411,13 @@ impl Replicas {
                 replica.shard.replay(now, record);
                 replica.received = number;
             }
+        }
+        if let Some(unwritten) = self.unwritten.as_mut().filter(|_| !durable.is_empty()) {
+            unwritten.push(Entry {
+                shard,
+                fence,
+                records: durable,
+            });
         }
         echo.confirmed.push(Confirmation {
             shard,
@@ -408,6 +437,7 @@ impl Replica {
             received: 0,
             released: None,
             waits_until: None,
+            is_on_disk: false,
             shard,
         }
     }

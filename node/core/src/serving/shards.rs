@@ -9,6 +9,7 @@
 //! the request waits until the shard has started here or the later map arrives.
 
 mod describing;
+mod writing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use crate::cluster::agreed::Agreed;
 use crate::cluster::gateways::LiveGateways;
 use crate::cluster::gone::Gone;
 use crate::cluster::placement::Targets;
+use crate::disk::Receipt;
 use crate::shard::effect::{Count, Decision, Effect, ToEgress, ToWorker};
 use crate::shard::replication::Leases;
 use crate::shard::{self, Shard, Tenure};
@@ -89,6 +91,12 @@ pub enum Input {
     LiveGateways(Arc<LiveGateways>),
     /// A gateway has no members in most shards.
     WithoutMembers(Arc<GatewaysWithoutMembers>),
+    /// The node writes a log from now on.
+    UseDisk,
+    /// Entries of the log are on disk.
+    Synced(Vec<Receipt>),
+    /// Whether the log cannot grow.
+    DiskFull(bool),
     /// Time has passed.
     Tick,
 }
@@ -166,6 +174,8 @@ pub struct Shards {
     followers_min: usize,
     /// The node stops, and serves nothing any more.
     rests: bool,
+    uses_disk: bool,
+    is_disk_full: bool,
     /// Empty between inputs. Reused, so that decisions cost no allocation.
     decisions: Vec<Decision>,
 }
@@ -199,6 +209,8 @@ impl Shards {
             waiting: BTreeMap::new(),
             followers_min: FOLLOWERS_MIN,
             rests: false,
+            uses_disk: false,
+            is_disk_full: false,
             decisions: Vec::new(),
         }
     }
@@ -265,6 +277,12 @@ impl Shards {
                 self.live_gateways = Arc::clone(&live);
                 let input = || shard::Input::LiveGateways(Arc::clone(&live));
                 self.all(now, input, effects);
+            }
+            Input::UseDisk => self.use_disk(now, effects),
+            Input::Synced(receipts) => self.synced(now, receipts, effects),
+            Input::DiskFull(is_full) => {
+                self.is_disk_full = is_full;
+                self.all(now, || shard::Input::DiskFull(is_full), effects);
             }
             Input::Tick => {
                 self.all(now, || shard::Input::Tick, effects);
@@ -490,7 +508,12 @@ impl Shards {
     }
 
     fn begin(&mut self, now: Timestamp, succession: Succession, effects: &mut Vec<Effect>) {
-        let Succession { tenure, shard, .. } = succession;
+        let Succession {
+            tenure,
+            shard,
+            is_on_disk,
+            ..
+        } = succession;
         let id = tenure.shard;
         let is_known = |known: Fence| known >= tenure.fence;
         let known = self.agreed.map.owner(id);
@@ -508,6 +531,7 @@ impl Shards {
         if self.served.insert(id, shard).is_none() {
             effects.push(Effect::Worker(ToWorker::Started(id)));
         }
+        self.begin_log(now, id, is_on_disk, effects);
         // The state may contain gateways that were declared dead since.
         let gone = Arc::clone(&self.agreed.gone);
         self.one(now, id, shard::Input::Gone(gone), effects);
@@ -673,6 +697,7 @@ impl Shards {
                 };
                 let shard = Shard::new(tenure, Arc::clone(&self.namespaces));
                 self.served.insert(id, shard);
+                self.begin_log(now, id, false, effects);
                 self.listen(now, id, effects);
                 effects.push(Effect::Worker(ToWorker::Started(id)));
             }

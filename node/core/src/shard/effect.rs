@@ -19,6 +19,7 @@ use proto::shard::{Fence, ShardId};
 
 use super::interest::Recipients;
 use super::record::Changes;
+use crate::disk;
 
 /// What a shard wants to be done, in this order.
 #[derive(Debug, Clone, PartialEq)]
@@ -136,6 +137,8 @@ pub enum ToReplicator {
 /// What the worker of a shard has to note.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ToWorker {
+    /// Append an entry to the log, and return the receipt when it is on disk.
+    Write(disk::Entry, disk::Receipt),
     /// The node serves a shard from now on.
     Started(ShardId),
     /// The node no longer serves a shard.

@@ -449,14 +449,12 @@ impl Shard {
         *done = if channel.is_some_and(|channel| channel.is_alone) {
             Some(Done::Alone(None))
         } else {
-            self.replication
-                .is_replicated()
-                .then_some(Done::Replicated {
-                    key,
-                    epoch: position.epoch,
-                    publication,
-                    idempotency: None,
-                })
+            self.replication.is_recorded().then_some(Done::Replicated {
+                key,
+                epoch: position.epoch,
+                publication,
+                idempotency: None,
+            })
         };
     }
 

@@ -167,6 +167,9 @@ impl Shard {
         if standby == Standby::Require && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
         }
+        if self.is_disk_full && self.namespaces.is_durable(&key) {
+            return Err(Refusal::DiskFull);
+        }
         let idempotency = publish.idempotency;
         let (position, publication) = self.append(now, &key, decisions, |offset| Publication {
             offset,
@@ -179,15 +182,12 @@ impl Shard {
         self.set_check(now, &key);
         *done = match standby {
             Standby::None => Some(Done::Alone(idempotency)),
-            _ => self
-                .replication
-                .is_replicated()
-                .then_some(Done::Replicated {
-                    key,
-                    epoch: position.epoch,
-                    publication,
-                    idempotency,
-                }),
+            _ => self.replication.is_recorded().then_some(Done::Replicated {
+                key,
+                epoch: position.epoch,
+                publication,
+                idempotency,
+            }),
         };
         Ok(Published::Accepted {
             fence: self.tenure.fence,

@@ -24,6 +24,7 @@
 //! agreement that it is not.
 
 mod describing;
+mod disk;
 mod gate;
 mod standby;
 #[cfg(test)]
@@ -99,8 +100,11 @@ pub struct Replication {
     /// How many of them must be confirmed before a new decision is performed.
     required: u64,
     peers: Vec<Peer>,
-    /// Decisions that wait, each with its value of `required`.
-    held: VecDeque<(u64, Decision)>,
+    /// Decisions that wait, each with its value of `required` and the number of the last
+    /// entry for the disk.
+    held: VecDeque<((u64, u64), Decision)>,
+    /// `None`: the node writes no log.
+    disk: Option<disk::Disk>,
     /// When decisions were last released, or began to wait.
     moved_at: Option<Timestamp>,
     /// How long decisions have waited in total: see [`Self::clock`].
@@ -143,6 +147,11 @@ impl Replication {
         !self.peers.is_empty()
     }
 
+    /// Whether any standby or the disk receives changes.
+    pub fn is_recorded(&self) -> bool {
+        self.is_replicated() || self.disk.is_some()
+    }
+
     /// Whether a standby has everything and has not been given up.
     pub fn is_protected(&self) -> bool {
         let stays = |peer: &Peer| matches!(peer.stage, Stage::Counting | Stage::Retiring { .. });
@@ -159,10 +168,13 @@ impl Replication {
     /// shard.
     pub fn mention(&mut self, record: impl FnOnce() -> Record) {
         self.changes += 1;
-        if self.peers.is_empty() {
+        if !self.is_recorded() {
             return;
         }
         let record = Arc::new(record());
+        if let Some(disk) = &mut self.disk {
+            disk.push(&record);
+        }
         for peer in &mut self.peers {
             peer.push_shared(Arc::clone(&record));
         }

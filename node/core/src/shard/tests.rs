@@ -26,6 +26,7 @@ fn shard_with(history: HistoryLimits) -> Shard {
     let rule = Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        is_durable: false,
         pattern: "*".into(),
         app: None,
         history,

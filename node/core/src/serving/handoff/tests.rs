@@ -106,6 +106,7 @@ impl Three {
         let namespaces = Arc::new(Namespaces::new(vec![Namespace {
             slow: Default::default(),
             presence: Default::default(),
+            is_durable: false,
             pattern: "alone".into(),
             app: None,
             history: HistoryLimits::default(),

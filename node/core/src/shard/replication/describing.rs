@@ -65,6 +65,13 @@ impl Replication {
         if let Some(names) = names(silent) {
             return Some(format!("a lease from its standby {names}"));
         }
+        if self
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.synced < disk.written)
+        {
+            return Some("the disk".into());
+        }
         let behind = self.peers.iter().filter(|peer| peer.counts());
         let behind = behind.filter(|peer| peer.confirmed < peer.sent);
         let names = names(behind.map(|peer| &peer.node))?;

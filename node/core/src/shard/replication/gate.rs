@@ -33,14 +33,21 @@ impl Replication {
             return;
         }
         self.leave_out_silent(now, leases);
-        let required = self.required;
+        if let Some(disk) = &mut self.disk {
+            disk.write((shard, fence), effects);
+        }
+        let required = (
+            self.required,
+            self.disk.as_ref().map_or(0, |disk| disk.written),
+        );
         if self.held.is_empty() {
             self.moved_at = Some(now);
         }
         self.held
             .extend(decisions.drain(..).map(|decision| (required, decision)));
         self.replicate((shard, fence), effects);
-        if now < leases.node {
+        // After a proposal, only the present fence can be claimed, so the log must have it.
+        if now < leases.node && self.synced() > 0 {
             let proposal = self.propose(now, shard, fence);
             effects.extend(proposal.map(|it| Effect::Replicator(ToReplicator::Propose(it))));
         }
@@ -53,11 +60,16 @@ impl Replication {
 
     /// Whether this node has no cluster: then it needs neither standbys nor leases.
     fn is_open(&self, leases: &Leases) -> bool {
-        self.peers.is_empty()
+        !self.is_recorded()
             && self.held.is_empty()
             && !self.awaits_row
             && self.row == Standbys::default()
             && *leases == Leases::unlimited()
+    }
+
+    /// How many entries are on disk.
+    fn synced(&self) -> u64 {
+        self.disk.as_ref().map_or(u64::MAX, |disk| disk.synced)
     }
 
     fn leave_out_silent(&mut self, now: Timestamp, leases: &Leases) {
@@ -71,9 +83,9 @@ impl Replication {
     /// Releases the decisions whose changes are confirmed.
     fn release(&mut self, now: Timestamp, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
         let confirmed = self.changes - self.lag();
-        let due = self
-            .held
-            .partition_point(|(required, _)| *required <= confirmed);
+        let due = self.held.partition_point(|((change, entry), _)| {
+            *change <= confirmed && *entry <= self.synced()
+        });
         // When the standbys have changed, the egress has to know it even if nothing is
         // due: what it received before may wait for the lease of a standby that has
         // gone.

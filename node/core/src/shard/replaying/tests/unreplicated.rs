@@ -139,6 +139,7 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
         let rule = |channel: &str, standby| Namespace {
             slow: Default::default(),
             presence: Default::default(),
+            is_durable: false,
             pattern: channel.into(),
             app: None,
             history: HistoryLimits::default(),

@@ -1,0 +1,112 @@
+// docs/operating/one-server.md: its proxies, its example and its promises about restarts, with pusher-js in a browser.
+// The tests start the server themselves, at DUNLIN_URL.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import http from "node:http";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { chromium } from "playwright-core";
+import { program, start as startProxy } from "./proxies.mjs";
+import { app, bound, browser as executablePath, browserFlags, documented, publisher, pusherClient, reach, server, unless, within, withoutBrowser } from "./support.mjs";
+
+const withoutBinary = !process.env.DUNLIN && "DUNLIN is not set to the path of the binary";
+/** Well below the 15 s that pusher-js waits after it has found a closed port. */
+const SOON_MS = 8_000;
+
+/** A server that can be stopped and started with the same data. */
+function restartable(t, mode) {
+  const data = mkdtempSync(join(tmpdir(), "dunlin-one-server-"));
+  const env = { DUNLIN_DATA: data, DUNLIN_LISTEN: server.host, DUNLIN_ADMIN: "127.0.0.1:0", DUNLIN_APPS: Object.values(app).join(":") };
+  let child, ended;
+  const stop = (signal) => (child.kill(signal), ended);
+  t.after(() => stop("SIGKILL").then(() => rmSync(data, { recursive: true })));
+  const start = (...flags) => {
+    child = spawn(process.env.DUNLIN, [mode, ...flags], { env, stdio: ["ignore", "pipe", "inherit"] });
+    ended = once(child, "exit");
+    return within("the server", once(child.stdout, "data"));
+  };
+  return { start, stop };
+}
+
+/** A site with the example of the page. It records what its two connections receive. */
+async function site(t, at, order) {
+  const read = (path) => readFileSync(new URL(path, import.meta.url));
+  const files = {
+    "/pusher.js": () => read("node_modules/pusher-js/dist/web/pusher.min.js"),
+    "/pusher-resume.js": () => read("../../docs/examples/pusher-resume.js"),
+    "/sse-resume.js": () => read("../../docs/examples/sse-resume.js"),
+    "/api/orders/42": () => JSON.stringify(order),
+    "/": () => `<p id="status"></p><script src="/pusher.js"></script><script type="module">
+      import { resume } from "/pusher-resume.js";
+      import { resume as open } from "/sse-resume.js";
+      window.seen = { ws: [], sse: [] };
+      window.pusher = resume(new Pusher("${app.key}", ${JSON.stringify(reach(at))}));
+      ${documented("js", "../operating/one-server")[0]}
+      channel.bind("n", (n) => seen.ws.push(String(n))).bind("dunlin:gap", () => seen.ws.push("gap"));
+      const stream = open("${at}app/${app.key}/sse?channel=order-42");
+      stream.addEventListener("open", () => (window.isOpen = true));
+      stream.addEventListener("n", ({ data }) => seen.sse.push(data));
+      stream.addEventListener("gap", () => seen.sse.push("gap"));
+    </script>`,
+  };
+  const listener = http.createServer(({ url }, response) => response.setHeader("content-type", url === "/" ? "text/html" : "text/javascript").end(files[url]?.()));
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  t.after(() => listener.close().closeAllConnections());
+  return `http://127.0.0.1:${listener.address().port}/`;
+}
+
+unless(withoutBinary || withoutBrowser || (!program("nginx") && "nginx is not installed"))("a page behind nginx misses nothing, or fetches its state again", async (t) => {
+  const { start, stop } = restartable(t, "server");
+  await start();
+  const at = await startProxy(t, "nginx", "one-server");
+  const browser = await chromium.launch({ executablePath, args: browserFlags });
+  t.after(() => browser.close());
+  const page = await browser.newPage();
+  const order = { version: 1, status: "paid" };
+  await page.goto(await site(t, at, order));
+  await page.getByText("paid").waitFor();
+  await page.waitForFunction(() => window.isOpen);
+  const expected = [];
+  const receives = async (text, timeout) => {
+    expected.push(text);
+    if (text !== "gap") await publisher().trigger("order-42", "n", text);
+    await page.waitForFunction((n) => seen.ws.length >= n && seen.sse.length >= n, expected.length, { timeout });
+    assert.deepEqual(await page.evaluate(() => seen), { ws: expected, sse: expected });
+  };
+
+  const began = Date.now();
+  await stop("SIGTERM");
+  await start();
+  await receives("after a clean stop", SOON_MS);
+  t.diagnostic(`both connections have resumed ${Date.now() - began} ms after SIGTERM`);
+
+  await stop("SIGKILL");
+  Object.assign(order, { version: 2, status: "shipped" });
+  await start("--durable");
+  await receives("gap");
+  await page.getByText("shipped").waitFor();
+
+  await stop("SIGKILL");
+  const session = await page.context().newCDPSession(page);
+  await session.send("Network.enable");
+  await within("a 502", new Promise((resolve) => session.on("Network.responseReceivedExtraInfo", ({ statusCode }) => statusCode === 502 && resolve())));
+  await start("--durable");
+  await receives("after a crash");
+});
+
+for (const [mode, proxy] of [["server", "caddy"], ["dev"]]) {
+  unless(withoutBinary || (proxy && !program(proxy) && "caddy is not installed"))(`pusher-js is back soon after a restart of dunlin ${mode}`, async (t) => {
+    const { start, stop } = restartable(t, mode);
+    await start();
+    const { client } = pusherClient(t, { at: proxy ? await startProxy(t, proxy, "one-server") : server });
+    await bound(client.connection, "connected");
+    const [began, back] = [Date.now(), bound(client.connection, "connected", SOON_MS)];
+    await stop("SIGTERM");
+    await start();
+    await back;
+    t.diagnostic(`connected ${Date.now() - began} ms after SIGTERM`);
+  });
+}

@@ -1,0 +1,72 @@
+// An event stream that survives a restart of the server behind a proxy. A browser's
+// EventSource gives up for good at any status but 200, such as the proxy's 502.
+// Copy this file; it has no dependencies.
+//
+//   import { resume } from "./sse-resume.js";
+//   const stream = resume("https://ws.example.com/app/KEY/sse?channel=room");
+//   stream.addEventListener("message", ({ data }) => console.log(data));
+//   stream.addEventListener("gap", () => reload());
+//
+// It uses fetch, because an EventSource does not show its position before the first event.
+
+/** The server sends a comment every 25 s, so a longer silence is a lost connection. */
+const SILENCE_MS = 60_000;
+
+/**
+ * Opens a stream, and resumes it until `close()`. `url` may be a function, which can fetch a
+ * fresh token. The events are those of an EventSource. `refused` has the answer of the server in
+ * `data`, and ends the stream.
+ */
+export function resume(url) {
+  const stream = new EventTarget();
+  let lastEventId = "", attempt = 0, isClosed = false, request, silence;
+  const emit = (type, data) => isClosed || stream.dispatchEvent(new MessageEvent(type, { data, lastEventId }));
+  stream.close = () => {
+    isClosed = true;
+    request.abort();
+  };
+
+  function take(block) {
+    const values = (name) => block.split("\n").filter((line) => line.startsWith(`${name}:`)).map((line) => line.replace(/^\w+: ?/, ""));
+    lastEventId = values("id")[0] ?? lastEventId;
+    if (values("data").length > 0) emit(values("event")[0] ?? "message", values("data").join("\n"));
+  }
+
+  function expectData() {
+    clearTimeout(silence);
+    silence = setTimeout(() => request.abort(), SILENCE_MS);
+  }
+
+  async function read() {
+    request = new AbortController();
+    expectData();
+    const target = new URL(typeof url === "function" ? await url() : url, globalThis.location?.href);
+    if (lastEventId) target.searchParams.set("last_event_id", lastEventId);
+    const response = await fetch(target, { signal: request.signal, cache: "no-store" });
+    if ([400, 401, 403].includes(response.status)) {
+      emit("refused", await response.text());
+      return stream.close();
+    }
+    if (!response.headers.get("content-type")?.startsWith("text/event-stream")) return request.abort();
+    attempt = 0;
+    emit("open");
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let rest = "", piece; !(piece = await reader.read()).done; expectData()) {
+      const blocks = (rest + piece.value).split("\n\n");
+      rest = blocks.pop();
+      blocks.forEach(take);
+    }
+  }
+
+  (async () => {
+    while (!isClosed) {
+      await read().catch(() => {});
+      clearTimeout(silence);
+      emit("error");
+      // At random, so that clients do not all return at once.
+      const pause = Math.min(500 * 2 ** attempt++, 5_000) * (0.5 + Math.random() / 2);
+      await new Promise((resolve) => setTimeout(resolve, pause));
+    }
+  })();
+  return stream;
+}

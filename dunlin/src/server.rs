@@ -1,0 +1,42 @@
+//! `dunlin server`: one process for production, with a data directory.
+
+use crate::combined::Combined;
+use crate::config::environment::Variables;
+use crate::config::flags::Flags;
+use crate::config::reload::Source;
+use crate::config::{self, Single};
+use crate::exit::Failure;
+use crate::process;
+
+pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Failure> {
+    let (config, source) = Source::open(flags)?;
+    let threads = config::threads_beside_workers(config.clients.workers);
+    process::run(&config.server, threads, variables, |tokens| async {
+        process::warn_about_file_limit(&config.clients);
+        let data = &config.storage.data;
+        let namespaces = config.namespaces();
+        let kept = match (namespaces.has_only_durable(), namespaces.has_durable()) {
+            (true, _) => "all channels survive a crash",
+            (_, true) => "durable channels survive a crash, the others a clean stop",
+            _ => "channels survive a clean stop; with --durable also a crash",
+        };
+        let combined = Combined {
+            config: &config,
+            source,
+            clients: &config.clients,
+            admin: config.server.admin,
+            tokens,
+            namespaces,
+            data: Some(node::Single::open(data).map_err(crate::node::failed)?),
+        };
+        let greet = |clients, admin| {
+            process::greet(&format!(
+                "Dunlin {} is running.\n\n  clients   {}://{clients}\n  admin     http://{admin}\n  data      {}   {kept}\n",
+                env!("CARGO_PKG_VERSION"),
+                config.clients.scheme(),
+                data.display(),
+            ));
+        };
+        combined.serve(greet).await
+    })
+}

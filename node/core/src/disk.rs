@@ -1,0 +1,85 @@
+//! The disk as a standby: a log of the records that a standby would receive.
+//!
+//! ```text
+//!   owner ──── records ───▶ log of its node ─── synced ───▶ the gate releases decisions
+//!     └─ records ─▶ standby ──▶ log of its node ── synced ──▶ the standby confirms
+//! ```
+//!
+//! Only records of durable channels are written. The copy of a shard begins with
+//! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
+//! [`recovery`] turns them into shards again, and [`compaction`] decides when the log is
+//! written anew.
+
+pub mod compaction;
+pub mod confirmations;
+pub mod format;
+pub mod recovery;
+
+use std::sync::Arc;
+
+use proto::namespace::Namespaces;
+use proto::shard::{Fence, ShardId};
+
+use crate::shard::record::{Begin, Record};
+
+/// Records of one shard that are in the log completely or not at all.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Entry {
+    /// The shard.
+    pub shard: ShardId,
+    /// The fence of its owner. An entry without records only states a new fence.
+    pub fence: Fence,
+    /// The records.
+    pub records: Vec<Arc<Record>>,
+}
+
+impl Entry {
+    /// The approximate size in the log, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.records.iter().map(|it| it.bytes() as u64).sum()
+    }
+}
+
+/// An entry for which an owner waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Receipt {
+    /// The shard.
+    pub shard: ShardId,
+    /// The fence of the owner.
+    pub fence: Fence,
+    /// How many entries the owner has written under this fence.
+    pub number: u64,
+}
+
+/// What the log needs of a record.
+pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Option<Arc<Record>> {
+    let key = match &**record {
+        // A tombstone does not name its channel. If that channel continued without the log,
+        // it would use its offsets twice after a crash.
+        Record::Tombstones(stones) => {
+            return namespaces.is_durable_by_default().then(|| {
+                let replicated = stones.iter().filter(|stone| !stone.is_alone);
+                Arc::new(Record::Tombstones(replicated.cloned().collect()))
+            });
+        }
+        Record::Begin(begin) => {
+            return Some(Arc::new(Record::Begin(Begin {
+                forgetful: begin.forgetful || !namespaces.is_durable_by_default(),
+                tables: begin.tables.clone(),
+            })));
+        }
+        Record::Keys(_) | Record::Forget { .. } => return Some(Arc::clone(record)),
+        Record::Whole | Record::Close { .. } | Record::Release(_) | Record::Attach(_) => {
+            return None;
+        }
+        Record::Channel(piece) => &piece.key,
+        Record::Presence(piece) => &piece.channel.key,
+        Record::Publish(performed) => &performed.key,
+        Record::Cached { key, .. }
+        | Record::Create { key, .. }
+        | Record::Evict { key, .. }
+        | Record::Append { key, .. }
+        | Record::Confirm { key, .. } => key,
+    };
+    namespaces.is_durable(key).then(|| Arc::clone(record))
+}

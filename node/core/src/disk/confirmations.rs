@@ -1,0 +1,154 @@
+//! A standby confirms records only when they are on its disk. The rest of an echo leaves at
+//! once, so that a slow disk does not end the owner's lease.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+
+use crate::serving::pairs::Echo;
+
+/// If a write takes longer, the standby reports its copies as lost, and owners go on without
+/// it.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub struct Confirmations {
+    written: u64,
+    synced: u64,
+    /// The number of the last write of each shard.
+    latest: BTreeMap<ShardId, u64>,
+    /// Confirmations, each with the write for which it waits, and since when.
+    held: VecDeque<(u64, Timestamp, Echo)>,
+    is_stalled: bool,
+}
+
+impl Confirmations {
+    /// Records of a shard are being written. Returns the number for [`Self::synced`].
+    pub fn write(&mut self, shard: ShardId) -> u64 {
+        self.written += 1;
+        self.latest.insert(shard, self.written);
+        self.written
+    }
+
+    /// Takes the confirmations out of an echo that have to wait.
+    pub fn hold(&mut self, now: Timestamp, echo: &mut Echo) {
+        let waits = |shard| self.latest.get(&shard).is_some_and(|it| *it > self.synced);
+        let confirmed: Vec<_> = echo
+            .confirmed
+            .extract_if(.., |it| waits(it.shard))
+            .collect();
+        if !confirmed.is_empty() {
+            // Without a time, so that it extends no lease, even on a later stream.
+            let later = Echo {
+                sent_at: 0,
+                confirmed,
+                lost: Vec::new(),
+                ..echo.clone()
+            };
+            self.held.push_back((self.written, now, later));
+        }
+    }
+
+    /// All writes up to this one are on disk. Returns the echoes to send.
+    pub fn synced(&mut self, number: u64) -> Vec<Echo> {
+        (self.synced, self.is_stalled) = (number, false);
+        let due = self.held.partition_point(|(write, ..)| *write <= number);
+        self.held.drain(..due).map(|(.., echo)| echo).collect()
+    }
+
+    /// Gives up if the disk does not answer. Returns the echoes to send.
+    pub fn tick(&mut self, now: Timestamp) -> Vec<Echo> {
+        if self
+            .held
+            .front()
+            .is_none_or(|(_, since, _)| now.since(*since) < PATIENCE)
+        {
+            return Vec::new();
+        }
+        self.is_stalled = true;
+        let lose = |(.., mut echo): (u64, Timestamp, Echo)| {
+            echo.lost = echo
+                .confirmed
+                .drain(..)
+                .map(|it| (it.shard, it.fence))
+                .collect();
+            echo
+        };
+        self.held.drain(..).map(lose).collect()
+    }
+
+    /// Whether the disk has not answered since the standby gave up.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::id::{Incarnation, NodeRef};
+    use proto::shard::Fence;
+
+    use super::*;
+    use crate::serving::pairs::Confirmation;
+
+    fn echo(shards: &[u16]) -> Echo {
+        let node = NodeRef {
+            id: "n".parse().unwrap(),
+            incarnation: Incarnation(1),
+        };
+        let confirm = |shard: &u16| Confirmation {
+            shard: ShardId(*shard),
+            fence: Fence(3),
+            fill: 1,
+            number: 7,
+        };
+        Echo {
+            from: node.clone(),
+            to: node,
+            sent_at: 5,
+            refused: Vec::new(),
+            confirmed: shards.iter().map(confirm).collect(),
+            lost: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_shards_with_unsynced_records_wait() {
+        let mut held = Confirmations::default();
+        let (first, second) = (held.write(ShardId(1)), held.write(ShardId(1)));
+        let mut at_once = echo(&[1, 2]);
+        held.hold(Timestamp(0), &mut at_once);
+        assert_eq!(at_once, echo(&[2]));
+        assert_eq!(held.synced(first), []);
+        assert_eq!(
+            held.synced(second),
+            [Echo {
+                sent_at: 0,
+                ..echo(&[1])
+            }]
+        );
+    }
+
+    #[test]
+    fn a_disk_that_hangs_makes_the_copy_lost_and_never_confirmed() {
+        let mut held = Confirmations::default();
+        let write = held.write(ShardId(1));
+        held.hold(Timestamp(0), &mut echo(&[1]));
+        assert_eq!(held.tick(Timestamp(1_999)), []);
+        let lost = vec![(ShardId(1), Fence(3))];
+        assert_eq!(
+            held.tick(Timestamp(2_000)),
+            [Echo {
+                sent_at: 0,
+                lost,
+                ..echo(&[])
+            }]
+        );
+        assert!(held.is_stalled());
+        assert_eq!(held.synced(write), []);
+        assert!(!held.is_stalled());
+    }
+}

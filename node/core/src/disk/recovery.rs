@@ -1,0 +1,142 @@
+//! Turns a log into shards, and decides which of them a node may claim.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proto::id::{ClusterUuid, Incarnation, NodeId, NodeRef};
+use proto::namespace::Namespaces;
+use proto::shard::{Fence, ShardId};
+use proto::time::{Timestamp, UnixTime};
+
+use super::format::{Encoded, Error};
+use crate::cluster::Cluster;
+use crate::shard::record::Record;
+use crate::shard::{Shard, Tenure};
+
+/// What the last entry of a shard states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Label {
+    /// The shard.
+    pub shard: ShardId,
+    /// The fence of its owner, which was this node or another one.
+    pub fence: Fence,
+    /// The process that has written the entry.
+    pub incarnation: Incarnation,
+}
+
+/// A shard from the log.
+#[derive(Debug)]
+pub struct Recovered {
+    /// Its last entry.
+    pub label: Label,
+    /// Whether the copy in the log can be continued. It cannot if other channels are durable
+    /// now.
+    pub is_on_disk: bool,
+    /// The state.
+    pub shard: Shard,
+}
+
+/// Replays entries. Shards are independent, so several of these can share a log.
+#[derive(Debug)]
+pub struct Recovery {
+    node: NodeId,
+    namespaces: Arc<Namespaces>,
+    rules: u64,
+    now: (Timestamp, UnixTime),
+    shards: BTreeMap<ShardId, Recovered>,
+}
+
+impl Recovery {
+    /// Begins without shards. Publications have aged by the wall clock since they were written.
+    pub fn new(node: NodeId, namespaces: Arc<Namespaces>, now: (Timestamp, UnixTime)) -> Self {
+        Self {
+            node,
+            rules: namespaces.durable_digest(),
+            namespaces,
+            now,
+            shards: BTreeMap::new(),
+        }
+    }
+
+    /// Applies the next entry of a shard.
+    ///
+    /// # Errors
+    /// [`Error::Records`].
+    pub fn replay(&mut self, entry: &Encoded<'_>) -> Result<(), Error> {
+        let Encoded {
+            stamp,
+            shard,
+            fence,
+            ..
+        } = *entry;
+        // An owner may still write while its node has become the standby of the next owner.
+        if self
+            .shards
+            .get(&shard)
+            .is_some_and(|known| known.label.fence > fence)
+        {
+            return Ok(());
+        }
+        let incarnation = stamp.incarnation;
+        let label = Label {
+            shard,
+            fence,
+            incarnation,
+        };
+        let is_on_disk = stamp.rules == self.rules;
+        let records = entry.records()?;
+        if let Some(Record::Begin(_)) = records.first() {
+            let owner = NodeRef {
+                id: self.node.clone(),
+                incarnation,
+            };
+            // Replaced when the shard is served.
+            let tenure = Tenure {
+                shard,
+                fence,
+                owner,
+                cluster: ClusterUuid(0),
+            };
+            let empty = Shard::new(tenure, Arc::clone(&self.namespaces));
+            self.shards.insert(
+                shard,
+                Recovered {
+                    label,
+                    is_on_disk,
+                    shard: empty,
+                },
+            );
+        }
+        // Otherwise its beginning was compacted away, and a new copy follows.
+        if let Some(known) = self.shards.get_mut(&shard) {
+            (known.label, known.is_on_disk) = (label, is_on_disk);
+            let (now, wall) = self.now;
+            let then = Timestamp(
+                now.0
+                    .saturating_sub(wall.since(stamp.at).as_millis() as u64),
+            );
+            for record in records {
+                known.shard.replay(then, record);
+            }
+        }
+        Ok(())
+    }
+
+    /// The shards.
+    pub fn finish(self) -> impl Iterator<Item = Recovered> {
+        self.shards.into_values()
+    }
+}
+
+impl Label {
+    /// The fence to claim if an earlier process of this node was made the owner, and ended
+    /// before it could write that down. It was in sync then, and a standby confirms only what
+    /// is on its disk, so this copy has everything that was acknowledged.
+    pub fn unwritten_fence(&self, cluster: &Cluster, me: &NodeRef) -> Option<Fence> {
+        let row = cluster.rows().get(usize::from(self.shard.0))?.as_ref()?;
+        let was_mine = row.owner.id == me.id && cluster.has_ended(&row.owner);
+        // A process that has only claimed the shard has not changed it.
+        let is_latest = row.owner.incarnation == self.incarnation || row.claimed.is_some();
+        (was_mine && row.promoted && is_latest).then_some(row.fence)
+    }
+}

@@ -1,0 +1,50 @@
+//! The shards of a worker and the log on disk.
+
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+
+use super::Shards;
+use crate::disk::{Entry, Receipt};
+use crate::shard::Input;
+use crate::shard::effect::Effect;
+
+impl Shards {
+    /// An entry that replaces all earlier ones of a shard. `None`: it is not served here.
+    pub fn durable_state(&self, now: Timestamp, id: ShardId) -> Option<Entry> {
+        let shard = self.served.get(&id).filter(|_| self.uses_disk)?;
+        Some(shard.durable_state(now))
+    }
+
+    pub(super) fn use_disk(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if !std::mem::replace(&mut self.uses_disk, true) {
+            for id in self.served.keys().copied().collect::<Vec<_>>() {
+                self.begin_log(now, id, false, effects);
+            }
+        }
+    }
+
+    /// Writes the first entry of a shard under its fence.
+    pub(super) fn begin_log(
+        &mut self,
+        now: Timestamp,
+        id: ShardId,
+        is_on_disk: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(shard) = self.served.get_mut(&id).filter(|_| self.uses_disk) {
+            shard.use_disk(now, is_on_disk);
+            self.one(now, id, Input::DiskFull(self.is_disk_full), effects);
+        }
+    }
+
+    pub(super) fn synced(
+        &mut self,
+        now: Timestamp,
+        receipts: Vec<Receipt>,
+        effects: &mut Vec<Effect>,
+    ) {
+        for receipt in receipts {
+            self.one(now, receipt.shard, Input::Synced(receipt), effects);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The owner's own disk, for which decisions wait as for a standby.
+
+use std::sync::Arc;
+
+use proto::namespace::Namespaces;
+use proto::shard::{Fence, ShardId};
+use proto::time::Timestamp;
+
+use crate::disk::{Entry, Receipt, durable_part};
+use crate::shard::Shard;
+use crate::shard::effect::{Effect, ToWorker};
+use crate::shard::record::Record;
+
+/// What an owner has written. Entries are counted from 1 under each fence.
+#[derive(Debug)]
+pub(super) struct Disk {
+    namespaces: Arc<Namespaces>,
+    unwritten: Vec<Arc<Record>>,
+    pub(super) written: u64,
+    pub(super) synced: u64,
+}
+
+impl Disk {
+    pub(super) fn push(&mut self, record: &Arc<Record>) {
+        self.unwritten
+            .extend(durable_part(record, &self.namespaces));
+    }
+
+    /// Writes the new records. The first entry states the fence, even without records.
+    pub(super) fn write(&mut self, (shard, fence): (ShardId, Fence), effects: &mut Vec<Effect>) {
+        if self.unwritten.is_empty() && self.written > 0 {
+            return;
+        }
+        self.written += 1;
+        let (records, number) = (std::mem::take(&mut self.unwritten), self.written);
+        let (entry, receipt) = (
+            Entry {
+                shard,
+                fence,
+                records,
+            },
+            Receipt {
+                shard,
+                fence,
+                number,
+            },
+        );
+        effects.push(Effect::Worker(ToWorker::Write(entry, receipt)));
+    }
+}
+
+impl Shard {
+    /// The owner writes to the log from now on. `is_on_disk`: the log has the present state.
+    pub fn use_disk(&mut self, now: Timestamp, is_on_disk: bool) {
+        let unwritten = if is_on_disk {
+            Vec::new()
+        } else {
+            self.durable_state(now).records
+        };
+        let namespaces = Arc::clone(&self.namespaces);
+        self.replication.disk = Some(Disk {
+            namespaces,
+            unwritten,
+            written: 0,
+            synced: 0,
+        });
+    }
+
+    /// An entry that replaces all earlier ones of this shard.
+    pub fn durable_state(&self, now: Timestamp) -> Entry {
+        let all = self.checkpoint(now).into_iter().map(Arc::new);
+        Entry {
+            shard: self.tenure.shard,
+            fence: self.tenure.fence,
+            records: all
+                .filter_map(|it| durable_part(&it, &self.namespaces))
+                .collect(),
+        }
+    }
+
+    /// An entry and all earlier ones are on disk.
+    pub(in crate::shard) fn synced(&mut self, receipt: Receipt) {
+        if let Some(disk) = &mut self.replication.disk
+            && receipt.fence == self.tenure.fence
+        {
+            disk.synced = receipt.number;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Compacts the log while the node serves. The task that has a shard appends its state, so
+//! the state is in order with the shard's other entries. Publications wait for one shard's
+//! state at most.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+use tokio::sync::{oneshot, watch};
+
+use super::{Log, Segments};
+use crate::core::disk::Entry;
+use crate::core::disk::compaction::Schedule;
+use crate::metrics::DiskMetrics;
+use crate::{MapSnapshot, Workers, directory, replicator, worker};
+
+/// How often the size of the log is checked.
+const CHECK: Duration = Duration::from_secs(1);
+
+/// A request for the state of a shard.
+#[derive(Debug)]
+pub(crate) struct Visit {
+    pub(crate) shard: ShardId,
+    /// `None`: the state is only measured.
+    to: Option<Log>,
+    bytes: oneshot::Sender<u64>,
+}
+
+impl Visit {
+    /// To be called after all earlier entries of the shard have gone to the log.
+    pub(crate) fn answer(self, state: Option<Entry>) {
+        let bytes = state.as_ref().map_or(0, Entry::bytes);
+        let done = move || {
+            // The compactor has ended if the node stops.
+            let _ = self.bytes.send(bytes);
+        };
+        match self.to.zip(state) {
+            Some((log, state)) => log.write(vec![state], done),
+            None => done(),
+        }
+    }
+}
+
+/// See the [module](self).
+pub(crate) struct Compactor {
+    pub(crate) log: Log,
+    pub(crate) workers: Workers,
+    pub(crate) snapshot: watch::Receiver<Arc<MapSnapshot>>,
+    pub(crate) metrics: Arc<DiskMetrics>,
+}
+
+impl Compactor {
+    /// Runs until the node stops.
+    pub(crate) async fn run(self, mut shutdown: watch::Receiver<bool>) {
+        let mut schedule = Schedule::default();
+        loop {
+            let round = async {
+                tokio::time::sleep(CHECK).await;
+                self.compact_if_due(&mut schedule).await
+            };
+            tokio::select! {
+                _ = shutdown.wait_for(|stop| *stop) => return,
+                result = round => if let Err(error) = result {
+                    tracing::warn!(%error, "the log was not compacted");
+                }
+            }
+        }
+    }
+
+    async fn compact_if_due(&self, schedule: &mut Schedule) -> io::Result<()> {
+        let space = self.log.with(|segments| segments.space()).await?;
+        if !schedule.is_due(Timestamp::now(), space) {
+            return Ok(());
+        }
+        if !self
+            .visit_all(None)
+            .await
+            .is_some_and(|state| space.wants_compaction(state))
+        {
+            return Ok(());
+        }
+        let first = self.log.with(Segments::rotate).await?;
+        if self.visit_all(Some(&self.log)).await.is_none() {
+            return Ok(());
+        }
+        while let Some(oldest) = self.log.with(move |it| Ok(it.oldest_before(first))).await? {
+            // Not by the writer, because deleting a large file takes long.
+            tokio::task::spawn_blocking(move || directory::remove(&oldest)).await??;
+            let forget = |segments: &mut Segments| {
+                segments.forget_oldest();
+                Ok(())
+            };
+            self.log.with(forget).await?;
+        }
+        self.metrics.compactions.inc();
+        Ok(())
+    }
+
+    /// Returns the size of all shards. `None`: the node stops, so some may be missing.
+    async fn visit_all(&self, to: Option<&Log>) -> Option<u64> {
+        let Workers {
+            mailboxes,
+            to_standbys,
+            leaves,
+        } = &self.workers;
+        let count = self.snapshot.borrow().map().sharding.count;
+        let mut total = 0;
+        for shard in (0..count).map(ShardId) {
+            let visit = || {
+                let (bytes, answered) = oneshot::channel();
+                (
+                    Visit {
+                        shard,
+                        to: to.cloned(),
+                        bytes,
+                    },
+                    answered,
+                )
+            };
+            // In the order in which a promotion passes the shard on.
+            if let Some(replicator) = to_standbys {
+                let (visit, answered) = visit();
+                replicator
+                    .send(vec![replicator::Mail::Visit(visit)])
+                    .await
+                    .ok()?;
+                total += answered.await.ok()?;
+            }
+            let (visit, answered) = visit();
+            let worker = &mailboxes[usize::from(shard.0) % mailboxes.len()];
+            worker.send(worker::Mail::Visit(visit)).await.ok()?;
+            total += answered.await.ok()?;
+        }
+        (!*leaves.borrow()).then_some(total)
+    }
+}

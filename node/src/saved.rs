@@ -1,0 +1,144 @@
+//! Shell: the shards that a node finds in its data directory when it starts. A checkpoint
+//! has all channels, so it is preferred to the log, which has the durable ones.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use proto::id::NodeRef;
+use proto::namespace::Namespaces;
+use proto::random;
+use proto::shard::{ShardId, ShardMap};
+use proto::time::Timestamp;
+use tokio::task::spawn_blocking;
+
+use crate::checkpoint::{self, Checkpoint, Writer};
+use crate::core::disk::recovery::Recovered;
+use crate::core::serving::checkpoint::ShardCheckpoint;
+use crate::core::serving::replicas::Succession;
+use crate::core::shard::{Shard, Tenure};
+use crate::disk::Segments;
+use crate::raft::store::{Error, Store};
+
+/// The nonce of the last checkpoint that was used.
+const USED: &str = "checkpoint-used";
+
+/// The shards in a data directory. The default is for a node without one.
+#[derive(Debug, Default)]
+pub struct Saved {
+    pub(crate) checkpoint: Checkpoint,
+    /// The shards of the log.
+    pub(crate) recovered: Vec<Recovered>,
+    pub(crate) log: Option<Segments>,
+}
+
+impl Saved {
+    /// Reads the checkpoint and the log. A checkpoint that cannot be used is logged and ignored.
+    pub(crate) fn read(
+        data: &Path,
+        store: &Store,
+        by: &Writer,
+        namespaces: &Namespaces,
+    ) -> Result<Self, Error> {
+        let (log, recovered) = Segments::open(data, &by.node, namespaces)?;
+        Ok(Self {
+            checkpoint: read_checkpoint(data, store, by),
+            recovered,
+            log: Some(log),
+        })
+    }
+
+    /// Makes sure that no later start uses what becomes outdated now.
+    pub(crate) fn consume(mut self, data: &Path, store: &Store) -> Self {
+        if self.checkpoint.shards.is_empty() {
+            return self;
+        }
+        if let Err(why) = store.put(USED, &self.checkpoint.nonce) {
+            tracing::error!(%why, "the checkpoint cannot be marked as used, so it is ignored: channels that are not durable begin new epochs, and their followers are informed");
+            self.checkpoint = Checkpoint::default();
+        }
+        checkpoint::remove(data);
+        let kept: BTreeSet<ShardId> = self.checkpoint.shards.iter().map(|it| it.shard).collect();
+        self.recovered.retain(|it| !kept.contains(&it.label.shard));
+        self
+    }
+
+    /// The shards, for a node that owns all of them without a cluster.
+    pub(crate) fn successions(
+        self,
+        me: &NodeRef,
+        map: &ShardMap,
+        namespaces: &Arc<Namespaces>,
+    ) -> Vec<Succession> {
+        let now = Timestamp::now();
+        let then = Timestamp(now.0.saturating_sub(self.checkpoint.ago.as_millis() as u64));
+        let tenure = |shard| {
+            let (_, fence) = map.owner(shard)?;
+            Some(Tenure {
+                shard,
+                fence,
+                owner: me.clone(),
+                cluster: map.cluster,
+            })
+        };
+        let kept = self.checkpoint.shards.into_iter().filter_map(|kept| {
+            let tenure = tenure(kept.shard)?;
+            let mut shard = Shard::new(tenure.clone(), Arc::clone(namespaces));
+            kept.records
+                .into_iter()
+                .for_each(|record| shard.replay(then, record));
+            Some(Succession::alone(now, tenure, shard, false))
+        });
+        let logged = self.recovered.into_iter().filter_map(|it| {
+            Some(Succession::alone(
+                now,
+                tenure(it.label.shard)?,
+                it.shard,
+                it.is_on_disk,
+            ))
+        });
+        kept.chain(logged).collect()
+    }
+}
+
+/// Writes a checkpoint. The error is for the log.
+pub(crate) async fn keep(
+    data: &Path,
+    by: Writer,
+    shards: Vec<ShardCheckpoint>,
+) -> Result<(), String> {
+    let (data, count) = (data.to_owned(), shards.len());
+    let writing = spawn_blocking(move || checkpoint::write(&data, by, random::number(), shards));
+    let bytes = writing.await.map_err(|error| error.to_string())??;
+    tracing::info!(
+        shards = count,
+        bytes,
+        "wrote its shards to a checkpoint for the next start"
+    );
+    Ok(())
+}
+
+fn read_checkpoint(data: &Path, store: &Store, by: &Writer) -> Checkpoint {
+    // If the mark cannot be read, the checkpoint counts as used.
+    let is_used = |nonce| {
+        store
+            .get::<u64>(USED)
+            .map_or(true, |used| used == Some(nonce))
+    };
+    match checkpoint::read(data, by) {
+        Ok(Some(checkpoint)) if is_used(checkpoint.nonce) => {
+            tracing::warn!("the checkpoint has been used before, so it is ignored");
+            checkpoint::remove(data);
+        }
+        Ok(Some(checkpoint)) => {
+            let (shards, seconds) = (checkpoint.shards.len(), checkpoint.ago.as_secs());
+            tracing::info!(shards, seconds, "found the checkpoint of the last stop");
+            return checkpoint;
+        }
+        Ok(None) => {}
+        Err(why) => {
+            tracing::warn!(%why, "the checkpoint cannot be used: channels that are not durable begin new epochs, and their followers are informed")
+        }
+    }
+    Checkpoint::default()
+}
