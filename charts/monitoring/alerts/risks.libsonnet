@@ -1,6 +1,18 @@
 // Nodes and the bus: clients notice little yet, but a further failure would do harm.
 function(config) [
   {
+    name: 'DunlinLogFull',
+    severity: 'critical',
+    wait: 60,
+    expr: |||
+      max by (%(process)s) (dunlin_disk_full) == 1
+    |||,
+    summary: 'The log of durable channels cannot grow',
+    meaning: 'The node refuses publications to its durable channels.',
+    first: 'Free space on the disk of {{ $labels.pod }} {{ $labels.instance }}.',
+    dashboard: 'dunlin-nodes',
+  },
+  {
     name: 'DunlinQuorumAtRisk',
     severity: 'critical',
     wait: 1800,

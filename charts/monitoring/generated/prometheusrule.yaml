@@ -252,6 +252,19 @@ spec:
             dashboard_url: https://grafana.example/d/dunlin-gateways
     - name: dunlin-risks
       rules:
+        - alert: DunlinLogFull
+          expr: |-
+            max by (cluster, namespace, pod, instance) (dunlin_disk_full) == 1
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: |-
+              The log of durable channels cannot grow
+            description: |-
+              The node refuses publications to its durable channels. First step: Free space on the disk of {{ $labels.pod }} {{ $labels.instance }}.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinlogfull
+            dashboard_url: https://grafana.example/d/dunlin-nodes
         - alert: DunlinQuorumAtRisk
           expr: |-
             max by (cluster, namespace) (dunlin_gossip_members{state="alive"}) <= floor(max by (cluster, namespace) (dunlin_raft_voters) / 2) + 1

@@ -75,6 +75,7 @@
                  ['dunlin_workers', { role: 'node' }, gauge(4)],
                  ['dunlin_gossip_members', { state: 'alive' }, gauge(3)],
                  ['dunlin_gossip_members', { state: 'down' }, gauge(0)],
+                 ['dunlin_disk_full', {}, gauge(0)],
                  ['dunlin_raft_voters', {}, gauge(3)],
                  ['dunlin_raft_leader_changes_total', {}, counter(0)],
                  ['dunlin_shards_unassigned', {}, gauge(0)],

@@ -31,6 +31,11 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     ],
     fires: { [std.toString(minute)]: [] for minute in std.range(1, 35) },
   },
+  {
+    name: 'the disk of a node with durable channels is full',
+    changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1))],
+    fires: { '3': ['DunlinLogFull critical'] },
+  },
 
   // ---- service levels ----
   {
