@@ -5,13 +5,14 @@ export RUST_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify fix sim reproduce soak bars compare bench packages packages-test image kubernetes screenshots
+.PHONY: help dev cluster test verify lint suites fix sim reproduce soak bars compare bench packages packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
 	@echo 'make cluster run NATS, three nodes and two gateways on this machine'
 	@echo 'make test    install what the tests need, then run all checks and tests'
 	@echo 'make verify  run all checks and tests; installs nothing and changes no source file'
+	@echo 'make lint    run only the linters'
 	@echo 'make fix     format, apply lints, update the reference pages'
 	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
 	@echo 'make reproduce SEED=n   run the simulation with one seed and print all its events'
@@ -40,15 +41,25 @@ test:
 	scripts/prerequisites
 	$(MAKE) verify
 
+# The tests wait much of the time. The linters use that time, at the lowest priority, and
+# in a target directory of their own because Cargo locks it. Cargo must not inherit --jobs.
 verify:
 	cargo fmt --all --check
+	$(MAKE) --jobs=2 lint suites
+
+linter = MAKEFLAGS= CARGO_TARGET_DIR=target/lint nice -n 19 cargo
+tester = MAKEFLAGS= cargo test --workspace --locked
+
+lint:
 	if command -v shellcheck >/dev/null; then shellcheck scripts/* packaging/deb/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
-	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo test --workspace --locked $(plain) --lib
-	cargo test --workspace --locked --bins --test '*' -- --skip alone:: --test-threads=2
-	cargo test --workspace --locked --test all -- alone:: --test-threads=1
-	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked --quiet
-	if command -v cargo-deny >/dev/null; then cargo deny --locked check; fi
+	$(linter) clippy --workspace --all-targets --locked --quiet -- -D warnings
+	RUSTDOCFLAGS='-D warnings' $(linter) doc --workspace --no-deps --locked --quiet
+	if command -v cargo-deny >/dev/null; then $(linter) deny --locked check; fi
+
+suites:
+	$(tester) $(plain) --lib
+	$(tester) --bins --test '*' -- --skip alone:: --test-threads=2
+	$(tester) --test all -- alone:: --test-threads=1
 
 fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
