@@ -33,32 +33,35 @@ async fn a_server_is_killed_under_load() -> Result<()> {
     let place = Single::new()?;
     let mut server = place.start(config).await?;
     let load = Load {
-        rate: times(200, 1_000) as u32,
-        channels: 10,
+        rate: 100,
+        channels: 5,
         size: 128,
     };
-    let half = times(10, 500).to_string();
-    let verify = Verify::start_at(
-        &[server.url()],
-        load,
-        &["--sockets", &half, "--streams", &half],
-    )
-    .await?;
+    // Each client receives all publications of its group.
+    let (mut groups, half) = (Vec::new(), times(5, 50).to_string());
+    for _ in 0..times(2, 10) {
+        let prefix = format!("group-{}", groups.len());
+        let clients = ["--sockets", &half, "--streams", &half, "--prefix", &prefix];
+        groups.push(Verify::start_at(&[server.url()], load, &clients).await?);
+    }
+    let per_second = f64::from(load.rate) * groups.len() as f64;
     for _ in 0..times(3, 20) {
         eventually("it has acknowledged publications", async || {
             let acks = metric(&server, "dunlin_acks_total", &["copies=\"1\""])
                 .await
                 .ok()?;
-            (acks > f64::from(load.rate)).then_some(())
+            (acks > 2.0 * per_second).then_some(())
         })
         .await;
         server.kill().await?;
         server = place.start(config).await?;
     }
-    let verdict = verify.judge().await?;
-    println!("{:#}", verdict.report);
-    verdict.is_kept();
-    verdict.has_no_gaps();
+    for verify in groups {
+        let verdict = verify.judge().await?;
+        println!("{}", verdict.report);
+        verdict.is_kept();
+        verdict.has_no_gaps();
+    }
     Ok(())
 }
 
