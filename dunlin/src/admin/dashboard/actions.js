@@ -39,7 +39,8 @@ export const nodeActions = (name, node) =>
 
 /** @param {string} name */
 export const gatewayActions = (name) =>
-  !["dev", "server"].includes(session.mode) && button({ verb: "Drain", object: name, path: () => `/admin/gateways/${name}/drain` });
+  !["dev", "server"].includes(session.mode) &&
+  button({ verb: "Drain", object: name, path: () => `/admin/gateways/${name}/drain` });
 
 /** @param {string} app @param {string} user */
 export const userActions = (app, user) =>
