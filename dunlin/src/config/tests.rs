@@ -380,6 +380,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("trusted-proxies", "none"),
         ("url", "http://a:1"),
         ("witness", "yes"),
+        ("durable", "yes"),
         ("bus-tls-first", "1"),
         ("outbox-bytes-max", "64k"),
         ("outbox-bytes-total-max", "64MB"),
