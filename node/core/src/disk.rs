@@ -8,7 +8,7 @@
 //! Only records of durable channels are written. The copy of a shard begins with
 //! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
 //! [`recovery`] turns them into shards again, and [`compaction`] decides when the log is
-//! written anew.
+//! rewritten.
 
 pub mod compaction;
 pub mod confirmations;
