@@ -1,6 +1,8 @@
 # Targets that check never change source files. Only `fix` does.
 SHELL := /bin/sh
 export RUST_BACKTRACE ?= 0
+# The backtrace of an error would push its message out of a short log.
+export RUST_LIB_BACKTRACE ?= 0
 
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
@@ -81,7 +83,7 @@ soak_test = cargo test --release --workspace --test all --
 soak:
 	for n in 1 2 3 4 5 6 7 8 9 10; do $(soak_test) delivery:: || exit 1; done
 	for n in 1 2 3; do $(soak_test) cluster:: cluster_growth:: cluster_restarts:: cluster_bus:: cluster_refusals:: || exit 1; done
-	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: durable:: alone::presence:: alone::dashboard:: --test-threads=1 --nocapture
+	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: durable:: alone::presence:: alone::dashboard:: webhook --test-threads=1 --nocapture
 	older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older $(soak_test) moves::nodes_are_restarted --nocapture
 	$(soak_test) cluster_bars:: pusher_bars:: --test-threads=1 --nocapture
 	SEEDS=300 $(soak_test) frames:: --nocapture

@@ -244,7 +244,7 @@ networkPolicy:
   clientsFrom: []
   # Sources for the admin addresses, which also need a token; by default all pods.
   monitoringFrom: [{ namespaceSelector: {} }]
-  # Whether to limit outgoing connections as well. Some clusters with a DNS cache on each machine need another rule for it.
+  # Whether to limit outgoing connections as well. Webhooks, databases and a DNS cache on each machine need rules of your own.
   egress: false
 
 # More objects; templates are evaluated.

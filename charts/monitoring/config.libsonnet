@@ -48,6 +48,8 @@
   fsync_s: 0.1,
   // Share of time in which a node cannot serve its shards, because it lacks a lease.
   paused: 0.02,
+  // Age of the oldest webhook that waits.
+  webhook_age_s: 180,
   limited_per_s: 1,
   signatures_refused_per_s: 1,
   // Changes of the leader in 15 minutes.

@@ -31,6 +31,8 @@ pub mod network;
 pub mod probes;
 pub mod process;
 pub mod proxy;
+pub mod receiver;
+pub mod services;
 pub mod single;
 pub mod traffic;
 pub mod verify;

@@ -16,10 +16,14 @@ use tokio::time::timeout;
 
 use crate::{PATIENCE, repository};
 
-/// Path of the binary, which is built once with the profile of the tests.
+/// Path of the binary, which is built once with the profile of the tests, unless
+/// `TESTED_BINARY` names another one.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
+        if let Some(path) = std::env::var_os("TESTED_BINARY") {
+            return path.into();
+        }
         let cargo = option_env!("CARGO").unwrap_or("cargo");
         let mut build = std::process::Command::new(cargo);
         build

@@ -17,3 +17,4 @@ mod pusher_bars;
 mod sim;
 mod slow_clients;
 mod storm;
+mod webhook_bars;

@@ -33,6 +33,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tower_service::Service;
 
+use crate::apps::Listed;
+use crate::config::Clients;
+use crate::exit::{Exit, Failure};
 use crate::telemetry::Exporter;
 use actions::Change;
 use relay::Relay;
@@ -45,10 +48,12 @@ use watcher::Watcher;
     reason = "shell: records the time of an action"
 )]
 mod actions;
+mod apps;
 mod dashboard;
 #[expect(clippy::disallowed_methods, reason = "shell: gives orders random ids")]
 mod gateways;
 pub(crate) mod inspect;
+pub(crate) mod jobs;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: records the time of events"
@@ -153,19 +158,20 @@ pub(crate) struct Admin {
     /// Receives a message when the gateway should disconnect its clients and stop. `None`
     /// if this process is not a gateway of a cluster.
     pub(crate) leave: Option<mpsc::Sender<()>>,
+    /// `None` if this process has no node.
+    pub(crate) tenants: Option<node::Tenants>,
+    /// The apps of all sources. `None` if this process has no gateway.
+    pub(crate) apps: Option<watch::Receiver<Vec<Listed>>>,
 }
 
 impl Admin {
     /// Serves, and reports the vitals of `parts`, until shutdown.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "shell: waits when it cannot accept"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
     pub(crate) async fn run(
         self,
         listener: TcpListener,
         parts: Parts,
-        mut shutdown: watch::Receiver<bool>,
+        shutdown: watch::Receiver<bool>,
     ) {
         let address = listener.local_addr().map(|address| address.to_string());
         let reporter = tokio::spawn(reporter::run(
@@ -173,29 +179,32 @@ impl Admin {
             parts,
             address.unwrap_or_default(),
         ));
-        let routes = self.routes();
-        let mut connections = JoinSet::new();
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
-                Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-                _ = shutdown.wait_for(|stop| *stop) => break,
-            };
-            match accepted {
-                Ok((stream, _)) => {
-                    connections.spawn(serve(stream, routes.clone(), shutdown.clone()));
-                }
-                // The client address logs a warning about missing file descriptors.
-                Err(error) => {
-                    tracing::debug!(%error, "could not accept a connection to the admin address");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-        drop(listener);
+        accept(listener, self.routes(), shutdown).await;
         reporter.abort();
-        let all = async { while connections.join_next().await.is_some() {} };
-        let _ = tokio::time::timeout(SHUTDOWN_PATIENCE, all).await;
+    }
+
+    /// Applies `metrics_names`, and serves `metrics_listen` until shutdown. `port` is that of the
+    /// clients.
+    #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
+    pub(crate) async fn export(
+        &self,
+        clients: &Clients,
+        port: u16,
+        shutdown: watch::Receiver<bool>,
+    ) -> Result<(), Failure> {
+        let names = clients.metrics_names.iter().copied().collect();
+        let _ = self.exporter.aliases.set((names, port.to_string()));
+        if let Some(address) = clients.metrics_listen {
+            let listener = TcpListener::bind(address).await.map_err(|error| {
+                Exit::Io.because(format!("could not listen on {address}: {error}; choose another address with --metrics-listen"))
+            })?;
+            let routes = Router::new()
+                .route("/", get(async || "OK"))
+                .route("/ready", get(readyz))
+                .route("/metrics", get(metrics));
+            tokio::spawn(accept(listener, routes.with_state(self.clone()), shutdown));
+        }
+        Ok(())
     }
 
     /// The name of this process.
@@ -233,6 +242,8 @@ impl Admin {
             .merge(inspect::routes())
             .merge(live::routes())
             .merge(shards::reading())
+            .merge(apps::reading())
+            .merge(jobs::reading())
             .layer(from_fn_with_state(
                 (self.clone(), Scope::ClusterRead),
                 guard,
@@ -242,6 +253,8 @@ impl Admin {
             .route("/admin/nodes/{name}/drain", post(drain))
             .route("/admin/nodes/{name}/remove", post(remove))
             .merge(shards::changing())
+            .merge(apps::changing())
+            .merge(jobs::changing())
             .layer(from_fn_with_state(
                 (self.clone(), Scope::ClusterAdmin),
                 guard,
@@ -255,6 +268,35 @@ impl Admin {
             .merge(changing)
             .with_state(self)
     }
+}
+
+/// Serves connections until shutdown.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: waits when it cannot accept"
+)]
+async fn accept(listener: TcpListener, routes: Router, mut shutdown: watch::Receiver<bool>) {
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            _ = shutdown.wait_for(|stop| *stop) => break,
+        };
+        match accepted {
+            Ok((stream, _)) => {
+                connections.spawn(serve(stream, routes.clone(), shutdown.clone()));
+            }
+            // The client address logs a warning about missing file descriptors.
+            Err(error) => {
+                tracing::debug!(%error, "could not accept a connection to the admin address");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    let all = async { while connections.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(SHUTDOWN_PATIENCE, all).await;
 }
 
 /// Serves one connection. At shutdown, the pending request is completed.

@@ -2,10 +2,13 @@
 
 use clap::Args;
 
+pub(crate) mod apps;
 pub(crate) mod certs;
 pub(crate) mod completions;
 pub(crate) mod config;
+pub(crate) mod import;
 pub(crate) mod inspect;
+pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod publish;
 pub(crate) mod reference;

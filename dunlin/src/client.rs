@@ -150,12 +150,13 @@ impl Connection {
         &mut self,
         path: &str,
         token: Option<&Secret>,
+        body: String,
     ) -> anyhow::Result<(StatusCode, String)> {
         let mut request = Request::post(path).header(HOST, &self.server.authority);
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, format!("Bearer {}", token.expose()));
         }
-        let response = self.send(request.body(Full::default())?).await?;
+        let response = self.send(request.body(body.into())?).await?;
         let status = response.status();
         Ok((status, read(response).await?))
     }

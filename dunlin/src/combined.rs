@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gateway::Mode;
-use node::{Saved, Single};
+use node::{Saved, Single, Tenants};
 use proto::bus::{BusHandle, MemoryBus};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::NodeInfo;
@@ -21,7 +21,8 @@ use crate::admin::relay::Relay;
 use crate::admin::reporter::{GatewayPart, NodePart, Parts};
 use crate::admin::tokens::Tokens;
 use crate::admin::{Admin, Role};
-use crate::config::Clients;
+use crate::apps::{Follower, Served};
+use crate::config::Dev;
 use crate::config::reload::{Source, WithApps};
 use crate::exit::{Exit, Failure};
 use crate::process::{self, Signals, report_end};
@@ -37,7 +38,6 @@ const LAST_CLIENTS: Duration = Duration::from_millis(400);
 pub(crate) struct Combined<'a, C> {
     pub(crate) config: &'a C,
     pub(crate) source: Source<C>,
-    pub(crate) clients: &'a Clients,
     pub(crate) admin: SocketAddr,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) namespaces: Namespaces,
@@ -45,7 +45,7 @@ pub(crate) struct Combined<'a, C> {
     pub(crate) data: Option<Single>,
 }
 
-impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
+impl<C: WithApps> Combined<'_, C> {
     /// Serves until a signal. `greet` gets the addresses for clients and operators.
     pub(crate) async fn serve(
         self,
@@ -54,7 +54,6 @@ impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
         let Self {
             config,
             source,
-            clients,
             namespaces,
             data,
             ..
@@ -63,7 +62,13 @@ impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
         let (stop, shutdown) = watch::channel(false);
         let (stop_node, node_shutdown) = watch::channel(false);
         let bus: BusHandle = Arc::new(MemoryBus::default());
-        let (apps, current_apps) = watch::channel(Arc::new(config.apps()));
+        let clients = config.clients();
+        let follower = Follower::new(
+            clients,
+            data.is_none()
+                .then(|| Dev::NUMERIC_ID.parse().expect("a valid id")),
+        );
+        let apps = follower.apps.subscribe();
         let bug = |error: prometheus::Error| Exit::Software.with(error);
 
         let registries = [
@@ -83,12 +88,14 @@ impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
 
         let (map, me, of_gateway) = identities(data.as_ref());
         let cluster = map.cluster;
-        let view = node::View::fixed(map, member(&me));
+        let tenants =
+            Tenants::alone(map, member(&me), data.clone()).map_err(crate::node::failed)?;
+        let view = tenants.view.clone();
         let common = crate::gateway::configure(
             clients,
             me.id.clone(),
             of_gateway.clone(),
-            current_apps,
+            apps.clone(),
             namespaces.clone(),
         );
         let (role, gateway_config) = match data {
@@ -126,10 +133,11 @@ impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
                 view: view.clone(),
             }),
             gateway: Some(GatewayPart {
-                name: of_gateway.id,
+                name: of_gateway.id.clone(),
                 metrics: Arc::clone(&gateway_metrics),
                 inspector: gateway.inspector.clone(),
-                apps: apps.subscribe(),
+                apps,
+                follower: follower.mailbox.clone(),
             }),
         };
         let admin = Admin {
@@ -156,10 +164,21 @@ impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
             },
             journal: watch::Sender::default(),
             watcher: Arc::default(),
+            tenants: Some(tenants.clone()),
+            apps: Some(follower.listed.subscribe()),
             leave: None,
         };
+        admin
+            .export(clients, gateway.address.port(), shutdown.clone())
+            .await?;
+        let served = Served {
+            name: of_gateway.id,
+            door: gateway.door.clone(),
+            ready: gateway.ready.clone(),
+            metrics: gateway_metrics,
+        };
+        follower.start(source, admin.relay.clone(), served);
         let admin = tokio::spawn(admin.run(admin_listener, parts, shutdown));
-        tokio::spawn(source.follow(apps, gateway_metrics));
 
         // The node starts second: clients wait at the open port while the data is read, and the
         // gateway receives the node's first beat.
@@ -177,6 +196,7 @@ impl<C: WithApps + Send + Sync + 'static> Combined<'_, C> {
         };
         let node = node::start(node_config, view, saved, bus, node_metrics, node_shutdown);
         let node = node.await.map_err(|error| Exit::Unavailable.with(error))?;
+        tenants.serve(node.inspector.clone());
         let shards = node.workers.clone();
         let (ended, mut first_ended) = mpsc::channel::<()>(1);
         let gateway = tokio::spawn(report_end(gateway.join(), ended.clone()));

@@ -4,17 +4,19 @@
 //! [`flags`] replaces values of the [`mod@file`]. Then each command takes the keys that it
 //! uses, adds its defaults and checks the result.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_core::import::Verdict;
 use gateway::core::admission::{self, AddressLimits};
 use gateway::core::connection;
 use gateway::core::leaving::Pace;
 use gateway::core::workers::WORKERS_MAX;
 use gateway::{OutboxLimits, tls};
 use proto::app::Rate;
-use proto::app::{App, Secret};
+use proto::app::Secret;
 use proto::id::{GatewayId, NodeId};
 use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
@@ -23,6 +25,7 @@ use serde::Serialize;
 
 use crate::certs;
 use crate::exit::{Exit, Failure};
+use crate::telemetry::aliases::Names;
 pub(crate) use address::{
     BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin as admin_address,
 };
@@ -32,6 +35,7 @@ use flags::{Config, Flags, Group};
 pub(crate) use single::Single;
 use single::Storage;
 use values::LogFormat;
+use webhook::SecretUrl;
 
 mod address;
 pub(crate) mod app;
@@ -39,6 +43,7 @@ pub(crate) mod app_argument;
 pub(crate) mod environment;
 pub(crate) mod file;
 pub(crate) mod flags;
+pub(crate) mod foreign;
 mod keys;
 pub(crate) mod reference;
 pub(crate) mod reload;
@@ -46,6 +51,7 @@ mod single;
 #[cfg(test)]
 mod tests;
 pub(crate) mod values;
+pub(crate) mod webhook;
 mod written;
 
 /// Settings of all servers.
@@ -78,6 +84,17 @@ pub(crate) struct Clients {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub(crate) trusted_proxies: Option<TrustedProxies>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) apps_database: Option<SecretUrl>,
+    pub(crate) apps_table: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) metrics_listen: Option<SocketAddr>,
+    #[schemars(with = "Vec<String>")]
+    pub(crate) metrics_names: BTreeSet<Names>,
+    #[serde(skip)]
+    pub(crate) foreign: BTreeMap<String, (Verdict, String)>,
     pub(crate) limits: LimitsConfig,
     pub(crate) apps: Vec<AppConfig>,
 }
@@ -160,7 +177,11 @@ pub(crate) struct Node {
 
 impl Server {
     fn from_file(file: &File, port: u16) -> Result<Self, String> {
-        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let is_taken = file
+            .clients
+            .metrics_listen
+            .is_some_and(|it| it.port() == port);
+        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port + u16::from(is_taken)));
         let admin = file.server.admin.unwrap_or(default);
         if file.server.admin_token_file.is_none() && !admin.ip().is_loopback() {
             return Err(format!(
@@ -225,6 +246,21 @@ impl Clients {
             tls_cert: file.clients.tls_cert.clone(),
             tls_key: file.clients.tls_key.clone(),
             trusted_proxies: file.clients.trusted_proxies.clone(),
+            apps_database: file
+                .clients
+                .apps_database
+                .as_deref()
+                .map(database)
+                .transpose()?,
+            apps_table: table(file.clients.apps_table.as_deref().unwrap_or("apps"))?,
+            metrics_listen: file.clients.metrics_listen,
+            metrics_names: file
+                .clients
+                .metrics_names
+                .iter()
+                .flat_map(|list| list.0.clone())
+                .collect(),
+            foreign: file.foreign.clone(),
             limits: file.sections.limits.clone(),
             apps: file.sections.apps.clone(),
         })
@@ -296,10 +332,6 @@ impl Clients {
     /// The actual number of workers, also on machines with more cores than a gateway can use.
     pub(crate) fn workers(&self) -> usize {
         workers(self.workers).min(WORKERS_MAX)
-    }
-
-    pub(crate) fn apps(&self) -> impl Iterator<Item = App> {
-        self.apps.iter().map(AppConfig::app)
     }
 
     pub(crate) fn outbox(&self) -> OutboxLimits {
@@ -431,12 +463,13 @@ impl Config for Gateway {
 impl Gateway {
     /// Combines and checks the file, the environment and the flags.
     pub(crate) fn resolve(flags: &Flags<Self>) -> Result<Self, Failure> {
-        let file = flags.over_file()?;
+        let mut file = flags.over_file()?;
+        file.add_foreign()
+            .map_err(|why| Exit::Config.because(why))?;
         checked(&file, Self::from_file)
     }
 
     fn from_file(file: &File) -> Result<Self, String> {
-        require_apps(file, "gateway")?;
         let server = Server::from_file(file, 9601)?;
         let clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server)?;
         let name = file.bus.name.clone().or_else(|| {
@@ -563,14 +596,23 @@ impl Node {
     }
 }
 
-fn require_apps(file: &File, role: &str) -> Result<(), String> {
-    if file.sections.apps.is_empty() {
-        return Err(format!(
-            "a {role} needs at least one app: set --app ID:KEY:SECRET or DUNLIN_APPS, \
-             or add [[apps]] to the configuration file (only `dunlin dev` has a default app)"
-        ));
-    }
-    Ok(())
+fn database(text: &str) -> Result<SecretUrl, String> {
+    let is_known =
+        |url: &SecretUrl| ["postgres", "postgresql", "mysql", "mariadb"].contains(&url.0.scheme());
+    let expected = "apps_database: expected postgres://USER:PASSWORD@HOST/NAME or mysql://…, with special characters as %XX";
+    text.parse()
+        .ok()
+        .filter(is_known)
+        .ok_or_else(|| expected.into())
+}
+
+fn table(name: &str) -> Result<String, String> {
+    let is_valid = name
+        .chars()
+        .all(|c| c.is_alphanumeric() || "_-.".contains(c));
+    is_valid
+        .then(|| name.into())
+        .ok_or_else(|| "apps_table: expected letters, digits and _ - .".into())
 }
 
 fn no_host_name() -> String {

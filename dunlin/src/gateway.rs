@@ -20,9 +20,10 @@ use crate::admin::relay::Relay;
 use crate::admin::reporter::{GatewayPart, Parts};
 use crate::admin::tokens::Tokens;
 use crate::admin::{Admin, Readiness, Role};
+use crate::apps::{Follower, Served};
 use crate::config::environment::Variables;
 use crate::config::flags::Flags;
-use crate::config::reload::{Source, WithApps};
+use crate::config::reload::Source;
 use crate::config::{self, Gateway};
 use crate::exit::{Exit, Failure};
 use crate::process::{self, Signals, report_end};
@@ -47,7 +48,8 @@ async fn serve(
     let (stop_admin, admin_shutdown) = watch::channel(false);
     let (leave, mut leave_requests) = mpsc::channel(1);
     let bus = connect(&config.bus, format!("gateway {}", config.name)).await?;
-    let (apps, current_apps) = watch::channel(Arc::new(config.apps()));
+    let follower = Follower::new(&config.clients, None);
+    let apps = follower.apps.subscribe();
     let bug = |error: prometheus::Error| Exit::Software.with(error);
     let workers = config.clients.workers();
     let registry = Registry::new();
@@ -69,7 +71,7 @@ async fn serve(
             &config.clients,
             config.bus.cluster.clone(),
             me,
-            current_apps,
+            apps.clone(),
             config.namespaces(),
         )
     };
@@ -86,10 +88,10 @@ async fn serve(
             name: config.name.clone(),
             metrics: Arc::clone(&metrics),
             inspector: gateway.inspector.clone(),
-            apps: apps.subscribe(),
+            apps,
+            follower: follower.mailbox.clone(),
         }),
     };
-    tokio::spawn(source.follow(apps, metrics));
     process::greet(&format!(
         "Dunlin {}: gateway {} of cluster {}.\n\n  clients   {}://{}\n  admin     http://{admin_address}\n",
         env!("CARGO_PKG_VERSION"),
@@ -121,8 +123,24 @@ async fn serve(
         relay,
         journal: watch::Sender::default(),
         watcher: Arc::default(),
+        tenants: None,
+        apps: Some(follower.listed.subscribe()),
         leave: Some(leave),
     };
+    admin
+        .export(
+            &config.clients,
+            gateway.address.port(),
+            admin_shutdown.clone(),
+        )
+        .await?;
+    let served = Served {
+        name: config.name.clone(),
+        door: gateway.door.clone(),
+        ready: gateway.ready.clone(),
+        metrics,
+    };
+    follower.start(source, admin.relay.clone(), served);
     let admin = tokio::spawn(admin.run(admin_listener, parts, admin_shutdown));
     let (ended, mut first_ended) = mpsc::channel::<()>(1);
     let hurry = Arc::clone(&gateway.hurry);
@@ -211,7 +229,7 @@ fn readiness(
         } else if bus.stats().hindered {
             "the bus refuses permissions that this process needs (the log names them)"
         } else if !*ready.borrow() {
-            "no node has sent a shard map yet (see the log)"
+            "no node has sent a shard map yet, or no apps are known (see the log)"
         } else {
             return Ok(());
         };

@@ -8,6 +8,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 mod admin;
 #[expect(
     clippy::disallowed_methods,
+    reason = "shell: follows the sources of apps"
+)]
+mod apps;
+#[expect(
+    clippy::disallowed_methods,
     reason = "shell: a load generator reads the clock"
 )]
 mod bench;
@@ -108,6 +113,12 @@ enum Command {
     Nodes(cli::nodes::Options),
     /// List, move or pin the shards of a cluster.
     Shards(cli::shards::Options),
+    /// List, add or change the apps that are stored in a cluster or a single server.
+    Apps(cli::apps::Options),
+    /// List, retry or delete webhook deliveries.
+    Jobs(cli::jobs::Options),
+    /// Print a configuration for the settings of Soketi, Sockudo or Reverb, and explain each one.
+    Import(cli::import::Options),
     /// Create the certificates with which nodes authenticate each other.
     Certs(cli::certs::Options),
     /// Create tokens for the admin address or for an app.
@@ -196,6 +207,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Inspect(options) => cli::inspect::run(&options),
         Command::Nodes(options) => cli::nodes::run(&options),
         Command::Shards(options) => cli::shards::run(&options),
+        Command::Apps(options) => cli::apps::run(&options),
+        Command::Jobs(options) => cli::jobs::run(&options),
+        Command::Import(options) => cli::import::run(&options),
         Command::Certs(options) => cli::certs::run(&options),
         Command::Token(options) => cli::token::run(&options),
         Command::Config(options) => cli::config::run(&options),

@@ -72,6 +72,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         bus: Arc::clone(&bus),
         cluster: config.bus.cluster.clone(),
     };
+    let tenants = node::Tenants::of(&membership);
     let admin = Admin {
         tokens,
         exporter,
@@ -92,6 +93,8 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         journal: watch::Sender::new(journal::load(&config.storage.data)),
         watcher: Arc::default(),
         leave: None,
+        tenants: Some(tenants.clone()),
+        apps: None,
     };
     let parts = Parts {
         node: Some(NodePart {
@@ -129,6 +132,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
             match node::start(node_config, view, kept, bus, metrics, shutdown).await {
                 Err(error) => Err(Exit::Unavailable.with(error)),
                 Ok(node) => {
+                    tenants.serve(node.inspector.clone());
                     inside.serve(node.inspector.clone());
                     let workers = node.workers.clone();
                     running = Some(tokio::spawn(report_end(node.join(), ended)));

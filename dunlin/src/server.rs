@@ -23,7 +23,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
         let combined = Combined {
             config: &config,
             source,
-            clients: &config.clients,
+
             admin: config.server.admin,
             tokens,
             namespaces,

@@ -1,11 +1,12 @@
 //! Logs, the metrics of the process, and the exporter that combines all metrics.
 
+pub(crate) mod aliases;
 mod lag;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use prometheus::core::Collector;
@@ -90,6 +91,8 @@ impl Write for JsonLines {
 /// Exports all metric registries of a process on one page.
 pub(crate) struct Exporter {
     registries: Vec<Registry>,
+    /// Other servers whose names are served, and the port of the clients.
+    pub(crate) aliases: OnceLock<(Vec<aliases::Names>, String)>,
     bus: BusHandle,
     bus_subscriptions: IntGauge,
     bus_connected: IntGauge,
@@ -201,6 +204,7 @@ impl Exporter {
         registries.push(registry);
         Ok(Self {
             registries,
+            aliases: OnceLock::new(),
             bus_subscriptions: subscriptions.with_label_values(&[bus.name()]),
             bus_connected: connected.with_label_values(&[bus.name()]),
             bus_refused: refused.with_label_values(&[bus.name()]),
@@ -219,10 +223,16 @@ impl Exporter {
     pub(crate) fn text(&self, ready: bool) -> String {
         let began = Instant::now();
         self.ready.set(i64::from(ready));
+        let mut families = self.families();
+        if let Some((names, port)) = self.aliases.get() {
+            for names in names {
+                families.extend(names.families(&families, port));
+            }
+        }
         let mut text = Vec::new();
         // Encoding into memory fails only for families without metrics, which
         // `families` leaves out.
-        let _ = TextEncoder::new().encode(&self.families(), &mut text);
+        let _ = TextEncoder::new().encode(&families, &mut text);
         self.scrape_duration.observe(began.elapsed().as_secs_f64());
         String::from_utf8(text).unwrap_or_default()
     }

@@ -1,10 +1,12 @@
 //! Shell: [`Admission`] behind a lock, shared by all request handlers, and the guards that
 //! count clients until they disconnect.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proto::app::App;
+use proto::id::AppId;
 use proto::time::Timestamp;
 
 use crate::core::address::Origin;
@@ -12,7 +14,7 @@ use crate::core::admission::{Admission, Limits, Refusal};
 
 /// The admission of a gateway. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Door {
+pub struct Door {
     admission: Arc<Mutex<Admission>>,
 }
 
@@ -73,6 +75,11 @@ impl Door {
     /// Whether the gateway has room for another client.
     pub(crate) fn has_room(&self) -> bool {
         self.lock().has_room()
+    }
+
+    /// Takes the connections that other gateways have of some apps. Returns those of this one.
+    pub fn share(&self, elsewhere: BTreeMap<AppId, u32>) -> BTreeMap<AppId, u32> {
+        self.lock().share(elsewhere)
     }
 
     fn lock(&self) -> MutexGuard<'_, Admission> {

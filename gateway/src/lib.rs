@@ -85,6 +85,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 pub use config::{Config, Limits, Mode, OutboxLimits};
+pub use door::Door;
 pub use error::Error;
 pub use metrics::{LiveGaps, Metrics, Reading, Tracer};
 pub use publisher::Publisher;
@@ -100,6 +101,8 @@ pub struct Gateway {
     pub inspector: Inspector,
     /// Ends [`Config::drain_delay`] early when notified.
     pub hurry: Arc<Notify>,
+    /// Counts the connections of apps.
+    pub door: Door,
     task: JoinHandle<Result<(), Error>>,
 }
 
@@ -153,6 +156,7 @@ pub async fn start(
     }
     metrics.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
+    let door = seeker.door.clone();
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
         mesh: seeker.handle(),
@@ -161,11 +165,11 @@ pub async fn start(
     let hurried = Arc::clone(&hurry);
     let task = tokio::spawn(async move {
         let served = match seeker.find(shutdown.clone()).await {
-            Some(mesh) => {
+            Some(mesh) if await_apps(&mesh.config(), shutdown.clone()).await => {
                 let ends = Ends { shutdown, hurried };
                 serve(mesh, (bound, tls), metrics, &ready, ends).await
             }
-            None => Ok(()),
+            _ => Ok(()),
         };
         ready.send_replace(false);
         served
@@ -175,8 +179,27 @@ pub async fn start(
         ready: is_ready,
         inspector,
         hurry,
+        door,
         task,
     })
+}
+
+/// Waits until the apps of all sources are known, because a client with an unknown key never
+/// reconnects. A gateway that has apps does not wait long: nodes of the previous release send
+/// none. `false`: the shutdown has begun.
+async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> bool {
+    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
+    let mut apps = config.apps.clone();
+    let known = async {
+        let _ = tokio::time::timeout(PATIENCE, apps.wait_for(|apps| !apps.is_partial)).await;
+        let _ = apps
+            .wait_for(|apps| !apps.is_partial || apps.iter().next().is_some())
+            .await;
+    };
+    tokio::select! {
+        () = known => true,
+        _ = shutdown.wait_for(|stop| *stop) => false,
+    }
 }
 
 /// The signals that end a gateway.

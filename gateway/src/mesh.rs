@@ -73,13 +73,12 @@ pub(crate) struct Mesh {
 
 impl Mesh {
     fn new(
-        config: Arc<Config>,
+        (config, door): (Arc<Config>, Door),
         output: Output,
         inboxes: Inboxes,
         handle: Handle,
         edge: Edge,
     ) -> Self {
-        let door = Door::new(config.limits.admission.clone());
         Self {
             config,
             door,

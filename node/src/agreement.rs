@@ -10,6 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::catalog::Catalog;
 use proto::id::{ClusterUuid, NodeId, NodeRef};
 use proto::inspection::{EventInfo, NodeInfo};
 use proto::shard::{ShardId, ShardMap, Sharding};
@@ -23,6 +24,7 @@ use crate::core::cluster::lease::{Grant, NODE_LEASE};
 use crate::core::cluster::placement::Targets;
 use crate::core::cluster::placement::exchange::Work;
 use crate::core::cluster::{Cluster, Command, RaftId, ReplicaSet};
+use crate::core::webhooks::endpoints::Endpoints;
 use crate::membership::host::Host;
 use crate::peers::streams::Stream;
 use crate::peers::wire::Beat;
@@ -57,6 +59,10 @@ pub struct MapSnapshot {
     pub(crate) given_up: BTreeSet<RaftId>,
     /// The owner and standbys that each shard should have.
     pub(crate) targets: Arc<Targets>,
+    /// The stored apps.
+    pub(crate) catalog: Arc<Catalog>,
+    /// Their webhooks. The pointer changes only with the catalog.
+    pub(crate) endpoints: Arc<Endpoints>,
 }
 
 impl MapSnapshot {
@@ -84,6 +90,15 @@ impl MapSnapshot {
             voters: BTreeSet::new(),
             given_up: BTreeSet::new(),
             targets: Arc::default(),
+            catalog: Arc::default(),
+            endpoints: Arc::default(),
+        }
+    }
+
+    pub(crate) fn set_catalog(&mut self, catalog: &Arc<Catalog>) {
+        if catalog.version != self.catalog.version {
+            self.catalog = Arc::clone(catalog);
+            self.endpoints = Arc::new(Endpoints::of(catalog));
         }
     }
 

@@ -3,7 +3,8 @@
 //!
 //! One thread writes. It takes all entries that have arrived during the last sync and syncs
 //! them together. A write that fails is repeated until it succeeds, and no later one is
-//! confirmed before.
+//! confirmed before. A log with only webhook jobs, for which nothing waits, is synced less often;
+//! a write that fails is left out, and a compaction makes up for it.
 
 pub(crate) mod compactor;
 mod segments;
@@ -13,6 +14,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use proto::id::Incarnation;
+use proto::namespace::Namespaces;
 use proto::time::UnixTime;
 use tokio::sync::{oneshot, watch};
 
@@ -23,6 +25,8 @@ pub(crate) use segments::Segments;
 
 /// How soon a disk that is full or has failed is tried again.
 const RETRY: Duration = Duration::from_millis(200);
+/// The pause between the syncs of a log for which nothing waits.
+const LEISURE: Duration = Duration::from_millis(50);
 /// A group takes no further entries beyond this size.
 const GROUP_BYTES: u64 = 1_024 * 1_024;
 
@@ -35,9 +39,12 @@ pub(crate) struct Log {
     writes: mpsc::Sender<(Vec<Entry>, Then)>,
     /// Whether publications to durable channels have to be refused.
     pub(crate) is_full: watch::Receiver<bool>,
+    /// Whether any channel is durable.
+    pub(crate) is_awaited: bool,
 }
 
 struct Writer {
+    is_awaited: bool,
     segments: Segments,
     incarnation: Incarnation,
     rules: u64,
@@ -50,12 +57,14 @@ impl Log {
     pub(crate) fn start(
         segments: Segments,
         incarnation: Incarnation,
-        rules: u64,
+        namespaces: &Namespaces,
         metrics: Arc<DiskMetrics>,
     ) -> std::io::Result<Self> {
         let (writes, queue) = mpsc::channel();
         let (is_full, watched) = watch::channel(false);
+        let (rules, is_awaited) = (namespaces.durable_digest(), namespaces.has_durable());
         let writer = Writer {
+            is_awaited,
             segments,
             incarnation,
             rules,
@@ -68,6 +77,7 @@ impl Log {
         Ok(Self {
             writes,
             is_full: watched,
+            is_awaited,
         })
     }
 
@@ -113,16 +123,25 @@ impl Writer {
             }
             while let Err(error) = self.append(&group) {
                 self.report(Err(error));
+                if !self.is_awaited {
+                    self.segments.has_holes = true;
+                    break;
+                }
                 if self.is_full.is_closed() {
                     return;
                 }
                 std::thread::sleep(RETRY);
             }
             waiting.drain(..).for_each(|then| then(&mut self.segments));
+            // A compaction waits for the state of each shard.
+            let is_urgent = group.is_empty() || group.iter().any(Entry::is_state);
             group.clear();
             let reserved = self.segments.reserve();
             self.report(reserved);
             self.metrics.bytes.set(self.segments.bytes() as i64);
+            if !self.is_awaited && !is_urgent && bytes < GROUP_BYTES {
+                std::thread::sleep(LEISURE);
+            }
         }
     }
 

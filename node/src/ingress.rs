@@ -419,6 +419,7 @@ impl Ingress {
                 }
             },
             Question::Events => inspection::events(&self.view.snapshot.borrow().events),
+            Question::Jobs { .. } => Answer::Unavailable("ask the admin address of a node".into()),
             Question::Busiest { node } => self.list_busiest(map, node),
             Question::Shard { .. } if map.sharding.count > 0 => {
                 Answer::Unavailable(format!("there are shards 0 to {}", map.sharding.count - 1))

@@ -5,6 +5,8 @@ use std::time::Duration;
 use proto::inspection::{Answer, Question};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::webhooks;
+
 /// Most questions in the queue. Further callers wait.
 pub(crate) const MAILBOX: usize = 64;
 /// How long an answer may take.
@@ -17,11 +19,12 @@ pub(crate) type Mail = (Question, oneshot::Sender<Answer>);
 #[derive(Debug, Clone)]
 pub struct Inspector {
     mailbox: mpsc::Sender<Mail>,
+    jobs: webhooks::Mailbox,
 }
 
 impl Inspector {
-    pub(crate) fn new(mailbox: mpsc::Sender<Mail>) -> Self {
-        Self { mailbox }
+    pub(crate) fn new(mailbox: mpsc::Sender<Mail>, jobs: webhooks::Mailbox) -> Self {
+        Self { mailbox, jobs }
     }
 
     /// Answers within 2 s, if necessary with [`Answer::Unavailable`].
@@ -29,7 +32,13 @@ impl Inspector {
         let (answer, answered) = oneshot::channel();
         let asked = async {
             // If the node has stopped, the question is dropped, which is an answer too.
-            let _ = self.mailbox.send((question, answer)).await;
+            match question {
+                Question::Jobs { action, filter } => drop(
+                    self.jobs
+                        .send(webhooks::Mail::Operate(action, *filter, answer)),
+                ),
+                question => drop(self.mailbox.send((question, answer)).await),
+            }
             answered.await
         };
         match tokio::time::timeout(PATIENCE, asked).await {

@@ -50,6 +50,11 @@ mod replicator;
 )]
 mod saved;
 mod view;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: sends requests, with deadlines"
+)]
+mod webhooks;
 
 mod egress;
 #[expect(
@@ -89,6 +94,7 @@ pub use agreement::{MapSnapshot, MapWatch};
 pub use inspect::Inspector;
 pub use membership::recover::Recovery;
 pub use membership::single::Single;
+pub use membership::tenants::Tenants;
 pub use membership::{Membership, NotDecided, NotPlaced, PlacedShard};
 pub use metrics::{ClusterMetrics, Metrics};
 pub use peers::tls;
@@ -248,7 +254,7 @@ pub async fn start(
     let (leaves, has_left) = watch::channel(false);
     let (silence, silences) = watch::channel(None);
     let silence = view.agreement.is_some().then_some(silence);
-    let log = start_log(&config, &mut saved, &metrics).map_err(Error::Log)?;
+    let log = start_log(&config, &view, &mut saved, &metrics).map_err(Error::Log)?;
     let mut restored = Vec::new();
     let (to_standbys, duty) = if let Some(agreement) = &view.agreement {
         let (replicator, duty) = Replicator::new(
@@ -296,13 +302,27 @@ pub async fn start(
         tasks.spawn(without_failure(following));
         (None, duty)
     };
+    let (jobs, mail) = mpsc::unbounded_channel();
+    let webhooks = webhooks::Webhooks {
+        mail,
+        assignment: duty.clone(),
+        workers: pairs.clone(),
+        metrics: Arc::clone(&metrics),
+    };
+    tasks.spawn(without_failure(webhooks.run(shutdown.clone())));
     let (mut mailboxes, mut busiest) = (Vec::new(), Vec::new());
     for ((index, turned), news) in turned.into_iter().enumerate().zip(news) {
         let (mailbox, mail) = mpsc::channel(worker::MAILBOX);
         mailboxes.push(mailbox);
         let (duty, namespaces) = (duty.clone(), Arc::clone(&namespaces));
         let part = Part { index, of };
-        let mut worker = worker::Worker::new(&config, part, namespaces, duty, Arc::clone(&metrics));
+        let mut worker = worker::Worker::new(
+            &config,
+            part,
+            namespaces,
+            duty,
+            (jobs.clone(), Arc::clone(&metrics)),
+        );
         let own = restored.extract_if(.., |it| usize::from(it.tenure.shard.0) % of == index);
         let disk = log.clone().map(|log| (log, pairs[index].clone()));
         worker.begin(disk, own.map(|it| Input::Begin(Box::new(it))));
@@ -351,7 +371,7 @@ pub async fn start(
         .with_busiest(busiest);
     tasks.spawn(ingress.run(ears, shutdown));
     tracing::info!(%node, "node serves its shards");
-    let inspector = Inspector::new(asks);
+    let inspector = Inspector::new(asks, jobs);
     Ok(Node {
         inspector,
         workers,
@@ -359,20 +379,32 @@ pub async fn start(
     })
 }
 
-/// Starts to write the log, or deletes it if nothing is durable any more.
+/// Starts the writer. Deletes a log that would become outdated, because nothing waits for it.
 fn start_log(
     config: &Config,
+    view: &View,
     saved: &mut Saved,
     metrics: &Metrics,
 ) -> std::io::Result<Option<Log>> {
     let Some(mut segments) = saved.log.take() else {
         return Ok(None);
     };
-    if !config.namespaces.has_durable() {
-        return segments.discard().map(|()| None);
+    let has_jobs = !view.snapshot.borrow().endpoints.is_empty();
+    let is_continued = has_jobs && !saved.has_other_rules;
+    if !config.namespaces.has_durable() && !is_continued {
+        saved
+            .recovered
+            .iter_mut()
+            .for_each(|it| it.is_on_disk = false);
+        segments.discard()?;
     }
-    let (incarnation, rules) = (config.node.incarnation, config.namespaces.durable_digest());
-    Log::start(segments, incarnation, rules, Arc::clone(&metrics.disk)).map(Some)
+    Log::start(
+        segments,
+        config.node.incarnation,
+        &config.namespaces,
+        Arc::clone(&metrics.disk),
+    )
+    .map(Some)
 }
 
 /// The assignment of a node without a cluster: the snapshot, without leases.

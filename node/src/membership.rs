@@ -17,6 +17,7 @@ mod place;
 pub mod recover;
 mod shown;
 pub mod single;
+pub mod tenants;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

@@ -3,6 +3,7 @@
 
 mod agreeing;
 mod disk;
+mod jobs;
 mod shards;
 mod summary;
 
@@ -38,6 +39,8 @@ pub struct Metrics {
     pub bus: BusMetrics,
     shards: ShardFamilies,
     pub(crate) disk: Arc<DiskMetrics>,
+    /// Webhook deliveries.
+    pub jobs: jobs::JobMetrics,
     /// Shards that this node serves.
     pub shards_owned: IntGauge,
     /// Requests that were not valid.
@@ -256,6 +259,7 @@ impl Metrics {
             },
             malformed: errors.with_label_values(&[bus, "malformed"]),
             shards: add(registry, ShardFamilies::new()?)?,
+            jobs: jobs::JobMetrics::register(registry)?,
             disk: Arc::new(DiskMetrics::register(registry)?),
             shards_owned: gauge("dunlin_shards_owned", "Shards that this node serves.")?,
             map_version: gauge(

@@ -154,7 +154,7 @@ impl Replicator {
     ) -> (Self, watch::Receiver<ShardAssignment>) {
         let known = Arc::clone(&agreement.snapshot.borrow());
         let mut replicas = Replicas::new(me.clone(), namespaces, Arc::clone(&known.agreed));
-        if log.is_some() {
+        if log.as_ref().is_some_and(|log| log.is_awaited) {
             replicas.use_disk(Timestamp::now());
         }
         replicas.recover(Timestamp::now(), saved.recovered);
@@ -256,6 +256,9 @@ impl Replicator {
 
     fn follow(&mut self, known: Arc<MapSnapshot>) {
         let now = Timestamp::now();
+        if self.log.is_some() && !known.endpoints.is_empty() {
+            self.replicas.use_disk(now);
+        }
         self.applied = known.applied;
         let living = known.cluster.members().iter().map(|(id, member)| NodeRef {
             id: id.clone(),

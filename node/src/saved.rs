@@ -30,6 +30,8 @@ pub struct Saved {
     /// The shards of the log.
     pub(crate) recovered: Vec<Recovered>,
     pub(crate) log: Option<Segments>,
+    /// Whether the log was written while other channels were durable.
+    pub(crate) has_other_rules: bool,
 }
 
 impl Saved {
@@ -43,6 +45,7 @@ impl Saved {
         let (log, recovered) = Segments::open(data, &by.node, namespaces)?;
         Ok(Self {
             checkpoint: read_checkpoint(data, store, by),
+            has_other_rules: recovered.iter().any(|it| !it.is_on_disk),
             recovered,
             log: Some(log),
         })

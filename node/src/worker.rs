@@ -23,12 +23,13 @@ use crate::core::serving::reports::Reports;
 use crate::core::serving::shards::{Input, Lease, Part, Shards};
 use crate::core::shard::effect::{Count, Effect, ToEgress, ToWorker};
 use crate::core::shard::work::Work;
+use crate::core::webhooks::dispatcher;
 use crate::disk::Log;
 use crate::disk::compactor::Visit;
 use crate::lease_clock::LeaseClock;
 use crate::metrics::{Metrics, ShardMetrics};
 use crate::replicator::{self, ShardAssignment};
-use crate::{Config, View};
+use crate::{Config, View, webhooks};
 
 /// Most batches that wait for a worker. Beyond it, the ingress waits.
 pub(crate) const MAILBOX: usize = 1_024;
@@ -95,6 +96,7 @@ pub(crate) struct Worker {
     disk: Option<(Log, mpsc::UnboundedSender<Input>)>,
     /// What this round sends to the log.
     for_disk: (Vec<Entry>, Vec<Receipt>),
+    jobs: webhooks::Mailbox,
     metrics: Arc<Metrics>,
     by_shard: BTreeMap<ShardId, ShardMetrics>,
     /// The numbers of members that the gauges include, by app.
@@ -115,7 +117,7 @@ impl Worker {
         part: Part,
         namespaces: Arc<Namespaces>,
         mut assignments: watch::Receiver<ShardAssignment>,
-        metrics: Arc<Metrics>,
+        (jobs, metrics): (webhooks::Mailbox, Arc<Metrics>),
     ) -> Self {
         let known = assignments.borrow_and_update().clone();
         let agreed = Arc::clone(&known.snapshot.agreed);
@@ -134,6 +136,7 @@ impl Worker {
             effects: Vec::new(),
             for_replicator: Vec::new(),
             disk: None,
+            jobs,
             for_disk: Default::default(),
             metrics,
             by_shard: BTreeMap::new(),
@@ -152,10 +155,9 @@ impl Worker {
         disk: Option<(Log, mpsc::UnboundedSender<Input>)>,
         saved: impl Iterator<Item = Input>,
     ) {
-        let first = disk.as_ref().map(|_| Input::UseDisk);
         self.disk = disk;
         let agreed = Input::Agreed(Arc::clone(&self.known.snapshot.agreed));
-        self.handle(first.into_iter().chain(saved).chain([agreed]));
+        self.handle(self.endpoints().chain(saved).chain([agreed]));
     }
 
     /// The busiest channels of the last period.
@@ -268,6 +270,8 @@ impl Worker {
         let assignment = self.assignments.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.known, assignment);
         let agreed = Arc::clone(&self.known.snapshot.agreed);
+        let is_same = Arc::ptr_eq(&before.snapshot.endpoints, &self.known.snapshot.endpoints);
+        let endpoints = (!is_same).then(|| self.endpoints()).into_iter().flatten();
         let before = &before.snapshot.agreed;
         if !Arc::ptr_eq(&agreed.gone, &before.gone) {
             let gone = agreed.gone.since(&before.gone);
@@ -275,7 +279,24 @@ impl Worker {
         }
         let news = (!Arc::ptr_eq(&agreed, before)).then_some(Input::Agreed(agreed));
         let leases = Input::Leases(Arc::clone(&self.known.leases));
-        self.handle(news.into_iter().chain([leases]))
+        self.handle(endpoints.chain(news).chain([leases]))
+    }
+
+    /// The inputs for the present endpoints. The first webhook begins the log.
+    fn endpoints(&self) -> impl Iterator<Item = Input> + use<> {
+        let endpoints = Arc::clone(&self.known.snapshot.endpoints);
+        let log = self
+            .disk
+            .as_ref()
+            .filter(|(log, _)| log.is_awaited || !endpoints.is_empty());
+        log.map(|_| Input::UseDisk)
+            .into_iter()
+            .chain([Input::Endpoints(endpoints)])
+    }
+
+    fn dispatch(&self, input: dispatcher::Input) {
+        // The receiver has ended if the node stops.
+        let _ = self.jobs.send(webhooks::Mail::Input(input));
     }
 
     /// Time alone ends leases, and shows which standbys are silent.
@@ -466,11 +487,13 @@ impl Worker {
     fn note(&mut self, effect: ToWorker) {
         match effect {
             ToWorker::Write(entry, receipt) => self.for_disk.extend([(entry, receipt)]),
+            ToWorker::Offer(offer) => self.dispatch(dispatcher::Input::Offer(offer)),
             ToWorker::Started(shard) => {
                 self.by_shard.insert(shard, self.metrics.shard(shard));
                 self.metrics.shards_owned.inc();
             }
             ToWorker::Stopped(shard) => {
+                self.dispatch(dispatcher::Input::Stopped(shard));
                 self.by_shard.remove(&shard);
                 self.metrics.remove_shard(shard);
                 self.reports.drop_shard(shard);

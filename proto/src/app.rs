@@ -14,6 +14,7 @@ use crate::channel::{CHANNEL_BYTES_MAX, ChannelKind, ChannelName, InvalidChannel
 use crate::id::AppId;
 use crate::presence::INFO_BYTES_MAX;
 use crate::publication::EVENT_BYTES_MAX;
+use crate::webhook::Hidden;
 
 pub mod changes;
 pub mod origin;
@@ -41,16 +42,16 @@ impl fmt::Debug for Secret {
     }
 }
 
-mod plain_text {
+pub(crate) mod plain_text {
     use serde::{Deserialize, Deserializer, Serializer};
 
     use super::Secret;
 
-    pub(super) fn serialize<S: Serializer>(secret: &Secret, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(secret: &Secret, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(secret.expose())
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Secret, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Secret, D::Error> {
         String::deserialize(from).map(|text| Secret::new(&text))
     }
 }
@@ -65,6 +66,10 @@ pub struct App {
     /// Signs requests and subscriptions. Shared with the app's backend.
     #[serde(with = "plain_text")]
     pub secret: Secret,
+    /// Valid as well, while the secret is being replaced.
+    pub previous_secret: Option<Hidden>,
+    /// Whether gateways report empty cache channels to their owners, for a webhook.
+    pub reports_cache_misses: bool,
     /// Clients and backends of a disabled app get an error.
     pub enabled: bool,
     /// Origins whose pages may connect.
@@ -176,6 +181,8 @@ impl App {
             id,
             key: Arc::from(key),
             secret: Secret::new(secret),
+            previous_secret: None,
+            reports_cache_misses: false,
             enabled: true,
             allowed_origins: vec![origin::Allowed::Any],
             limits: AppLimits::default(),
@@ -186,6 +193,13 @@ impl App {
             client_event_rate: None,
             authentication_timeout: None,
         }
+    }
+
+    /// The secrets that are valid.
+    pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        [&self.secret]
+            .into_iter()
+            .chain(self.previous_secret.iter().map(|it| &it.0))
     }
 
     /// Whether a page of this origin may connect. Clients that are not web pages send no
@@ -208,6 +222,8 @@ impl App {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Listed", into = "Listed")]
 pub struct Apps {
+    /// Whether a source of apps has not answered yet.
+    pub is_partial: bool,
     all: Vec<Arc<App>>,
     alias: Option<AppId>,
     by_key: HashMap<Arc<str>, Arc<App>>,
@@ -249,6 +265,7 @@ impl Apps {
 
     fn of(all: Vec<Arc<App>>) -> Self {
         Self {
+            is_partial: false,
             alias: None,
             by_key: all
                 .iter()

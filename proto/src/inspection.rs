@@ -8,6 +8,7 @@ use crate::position::{Offset, Position};
 use crate::publication::Publication;
 use crate::shard::{Fence, MapUpdate, ShardId};
 use crate::time::UnixTime;
+use crate::webhook::{JobAction, JobFilter, Jobs};
 
 /// A question of an operator.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -46,6 +47,13 @@ pub enum Question {
         /// The channel.
         key: ChannelKey,
     },
+    /// Lists, retries or deletes the jobs of a node. Not answered on the bus.
+    Jobs {
+        /// What to do.
+        action: JobAction,
+        /// With which jobs.
+        filter: Box<JobFilter>,
+    },
 }
 
 /// The answer to a [`Question`] on the bus. The admin address converts it to JSON with
@@ -71,6 +79,8 @@ pub enum Answer {
     Busiest(BusiestInfo),
     /// The latest publications of a channel, latest first.
     Latest(Vec<Excerpt>),
+    /// The jobs of a node.
+    Jobs(Jobs),
     /// Another node has to be asked.
     NotOwner {
         /// The owner, as far as this node knows.

@@ -17,6 +17,7 @@
 
 pub mod app;
 pub mod bus;
+pub mod catalog;
 pub mod channel;
 pub mod codec;
 pub mod deliveries;
@@ -47,3 +48,4 @@ pub mod subject;
 pub mod text;
 pub mod time;
 pub mod timing;
+pub mod webhook;

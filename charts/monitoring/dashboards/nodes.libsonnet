@@ -181,6 +181,43 @@ function(config)
         ],
       },
       {
+        title: 'Webhooks',
+        panels: [
+          {
+            title: 'Jobs per second',
+            about: 'A job is one event for one endpoint. Each failed attempt counts.',
+            unit: 'cps',
+            queries: [
+              ['delivered: {{endpoint}}', q.rate('dunlin_jobs_processed_total', ['endpoint'])],
+              ['failed: {{endpoint}}', q.rate('dunlin_jobs_failed_total', ['endpoint'])],
+            ],
+          },
+          {
+            title: 'Waiting jobs',
+            about: 'Normal: near 0. Dead jobs wait for `dunlin jobs retry` or `dunlin jobs delete`.',
+            queries: [
+              ['waiting: {{endpoint}}', q.sum(q.select('dunlin_jobs_waiting'), ['endpoint'])],
+              ['dead: {{endpoint}}', q.sum(q.select('dunlin_jobs_dead'), ['endpoint'])],
+            ],
+          },
+          {
+            title: 'Jobs given up',
+            about: 'Normal: 0. Jobs with the reason `overflow` cannot be retried.',
+            unit: 'none',
+            queries: [['{{reason}}: {{endpoint}}', q.increase('dunlin_jobs_final_failures_total', ['endpoint', 'reason'])]],
+          },
+          {
+            title: 'Time of webhooks (p99)',
+            about: 'Normal in the queue: a little more than `batch_ms`.',
+            unit: 's',
+            queries: [
+              ['in the queue', q.quantile('0.99', 'dunlin_job_latency_seconds')],
+              ['at the endpoint', q.quantile('0.99', 'dunlin_job_duration_seconds')],
+            ],
+          },
+        ],
+      },
+      {
         title: 'Resources',
         panels: [
           {

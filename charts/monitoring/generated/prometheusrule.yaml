@@ -622,6 +622,33 @@ spec:
               Clients cannot subscribe, or backends cannot publish ({{ $labels.reason }}). First step: Find out whether the secret of an app was changed on one side only.
             runbook_url: https://dunlin.example/operating/alerts.md#dunlinsignaturesrefused
             dashboard_url: https://grafana.example/d/dunlin-gateways
+    - name: dunlin-webhooks
+      rules:
+        - alert: DunlinWebhooksLate
+          expr: |-
+            max by (cluster, namespace, app, endpoint) (dunlin_jobs_oldest_age_seconds) > 180
+          for: 2m
+          labels:
+            severity: warning
+          annotations:
+            summary: |-
+              Webhooks wait for an endpoint
+            description: |-
+              The endpoint {{ $labels.endpoint }} of app {{ $labels.app }} fails or is too slow. First step: Run `dunlin jobs` to see its last answer.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhookslate
+            dashboard_url: https://grafana.example/d/dunlin-nodes
+        - alert: DunlinWebhooksGivenUp
+          expr: |-
+            sum by (cluster, namespace, app, endpoint, reason) (increase(dunlin_jobs_final_failures_total[15m])) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: |-
+              Webhooks were given up
+            description: |-
+              Events for {{ $labels.endpoint }} of app {{ $labels.app }} were not delivered: {{ $labels.reason }}. First step: Run `dunlin jobs --state failed`.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhooksgivenup
+            dashboard_url: https://grafana.example/d/dunlin-nodes
     - name: dunlin-budgets
       rules:
         - alert: DunlinErrorBudgetBurn

@@ -76,6 +76,8 @@
                  ['dunlin_gossip_members', { state: 'alive' }, gauge(3)],
                  ['dunlin_gossip_members', { state: 'down' }, gauge(0)],
                  ['dunlin_disk_full', {}, gauge(0)],
+                 ['dunlin_jobs_oldest_age_seconds', { app: 'a', endpoint: 'e' }, gauge(0)],
+                 ['dunlin_jobs_final_failures_total', { app: 'a', endpoint: 'e', reason: 'expired' }, counter(0)],
                  ['dunlin_raft_voters', {}, gauge(3)],
                  ['dunlin_raft_leader_changes_total', {}, counter(0)],
                  ['dunlin_shards_unassigned', {}, gauge(0)],

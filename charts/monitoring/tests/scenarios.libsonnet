@@ -36,6 +36,14 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1))],
     fires: { '3': ['DunlinLogFull critical'] },
   },
+  {
+    name: 'an endpoint of webhooks is away',
+    changes: [
+      set('dunlin_jobs_oldest_age_seconds', {}, gauge(0, 600)),
+      set('dunlin_jobs_final_failures_total', {}, counter(0, 5)),
+    ],
+    fires: { '4': warnings(['WebhooksGivenUp', 'WebhooksLate']) },
+  },
 
   // ---- service levels ----
   {

@@ -10,6 +10,7 @@ pub mod exactly_once;
 pub mod interest_heals;
 pub mod liveness;
 pub mod no_duplicate_delivery;
+pub mod no_false_webhook;
 pub mod no_ghost;
 pub mod no_ghost_interest;
 pub mod no_needless_death;
@@ -21,6 +22,7 @@ pub mod retained_is_latest;
 mod rooms;
 pub mod rosters_converge;
 pub mod same_order_everywhere;
+pub mod webhooks_arrive;
 
 use crate::trace::Trace;
 
@@ -40,7 +42,7 @@ pub type Verdict = Result<(), Violation>;
 pub type Check = fn(&Trace) -> Verdict;
 
 /// All promises, by name.
-pub const ALL: [(&str, Check); 19] = [
+pub const ALL: [(&str, Check); 21] = [
     ("one_owner", one_owner::check),
     ("no_stale_answer", no_stale_answer::check),
     ("acked_survives_one_crash", acked_survives_one_crash::check),
@@ -63,6 +65,8 @@ pub const ALL: [(&str, Check); 19] = [
     ("rosters_converge", rosters_converge::check),
     ("retained_is_latest", retained_is_latest::check),
     ("counts_converge", counts_converge::check),
+    ("webhooks_arrive", webhooks_arrive::check),
+    ("no_false_webhook", no_false_webhook::check),
 ];
 
 /// Reports a broken promise.

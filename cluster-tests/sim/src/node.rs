@@ -3,6 +3,7 @@
 
 mod ingress;
 mod standing_by;
+mod webhooks;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -101,6 +102,7 @@ pub struct Node {
     /// The states of the other nodes, from gossip.
     pub rumours: GossipStates,
     mistake: AtNode,
+    webhooks: Option<webhooks::Webhooks>,
     buffer: Vec<Effect>,
 }
 
@@ -130,6 +132,8 @@ pub struct Start {
     pub now: Timestamp,
     /// The fewest gateways for which a publication takes the shared link.
     pub followers_min: usize,
+    /// Whether the app has an endpoint.
+    pub has_webhooks: bool,
     /// The checkpoint of its earlier incarnation, and when it was made.
     pub checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
 }
@@ -164,6 +168,7 @@ impl Node {
             seed,
             now,
             followers_min,
+            has_webhooks,
             checkpoint,
         } = start;
         let State {
@@ -180,9 +185,10 @@ impl Node {
             node: Timestamp(0),
             pairs: BTreeMap::new(),
         });
+        let webhooks = has_webhooks.then(|| webhooks::Webhooks::new(seed));
         let worker = |index| {
             let part = Part { index, of: WORKERS };
-            let shards = Shards::new(
+            let mut shards = Shards::new(
                 me.clone(),
                 part,
                 Arc::clone(&namespaces),
@@ -190,6 +196,13 @@ impl Node {
                 Arc::clone(&leases),
             )
             .sharing_from(followers_min);
+            if let Some(webhooks) = &webhooks {
+                shards.handle(
+                    now,
+                    Input::Endpoints(Arc::clone(&webhooks.endpoints)),
+                    &mut Vec::new(),
+                );
+            }
             Worker {
                 shards,
                 mail: VecDeque::new(),
@@ -224,6 +237,7 @@ impl Node {
             gossip_effects: Vec::new(),
             rumours: GossipStates::new(),
             mistake: AtNode::new(mistake),
+            webhooks,
             buffer: Vec::new(),
             me,
             namespaces,
@@ -348,8 +362,15 @@ impl Node {
         });
     }
 
-    /// Sends tail beats on idle links.
+    /// Sends webhooks, and tail beats on idle links.
     pub fn tick_links(&mut self, now: Timestamp, trace: &mut Trace, out: &mut Outgoing) {
+        if let Some(webhooks) = &mut self.webhooks {
+            for (shard, input) in webhooks.run(now, now < self.leases.node, trace) {
+                self.workers[usize::from(shard.0) % WORKERS]
+                    .mail
+                    .push_back(vec![input]);
+            }
+        }
         if !self.egress_stands {
             self.outbound.tick(now, &mut out.parcels);
             self.check(out);
@@ -583,11 +604,16 @@ impl Node {
     }
 
     /// Records which shards the node serves.
-    fn record_serving(&self, effect: &ToWorker, trace: &mut Trace) {
+    fn record_serving(&mut self, effect: &ToWorker, trace: &mut Trace) {
+        match (effect, &mut self.webhooks) {
+            (ToWorker::Offer(offer), Some(webhooks)) => webhooks.offer(offer.clone(), trace),
+            (ToWorker::Stopped(shard), Some(webhooks)) => webhooks.stop(*shard),
+            _ => {}
+        }
         let (shard, begins) = match effect {
             ToWorker::Started(shard) => (shard, true),
             ToWorker::Stopped(shard) => (shard, false),
-            ToWorker::Forget(_) | ToWorker::Write(..) => return,
+            ToWorker::Forget(_) | ToWorker::Write(..) | ToWorker::Offer(_) => return,
         };
         trace.add(Fact::Serves {
             node: self.number,

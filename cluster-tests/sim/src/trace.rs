@@ -39,6 +39,15 @@ pub type Connection = u32;
 /// The number of a publish request. It is also the payload.
 pub type Order = u32;
 
+/// The event of a webhook.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hook {
+    Occupied,
+    Vacated,
+    Added(User),
+    Removed(User),
+}
+
 /// The result of a publish, as its publisher knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
@@ -55,6 +64,10 @@ pub const UNKNOWN: u64 = 0;
 /// A fact.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fact {
+    /// An owner has decided an event for the endpoint, and its standbys have it.
+    HookDecided { channel: Channel, hook: Hook },
+    /// The endpoint has processed an event.
+    HookReceived { channel: Channel, hook: Hook },
     /// A process has started: a node is registered, or a gateway has its map.
     Started {
         /// The process.
@@ -366,6 +379,11 @@ pub struct Trace {
 }
 
 impl Trace {
+    /// The time of the next fact.
+    pub fn now(&self) -> Moment {
+        self.now
+    }
+
     /// Sets the time of the following facts.
     pub fn set_now(&mut self, now: Moment, step: u64) {
         (self.now, self.step) = (now, step);
@@ -705,6 +723,12 @@ impl fmt::Display for Fact {
             }
             Self::Agrees { gateway, channel } => {
                 write!(f, "g{gateway} and the owner of channel {channel} agree")
+            }
+            Self::HookDecided { channel, hook } => {
+                write!(f, "channel {channel}: {hook:?} is decided")
+            }
+            Self::HookReceived { channel, hook } => {
+                write!(f, "channel {channel}: {hook:?} reaches the endpoint")
             }
             Self::Ghost {
                 node,

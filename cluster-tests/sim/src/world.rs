@@ -257,6 +257,8 @@ pub struct World {
     of_readers: Random,
     /// Whether clients receive the numbers of subscribers.
     counts: bool,
+    /// Whether the app has an endpoint.
+    has_webhooks: bool,
     /// The fewest gateways for which a publication takes the shared link.
     followers_min: usize,
     /// A gateway of an earlier version.
@@ -392,6 +394,7 @@ impl World {
             slots,
             of_rooms: Random::new(!seed),
             counts: !is_plain && seed % 4 == 1,
+            has_webhooks: !is_plain && seed % 5 == 2,
             followers_min: match options.mistake {
                 Some(mistake) if mistake.needs_sharing() => 1,
                 _ if !is_plain && !seed.is_multiple_of(3) => 1,

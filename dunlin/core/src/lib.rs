@@ -9,10 +9,12 @@
 //!                                                      └─▶ plans
 //! ```
 
+pub mod apps;
 pub mod board;
 pub mod channel;
 mod delays;
 pub mod findings;
+pub mod import;
 pub mod incidents;
 pub mod journal;
 pub mod messages;

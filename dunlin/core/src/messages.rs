@@ -10,6 +10,7 @@ use proto::time::UnixTime;
 use proto::timing::Timing;
 use serde::{Deserialize, Serialize};
 
+use crate::apps::{FromGateway, Page};
 use crate::journal::Entry;
 
 /// Most channels whose delays a gateway measures.
@@ -18,6 +19,14 @@ pub const TRACED_MAX: usize = 32;
 pub const BUSY_MAX: usize = 8;
 /// Most apps in the vitals of a gateway.
 pub const APPS_MAX: usize = 16;
+
+/// A message on `admin.watch`.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+pub enum ToAll {
+    Apps([FromGateway; 1]),
+    Watch(Watch),
+}
 
 /// A request for vitals, repeated once a second while a dashboard is open.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -45,6 +54,8 @@ pub enum Report {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
+    /// A part of the catalog of apps, for gateways.
+    Apps(Page),
     /// One gateway has to do something, and to answer with [`Report::Done`].
     Do {
         id: u64,

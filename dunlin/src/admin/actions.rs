@@ -7,7 +7,10 @@
 //! | `{"plan": true}` | nothing is done; the response is the plan |
 //! | `{"expect": "…"}` | the action is done if that plan still holds; otherwise 409 with the new plan |
 
-use admin_core::journal::Entry;
+use std::time::Duration;
+
+use admin_core::apps::edit::Settings;
+use admin_core::journal::{Entry, Happening};
 use admin_core::messages::Order;
 use admin_core::plans::{Action, Preview};
 use axum::extract::{FromRequest, Request};
@@ -45,12 +48,7 @@ impl FromRequest<Admin> for Change {
     type Rejection = Response;
 
     async fn from_request(request: Request, admin: &Admin) -> Result<Self, Response> {
-        let holder = request.extensions().get::<Holder>();
-        let by = holder.map(|holder| holder.name.clone()).unwrap_or_default();
-        let bytes = Bytes::from_request(request, admin)
-            .await
-            .map_err(IntoResponse::into_response)?;
-        let text = proto::text::decode(&bytes).unwrap_or_default();
+        let (by, text) = read(request).await?;
         // Any other body is ignored. A mistyped request for a plan must not be carried out.
         let body = if ["{", "plan", "expect"]
             .iter()
@@ -100,14 +98,82 @@ impl Change {
         let response = perform.await;
         if response.status().is_success() {
             tracing::info!(by, ?action, "an operator has changed the cluster");
-            admin
-                .journal
-                .send_modify(|journal| journal.add(entry.clone()));
-            if admin.role == Role::Node {
-                admin.relay.send(Address::Orders, &Order::Record(entry));
-            }
+            record(admin, entry);
         }
         response
+    }
+}
+
+/// A request for a change whose body is a JSON object, or empty.
+pub(super) struct Submitted {
+    pub(super) admin: Admin,
+    pub(super) body: Settings,
+    by: String,
+}
+
+impl FromRequest<Admin> for Submitted {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, admin: &Admin) -> Result<Self, Response> {
+        let (by, text) = read(request).await?;
+        let body = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
+        let body = body.map_err(|error| {
+            problem(
+                StatusCode::BAD_REQUEST,
+                format!("expected a JSON object: {error}"),
+            )
+        })?;
+        Ok(Self {
+            admin: admin.clone(),
+            body,
+            by,
+        })
+    }
+}
+
+impl Submitted {
+    /// Records what the sender has done.
+    pub(super) fn record(&self, did: String) {
+        tracing::info!(by = self.by, "an operator has {did}");
+        let what = Happening::Acted {
+            by: self.by.clone(),
+            did,
+            subject: String::new(),
+        };
+        record(
+            &self.admin,
+            Entry {
+                at: UnixTime::now(),
+                what,
+            },
+        );
+    }
+}
+
+/// The name of the sender, and the body.
+async fn read(request: Request) -> Result<(String, String), Response> {
+    const PATIENCE: Duration = Duration::from_secs(10);
+    let holder = request.extensions().get::<Holder>();
+    let by = holder.map(|holder| holder.name.clone()).unwrap_or_default();
+    let bytes = tokio::time::timeout(PATIENCE, Bytes::from_request(request, &())).await;
+    let bytes = bytes.map_err(|_| {
+        problem(
+            StatusCode::REQUEST_TIMEOUT,
+            "the body has not arrived in time".into(),
+        )
+    })?;
+    let bytes = bytes.map_err(IntoResponse::into_response)?;
+    // Bytes that are no text must not count as an empty body.
+    let text = proto::text::decode(&bytes).unwrap_or("\u{fffd}".into());
+    Ok((by, text.into_owned()))
+}
+
+fn record(admin: &Admin, entry: Entry) {
+    admin
+        .journal
+        .send_modify(|journal| journal.add(entry.clone()));
+    if admin.role == Role::Node {
+        admin.relay.send(Address::Orders, &Order::Record(entry));
     }
 }
 

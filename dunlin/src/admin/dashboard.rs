@@ -46,6 +46,7 @@ const FILES: &[(&str, &str, &[u8])] = &[
     file!(SCRIPT, "screens/events.js"),
     file!(SCRIPT, "screens/find.js"),
     file!(SCRIPT, "screens/help.js"),
+    file!(SCRIPT, "screens/jobs.js"),
     file!(SCRIPT, "screens/overview.js"),
     file!(SCRIPT, "screens/processes.js"),
     file!(SCRIPT, "screens/shards.js"),

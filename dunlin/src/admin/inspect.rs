@@ -386,6 +386,7 @@ pub(super) fn respond(answer: Answer) -> Response {
         Answer::Events(events) => Json(Events::from(events)).into_response(),
         Answer::Channel(info) => Json(Channel::from(info)).into_response(),
         Answer::Shard(info) => Json(OneShard::from(info)).into_response(),
+        Answer::Jobs(_) => unavailable("the node has answered another question".into()),
     }
 }
 

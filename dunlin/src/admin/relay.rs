@@ -15,7 +15,7 @@ pub(crate) struct Relay {
 
 impl Relay {
     /// The message may be lost.
-    pub(super) fn send(&self, address: Address, message: &impl Serialize) {
+    pub(crate) fn send(&self, address: Address, message: &impl Serialize) {
         let payload = serde_json::to_vec(message).expect("our types always encode into memory");
         if let Err(error) = self.bus.publish(&self.subject(address), payload.into()) {
             tracing::debug!(%error, "could not send a message for dashboards");
@@ -26,7 +26,7 @@ impl Relay {
         Inbox(self.bus.subscribe(self.subject(address)).await.ok())
     }
 
-    pub(super) fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.bus.stats().connected
     }
 

@@ -1,10 +1,11 @@
 //! Measures this process once a second, sends its vitals while a dashboard asks for them, and
-//! carries out the orders of operators.
+//! carries out the orders of operators. Messages about apps share its subjects, and are passed on.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_core::messages::{APPS_MAX, BUSY_MAX, Order, Process, Report, Task, Troubles, Watch};
+use admin_core::apps::FromGateway;
+use admin_core::messages::{APPS_MAX, BUSY_MAX, Order, Process, Report, Task, ToAll, Troubles};
 use admin_core::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
 };
@@ -16,10 +17,12 @@ use proto::inspection::{Answer, Question};
 use proto::subject::Address;
 use proto::time::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{Admin, journal};
+use crate::apps::Mail;
+use crate::apps::announcer::Announcer;
 use crate::usage::Usage;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -44,6 +47,7 @@ pub(crate) struct GatewayPart {
     pub(crate) metrics: Arc<gateway::Metrics>,
     pub(crate) inspector: gateway::Inspector,
     pub(crate) apps: watch::Receiver<Arc<Apps>>,
+    pub(crate) follower: mpsc::Sender<Mail>,
 }
 
 struct Reporter {
@@ -60,6 +64,10 @@ struct Reporter {
 pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
     let mut watches = admin.relay.subscribe(Address::Watch).await;
     let mut orders = admin.relay.subscribe(Address::Orders).await;
+    let announcer = admin
+        .tenants
+        .clone()
+        .map(|it| Announcer::start(it, admin.relay.clone()));
     let mut reporter = Reporter {
         admin,
         parts,
@@ -81,14 +89,25 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                 reporter.measure(Timestamp::now());
                 reporter.report(Timestamp::now()).await;
             }
-            watch = watches.next::<Watch>() => {
-                let (now, is_first) = (Timestamp::now(), watch.first);
-                reporter.demand.add(now, watch);
-                if is_first {
-                    reporter.report(now).await;
+            message = watches.next() => match message {
+                ToAll::Watch(watch) => {
+                    let (now, is_first) = (Timestamp::now(), watch.first);
+                    reporter.demand.add(now, watch);
+                    if is_first {
+                        reporter.report(now).await;
+                    }
                 }
-            }
-            order = orders.next() => reporter.obey(order),
+                ToAll::Apps([FromGateway::Connections(from, counts)]) => {
+                    reporter.tell_follower(Mail::Connections(from, counts));
+                }
+                ToAll::Apps([message]) => if let Some(announcer) = &announcer {
+                    announcer.receive(message);
+                },
+            },
+            order = orders.next() => match order {
+                Order::Apps(page) => reporter.tell_follower(Mail::Page(page)),
+                order => reporter.obey(order),
+            },
         }
     }
 }
@@ -169,6 +188,13 @@ impl Reporter {
                 Address::Vitals,
                 &Report::Node(part.name.clone(), vitals.clone()),
             );
+        }
+    }
+
+    fn tell_follower(&self, mail: Mail) {
+        if let Some(part) = &self.parts.gateway {
+            // The bus may lose it as well.
+            let _ = part.follower.try_send(mail);
         }
     }
 

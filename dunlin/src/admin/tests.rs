@@ -119,6 +119,7 @@ impl Inspect for Cluster {
                         fence: Fence(11),
                     }),
                 },
+                Question::Jobs { .. } => unreachable!("nodes answer it directly"),
             }
         })
     }
@@ -159,6 +160,8 @@ fn admin(ready: Result<(), String>) -> Admin {
         journal: watch::Sender::default(),
         watcher: Arc::default(),
         leave: None,
+        tenants: None,
+        apps: None,
     }
 }
 

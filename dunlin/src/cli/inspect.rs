@@ -197,10 +197,28 @@ impl At {
 
     /// Requests a change, and returns the response with its status.
     pub(super) fn post(&self, path: &str) -> Result<(StatusCode, String), Failure> {
+        self.post_body(path, String::new())
+    }
+
+    /// Requests a change with a body, and returns the answer to its success.
+    pub(super) fn submit(
+        &self,
+        path: &str,
+        body: &serde_json::Value,
+    ) -> Result<serde_json::Value, Failure> {
+        let (status, text) = self.post_body(path, body.to_string())?;
+        match status {
+            StatusCode::OK => self.understand(&text),
+            StatusCode::BAD_REQUEST => Err(Exit::Usage.because(problem(status, &text))),
+            _ => Err(Exit::Unavailable.because(self.refused(status, &text))),
+        }
+    }
+
+    fn post_body(&self, path: &str, body: String) -> Result<(StatusCode, String), Failure> {
         let changing = async {
             let token = environment::admin_token();
             let mut connection = self.connect().await?;
-            connection.post_with_token(path, token.as_ref()).await
+            connection.post_with_token(path, token.as_ref(), body).await
         };
         let changed = super::runtime()?.block_on(changing);
         changed.map_err(|error: anyhow::Error| Exit::Unavailable.with(error))

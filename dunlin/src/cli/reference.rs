@@ -91,8 +91,8 @@ fn metrics() -> Result<String, prometheus::Error> {
     let mut page = String::from(
         "# Metrics\n\nThe admin address serves these metrics at `/metrics`, in the Prometheus text format. A new process exposes every metric \
          of this table, with 0 for each value of a closed label set. Metrics with a `shard` label appear when the process owns a shard. \
-         The values of `app` come from the configuration. No label contains a channel, a user or an address. \
-         `dunlin dev`, which is gateway and node in one process, adds the label `role`.\n\n\
+         The values of `app` and `endpoint` come from the configuration. No label contains a channel, a user or the address of a client. \
+         `dunlin server` and `dunlin dev`, which are gateway and node in one process, add the label `role`.\n\n\
          | name | type | labels | meaning |\n|---|---|---|---|\n",
     );
     let fresh = exporter.families();
@@ -105,11 +105,12 @@ fn metrics() -> Result<String, prometheus::Error> {
     );
     rows(&mut page, &cluster.gather());
     node.presence_members.with_label_values(&["app-id"]);
+    node.jobs.add_endpoint("app-id", "backend");
     gateway.certificate_expires_at(UnixTime(0));
     let mut later = exporter.families();
     later.retain(|family| fresh.iter().all(|known| known.name() != family.name()));
     page.push_str(
-        "\n## Metrics that appear later\n\nA new process does not expose these metrics. They appear with the first value for an `app`, or with the first certificate.\n\n\
+        "\n## Metrics that appear later\n\nA new process does not expose these metrics. They appear with the first value for an `app` or an `endpoint`, or with the first certificate.\n\n\
          | name | type | labels | meaning |\n|---|---|---|---|\n",
     );
     rows(&mut page, &later);

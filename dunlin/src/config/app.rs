@@ -5,18 +5,24 @@ use std::time::Duration;
 use proto::app::AppLimits;
 use proto::app::Rate;
 use proto::app::origin::Allowed;
-use proto::app::{App, Bounds, CLIENT_EVENTS_PER_S_DEFAULT, PAYLOAD_BYTES_DEFAULT, Secret};
+use proto::app::{
+    App, Bounds, CLIENT_EVENTS_PER_S_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_LIMIT, Secret,
+};
+use proto::catalog::Catalog;
 use proto::id::AppId;
 use proto::presence::USERS_MAX;
+use proto::webhook::{Hidden, Kind, Webhooks};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::Value;
 
 use super::app_argument::AppText;
+use super::webhook::WebhookConfig;
 use super::written;
 use crate::exit::{Exit, Failure};
 
 /// An app is a tenant with its own key, secret and channels.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AppConfig {
     /// Id in the paths of the HTTP API. Some backend libraries accept only digits.
@@ -30,6 +36,10 @@ pub(crate) struct AppConfig {
     #[serde(deserialize_with = "written::secret", serialize_with = "mask")]
     #[schemars(with = "String")]
     pub(crate) secret: Secret,
+    /// A second secret that is valid while backends change to `secret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    previous_secret: Option<Masked>,
     /// Whether the app accepts connections and requests. Clients of a disabled app receive an error.
     #[serde(deserialize_with = "written::boolean", default = "yes")]
     pub(crate) enabled: bool,
@@ -41,9 +51,12 @@ pub(crate) struct AppConfig {
     )]
     #[schemars(with = "Vec<String>")]
     pub(crate) allowed_origins: Vec<Allowed>,
-    /// Maximum connections at each gateway; 0 means no limit. Further connections are refused with code 4004 or status 503.
+    /// Maximum connections in `connections_scope`; 0 means no limit. Further connections are refused with code 4004 or status 503.
     #[serde(deserialize_with = "written::count", default)]
     pub(crate) connections_max: u32,
+    /// Where `connections_max` counts: at each `gateway`, or in the whole `cluster`, which is the default for apps of `dunlin apps` and of a database.
+    #[serde(deserialize_with = "written::word", default)]
+    connections_scope: ConnectionsScope,
     /// Maximum new connections per second at each gateway, with a burst of twice as many. 0 means no limit, which lets all clients reconnect together after an outage. Further connections are refused with status 429.
     #[serde(deserialize_with = "written::count", default)]
     pub(crate) connects_per_s: u32,
@@ -89,6 +102,25 @@ pub(crate) struct AppConfig {
     /// Seconds in which a client must sign in or subscribe to a channel that needs a signature. 0 means that this is not required. Other clients are disconnected with code 4009.
     #[serde(deserialize_with = "written::seconds", default)]
     pub(crate) user_authentication_timeout_s: u32,
+    /// The endpoints that receive webhooks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    webhooks: Vec<WebhookConfig>,
+}
+
+/// A secret that is printed as `***`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Masked(
+    #[serde(deserialize_with = "written::secret", serialize_with = "mask")] pub(super) Secret,
+);
+
+/// Where the connections of an app are counted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum ConnectionsScope {
+    #[default]
+    Gateway,
+    Cluster,
 }
 
 impl AppConfig {
@@ -100,6 +132,9 @@ impl AppConfig {
             key: key.into(),
             secret,
             enabled: true,
+            previous_secret: None,
+            connections_scope: ConnectionsScope::default(),
+            webhooks: Vec::new(),
             allowed_origins: any_origin(),
             connections_max: 0,
             connects_per_s: 0,
@@ -126,10 +161,99 @@ impl AppConfig {
             .collect()
     }
 
+    /// Reads and checks an app of the cluster or of a database.
+    pub(crate) fn from_json(mut settings: Value) -> Result<Self, String> {
+        if let Some(settings) = settings.as_object_mut() {
+            settings
+                .entry("connections_scope")
+                .or_insert("cluster".into());
+        }
+        let app: Self =
+            serde_path_to_error::deserialize(settings).map_err(|error| error.to_string())?;
+        app.check().map_err(|(_, message)| message)?;
+        Ok(app)
+    }
+
+    /// The apps that a cluster stores.
+    pub(crate) fn stored(
+        catalog: &Catalog,
+    ) -> impl Iterator<Item = (&AppId, Result<Self, String>)> {
+        let read = |text: &Hidden| {
+            Self::from_json(serde_json::from_str(text.0.expose()).unwrap_or_default())
+        };
+        catalog
+            .entries
+            .iter()
+            .filter_map(move |(id, entry)| Some((id, read(entry.settings.as_ref()?))))
+    }
+
+    /// The error has a text on the invalid line of a file, and the message.
+    pub(super) fn check(&self) -> Result<(), (String, String)> {
+        for (name, value) in [("key", self.key.as_str()), ("secret", self.secret.expose())] {
+            if value.is_empty() {
+                return Err((format!("{name} ="), format!("{name}: must not be empty")));
+            }
+        }
+        if let Some(odd) = self.key.chars().find(|c| !is_allowed_in_url(*c)) {
+            let message = format!(
+                "key: {odd:?} is not allowed, because clients connect to /app/KEY; use letters, digits and - . _ ~"
+            );
+            return Err((self.key.clone(), message));
+        }
+        if let Some((name, least, most)) = self.out_of_bounds() {
+            return Err((name.into(), format!("{name}: expected {least} to {most}")));
+        }
+        self.webhooks
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, webhook)| {
+                webhook
+                    .check()
+                    .map_err(|(key, why)| (key.into(), format!("webhooks[{at}].{key}: {why}")))
+            })
+    }
+
+    /// What nodes need for the webhooks of this app, if it has any.
+    pub(crate) fn webhooks(&self) -> Option<Webhooks> {
+        let mut endpoints = Vec::new();
+        for webhook in &self.webhooks {
+            endpoints.push(webhook.endpoint(&endpoints));
+        }
+        let secrets = self
+            .previous_secret()
+            .into_iter()
+            .chain([Hidden(self.secret.clone())])
+            .collect();
+        (!endpoints.is_empty()).then(|| Webhooks {
+            key: self.key.as_str().into(),
+            secrets,
+            endpoints,
+        })
+    }
+
+    /// Whether gateways have to share their numbers of connections.
+    pub(crate) fn counts_for_cluster(&self) -> bool {
+        self.connections_max > 0 && self.connections_scope == ConnectionsScope::Cluster
+    }
+
+    /// An empty value counts as not set: everybody could sign with it.
+    fn previous_secret(&self) -> Option<Hidden> {
+        self.previous_secret
+            .clone()
+            .filter(|it| !it.0.expose().is_empty())
+            .map(|it| Hidden(it.0))
+    }
+
     /// The first key whose value is outside its range, with the minimum and maximum.
-    pub(super) fn out_of_bounds(&self) -> Option<(&'static str, usize, usize)> {
+    fn out_of_bounds(&self) -> Option<(&'static str, usize, usize)> {
         let most = Bounds::default();
         [
+            (
+                "payload_bytes_max",
+                self.payload_bytes_max,
+                1,
+                PAYLOAD_BYTES_LIMIT,
+            ),
             (
                 "channel_bytes_max",
                 self.channel_bytes_max,
@@ -167,9 +291,14 @@ impl AppConfig {
         .map(|(name, _, least, most)| (name, least, most))
     }
 
-    pub(super) fn app(&self) -> App {
+    pub(crate) fn app(&self) -> App {
         let mut app = App::new(self.id.clone(), &self.key, self.secret.expose());
         app.enabled = self.enabled;
+        app.previous_secret = self.previous_secret();
+        app.reports_cache_misses = self
+            .webhooks
+            .iter()
+            .any(|it| it.events.contains(&Kind::CacheMiss));
         app.allowed_origins.clone_from(&self.allowed_origins);
         // 0 means no limit.
         let rate = |per_s: u32| {
@@ -248,4 +377,10 @@ fn users_default() -> u32 {
 
 fn user_info_default() -> usize {
     Bounds::default().user_info_bytes_max
+}
+
+/// Whether a key can have this character in the path `/app/KEY`. Browsers encode spaces and
+/// letters such as ä, and the gateway decodes them.
+fn is_allowed_in_url(c: char) -> bool {
+    !c.is_control() && !"/\\?#%".contains(c)
 }

@@ -1,6 +1,6 @@
 //! Reads environment variables that are not flags, and the name of the host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
 use clap::Command;
@@ -135,6 +135,14 @@ fn is_of_a_service(own: &str, value: &str) -> bool {
         || in_service("SERVICE_PORT")
         || (is_url && own.ends_with("PORT"))
         || ["_TCP", "_UDP", "_SCTP"].into_iter().any(of_port)
+}
+
+/// All variables that are not empty, except those that Kubernetes sets for services.
+pub(crate) fn all() -> BTreeMap<String, String> {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let all = names.filter_map(|name| text(&name).map(|value| (name, value)));
+    all.filter(|(name, value)| !is_of_a_service(name, value))
+        .collect()
 }
 
 /// The token for an admin address.

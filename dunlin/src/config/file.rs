@@ -2,12 +2,12 @@
 //! configure a gateway and a node. A command ignores the keys of other commands, but an
 //! unknown key or an invalid value is an error with its line.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
+use admin_core::import::Verdict;
 use gateway::core::connection;
-use proto::app::PAYLOAD_BYTES_LIMIT;
 use proto::id::{AppId, NodeId};
 use proto::namespace::{HistoryLimits, Namespace, Presence, Slow, Standby};
 use schemars::JsonSchema;
@@ -38,6 +38,9 @@ pub(crate) struct File {
     pub(crate) storage: StorageKeys,
     #[schemars(flatten)]
     pub(crate) sections: Sections,
+    /// What has become of the variables of another server.
+    #[schemars(skip)]
+    pub(crate) foreign: BTreeMap<String, (Verdict, String)>,
 }
 
 /// Keys that have no flags.
@@ -238,6 +241,7 @@ impl File {
             gateway: read_keys(text, &mut problems),
             node: read_keys(text, &mut problems),
             storage: read_keys(text, &mut problems),
+            foreign: BTreeMap::new(),
             sections: read_keys(text, &mut problems),
         };
         // Each group reports its first problem.
@@ -370,27 +374,8 @@ impl File {
                 let message = format!("{at}.key: another app already has this key");
                 return Err((app.key.clone(), message));
             }
-            for (name, value) in [("key", app.key.as_str()), ("secret", app.secret.expose())] {
-                if value.is_empty() {
-                    let message = format!("{at}.{name}: must not be empty");
-                    return Err((format!("{name} ="), message));
-                }
-            }
-            if let Some(odd) = app.key.chars().find(|c| !is_allowed_in_url(*c)) {
-                let message = format!(
-                    "{at}.key: {odd:?} is not allowed, because clients connect to /app/KEY; use letters, digits and - . _ ~"
-                );
-                return Err((app.key.clone(), message));
-            }
-            if !(1..=PAYLOAD_BYTES_LIMIT).contains(&app.payload_bytes_max) {
-                let message =
-                    format!("{at}.payload_bytes_max: expected 1 to {PAYLOAD_BYTES_LIMIT}");
-                return Err(("payload_bytes_max".into(), message));
-            }
-            if let Some((name, least, most)) = app.out_of_bounds() {
-                let message = format!("{at}.{name}: expected {least} to {most}");
-                return Err((name.into(), message));
-            }
+            app.check()
+                .map_err(|(needle, message)| (needle, format!("{at}.{message}")))?;
         }
         Ok(())
     }
@@ -426,12 +411,6 @@ impl File {
         }
         Ok(())
     }
-}
-
-/// Whether a key can have this character in the path `/app/KEY`. Browsers encode spaces and
-/// letters such as ä, and the gateway decodes them.
-fn is_allowed_in_url(c: char) -> bool {
-    !c.is_control() && !"/\\?#%".contains(c)
 }
 
 /// Whether a zone is valid: it is empty, or has the characters of an id.

@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::app_argument::AppText;
 use super::values::{self, List, LogFormat};
 use super::{BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, written};
+use crate::telemetry::aliases::Names;
 
 /// Keys of all servers.
 #[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
@@ -63,7 +64,7 @@ pub(crate) struct ClientKeys {
     pub(crate) listen: Option<SocketAddr>,
     /// An app; replaces the apps of the configuration file.
     ///
-    /// Can be repeated, or contain several apps with commas or line ends between them. A gateway needs at least one app; `dunlin dev` has a default app.
+    /// Can be repeated, or contain several apps with commas or line ends between them. They win over apps of a database or of the cluster with the same id or key. `dunlin dev` has a default app.
     #[arg(
         long = "app",
         env = "DUNLIN_APPS",
@@ -73,6 +74,28 @@ pub(crate) struct ClientKeys {
     )]
     #[serde(skip)]
     pub(crate) app: Vec<AppText>,
+    /// Database with further apps, in a table of Soketi's layout: `postgres://USER:PASSWORD@HOST/NAME` or `mysql://…`.
+    ///
+    /// The table is read every two seconds. Its apps stay while the database is away.
+    #[arg(long, env = "DUNLIN_APPS_DATABASE", value_name = "URL", hide_env_values = true, value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub(crate) apps_database: Option<String>,
+    /// Name of the table in `apps_database` [default: apps].
+    #[arg(long, env = "DUNLIN_APPS_TABLE", value_name = "NAME", value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub(crate) apps_table: Option<String>,
+    /// Another address for metrics and health checks, which needs no token [default: not set].
+    ///
+    /// If it has the port 9601, the default port of `admin` is 9602.
+    #[arg(long, env = "DUNLIN_METRICS_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) metrics_listen: Option<SocketAddr>,
+    /// Servers whose metric names are served beside Dunlin's: `soketi`, `sockudo`.
+    #[arg(long, env = "DUNLIN_METRICS_NAMES", value_name = "NAMES", value_parser = values::text::<List<Names>>())]
+    #[serde(deserialize_with = "written::lists")]
+    #[schemars(with = "Vec<String>")]
+    pub(crate) metrics_names: Vec<List<Names>>,
     /// Seconds of silence after which the server pings a WebSocket client, 1 to 3600 [default: 120].
     ///
     /// A client that does not answer within 30 s is disconnected.
@@ -231,7 +254,7 @@ pub(crate) struct StorageKeys {
 pub(crate) struct NodeKeys {
     /// Seconds for which the cluster waits for a node that has the only copy of a shard on its disk, as after a power cut [default: 600].
     ///
-    /// Applies if any channel is durable. The shard is not served meanwhile. Afterwards its channels begin without history on another node.
+    /// Applies if any channel is durable; with only webhooks, up to 60 s of it apply. The shard is not served meanwhile. Afterwards its channels begin without history on another node.
     #[arg(long, env = "DUNLIN_DISK_WAIT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u32>))]
     #[serde(deserialize_with = "written::seconds")]
     pub(crate) disk_wait_s: Option<u32>,

@@ -11,7 +11,7 @@ use super::{Dev, Gateway, Node, Single};
 
 /// Defaults that are described in words: command, key, description.
 const IN_WORDS: [(&str, &str, &str); 12] = [
-    ("server", "apps", "required"),
+    ("server", "apps", "none"),
     ("server", "data", "required"),
     ("server", "limits", "see below"),
     (
@@ -19,7 +19,7 @@ const IN_WORDS: [(&str, &str, &str); 12] = [
         "apps",
         "id `app-id`, key `app-key`, secret `app-secret`",
     ),
-    ("gateway", "apps", "required"),
+    ("gateway", "apps", "none"),
     (
         "gateway",
         "name",
@@ -98,6 +98,7 @@ pub(crate) fn page() -> String {
     }
     for (section, definition) in [
         ("`[[apps]]`", "AppConfig"),
+        ("`[[apps.webhooks]]`", "WebhookConfig"),
         ("`[limits]`", "LimitsConfig"),
         ("`[[namespaces]]`", "NamespaceConfig"),
     ] {

@@ -4,24 +4,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proto::app::Apps;
-use proto::app::changes::Changes;
 use proto::files::Watched;
 use serde::Serialize;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 
 use super::flags::{Config, Flags};
-use super::{Dev, Gateway, Single};
+use super::{Clients, Dev, Gateway, Single};
+use crate::apps::Mail;
 use crate::exit::{Exit, Failure};
 
 /// The configuration of a server with apps.
-pub(crate) trait WithApps: Config + Clone + Serialize + Sized {
+pub(crate) trait WithApps: Config + Clone + Serialize + Send + Sync + 'static {
     /// Combines and checks the file, the environment and the flags.
     fn read(flags: &Flags<Self>) -> Result<Self, Failure>;
 
-    /// The apps to serve.
-    fn apps(&self) -> Apps;
+    /// The settings with the apps.
+    fn clients(&self) -> &Clients;
 
     /// The value of `bus` with its passwords.
     fn bus(&self) -> Option<&str> {
@@ -34,9 +33,8 @@ impl WithApps for Dev {
         Self::resolve(flags)
     }
 
-    fn apps(&self) -> Apps {
-        let number = Self::NUMERIC_ID.parse().expect("digits are a valid id");
-        Apps::new(self.clients.apps()).with_alias(number)
+    fn clients(&self) -> &Clients {
+        &self.clients
     }
 }
 
@@ -45,8 +43,8 @@ impl WithApps for Single {
         Self::resolve(flags)
     }
 
-    fn apps(&self) -> Apps {
-        Apps::new(self.clients.apps())
+    fn clients(&self) -> &Clients {
+        &self.clients
     }
 }
 
@@ -55,8 +53,8 @@ impl WithApps for Gateway {
         Self::resolve(flags)
     }
 
-    fn apps(&self) -> Apps {
-        Apps::new(self.clients.apps())
+    fn clients(&self) -> &Clients {
+        &self.clients
     }
 
     fn bus(&self) -> Option<&str> {
@@ -91,28 +89,20 @@ impl<C: WithApps> Source<C> {
 
     /// Replaces the apps whenever the file changes. If the new file is invalid, the apps stay
     /// as they are.
-    pub(crate) async fn follow(
-        mut self,
-        apps: watch::Sender<Arc<Apps>>,
-        metrics: Arc<gateway::Metrics>,
-    ) {
+    pub(crate) async fn follow(mut self, apps: mpsc::Sender<Mail>, metrics: Arc<gateway::Metrics>) {
         let Some(mut file) = self.file.take() else {
             return;
         };
         let mut known = Vec::new();
         loop {
             file.changed().await;
-            match C::read(&self.flags).and_then(|config| Ok((config.apps(), settings(&config)?))) {
+            match C::read(&self.flags)
+                .and_then(|config| Ok((config.clients().apps.clone(), settings(&config)?)))
+            {
                 Ok((new, settings)) => {
                     metrics.count_config_reload(true);
-                    let changes = Changes::between(&apps.borrow(), &new);
-                    tracing::info!(
-                        "the configuration file has changed; changes of apps: {changes}"
-                    );
-                    if **apps.borrow() != new {
-                        metrics.add_apps(&new);
-                        apps.send_replace(Arc::new(new));
-                    }
+                    tracing::info!("the configuration file has changed");
+                    let _ = apps.send(Mail::Configured(new)).await;
                     let fixed = differing(&self.started, &settings);
                     if !fixed.is_empty() && fixed != known {
                         let names = fixed.join(", ");

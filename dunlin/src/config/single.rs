@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::file::{File, NamespaceConfig, StandbyConfig};
 use super::flags::{Config, Flags, Group};
-use super::{Clients, Server, checked, namespaces, require_apps};
-use crate::exit::Failure;
+use super::{Clients, Server, checked, namespaces};
+use crate::exit::{Exit, Failure};
 
 /// Settings of servers with a data directory.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -59,12 +59,14 @@ impl Config for Single {
 impl Single {
     /// Combines and checks the file, the environment and the flags.
     pub(crate) fn resolve(flags: &Flags<Self>) -> Result<Self, Failure> {
-        checked(&flags.over_file()?, Self::from_file)
+        let mut file = flags.over_file()?;
+        file.add_foreign()
+            .map_err(|why| Exit::Config.because(why))?;
+        checked(&file, Self::from_file)
     }
 
     pub(super) fn from_file(file: &File) -> Result<Self, String> {
         let storage = Storage::from_file(file, "server")?;
-        require_apps(file, "server")?;
         let namespaces = file.sections.namespaces.clone();
         if let Some(at) = namespaces
             .iter()

@@ -381,6 +381,8 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("url", "http://a:1"),
         ("witness", "yes"),
         ("durable", "yes"),
+        ("metrics-listen", "127.0.0.1:1"),
+        ("metrics-names", "soketi"),
         ("bus-tls-first", "1"),
         ("outbox-bytes-max", "64k"),
         ("outbox-bytes-total-max", "64MB"),
@@ -540,11 +542,6 @@ fn what_is_missing_is_said_with_the_flag_for_it() {
     assert!(missing("certs = \"c\"").contains("--data"));
     assert!(missing("data = \"d\"").contains("--certs"));
     assert!(missing("data = \"\"\ncerts = \"c\"").contains("--data"));
-    let none = Gateway::from_file(&File::default()).unwrap_err();
-    assert!(
-        none.contains("--app") && none.contains("[[apps]]"),
-        "{none}"
-    );
     let long = File::parse(&NODE.replace("\"n\"", "\"n-\"")).expect("accepted");
     assert!(Node::from_file(&long).unwrap_err().contains("certificate"));
 }

@@ -1,7 +1,7 @@
 //! Admission of clients and requests: counts connections and new connections per second,
 //! for the whole gateway, for each app and for each address.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use proto::app::{App, AppLimits, Rate};
@@ -75,6 +75,8 @@ pub struct Admission {
     further_files: usize,
     refusals: usize,
     apps: HashMap<AppId, OfApp>,
+    /// Connections at other gateways, of apps whose limit counts for the cluster.
+    elsewhere: BTreeMap<AppId, u32>,
     /// The number of apps at which some are forgotten.
     forget_apps_at: usize,
     addresses: HashMap<Origin, OfAddress>,
@@ -151,6 +153,7 @@ impl Admission {
             further_files: 0,
             refusals: 0,
             apps: HashMap::new(),
+            elsewhere: BTreeMap::new(),
             forget_apps_at: APPS_MAX,
             addresses: HashMap::new(),
             forget_at: ADDRESSES_MAX,
@@ -223,12 +226,13 @@ impl Admission {
                 return Err(self.too_many(Whose::Address));
             }
         }
+        let elsewhere = self.elsewhere.get(&app.id).copied().unwrap_or_default();
         let has_room = self.has_room();
         let of_app = self.of_app(app, now);
         let rate = app.limits.connects;
         take(&mut of_app.connects, 1, rate, now, Limiter::ConnectApp)?;
         let most = app.limits.connections_max;
-        if most.is_some_and(|most| of_app.connections >= most) {
+        if most.is_some_and(|most| of_app.connections.saturating_add(elsewhere) >= most) {
             return Err(self.too_many(Whose::App));
         }
         if !has_room {
@@ -285,6 +289,16 @@ impl Admission {
         let rate = app.limits.publishes;
         let of_app = self.of_app(app, now);
         take(&mut of_app.publishes, channels, rate, now, Limiter::Publish)
+    }
+
+    /// Takes the connections that other gateways have of some apps. Returns those of this one.
+    pub fn share(&mut self, elsewhere: BTreeMap<AppId, u32>) -> BTreeMap<AppId, u32> {
+        self.elsewhere = elsewhere;
+        let here = self
+            .elsewhere
+            .keys()
+            .filter_map(|id| Some((id.clone(), self.apps.get(id)?.connections)));
+        here.filter(|(_, connections)| *connections > 0).collect()
     }
 
     fn of_app(&mut self, app: &App, now: Timestamp) -> &mut OfApp {

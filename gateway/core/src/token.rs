@@ -146,11 +146,12 @@ pub fn verify(app: &App, token: &str, now: UnixTime) -> Result<Claims, Error> {
         return Err(Error::Malformed("does not have the app's key as its kid"));
     }
     let signature = decoded(signature)?;
-    let mut mac = keyed(&app.secret);
-    mac.update(signed.as_bytes());
-    mac.verify_slice(&signature)
-        .map_err(|_| Error::WrongSignature)?;
-    // The signature is valid, so the claims are from the app's backend.
+    let mut macs = app
+        .secrets()
+        .map(|secret| keyed(secret).chain_update(signed));
+    if !macs.any(|mac| mac.verify_slice(&signature).is_ok()) {
+        return Err(Error::WrongSignature);
+    }
     let claims: Claims = serde_json::from_slice(&decoded(claims)?).map_err(|_| {
         Error::Malformed("has invalid claims: exp is a number of seconds, subscribe and publish are lists of patterns")
     })?;

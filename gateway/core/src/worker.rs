@@ -199,6 +199,8 @@ pub struct Worker<S> {
     dirty: Vec<usize>,
     /// Set while the gateway disconnects its clients.
     leaving: Option<Leaving>,
+    /// A second, and the empty cache channels that were reported in it.
+    misses: (u64, BTreeSet<ChannelKey>),
     /// Follows that the edge does not know yet. Bounded by the channels.
     pending_follows: BTreeMap<ChannelKey, PendingFollow>,
     /// Joins and exits of members that the edge does not know yet, in order. Bounded by the
@@ -245,6 +247,7 @@ impl<S: io::Write> Worker<S> {
             budget: Budget::new(config.budget_bytes),
             dirty: Vec::new(),
             leaving: None,
+            misses: Default::default(),
             pending_follows: BTreeMap::new(),
             memberships: VecDeque::new(),
             recount: BTreeSet::new(),

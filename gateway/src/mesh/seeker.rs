@@ -16,11 +16,13 @@ use super::{Inboxes, Mesh, Output, TICK};
 use crate::config::Config;
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
+use crate::door::Door;
 use crate::error::Error;
 use crate::metrics::Metrics;
 
 /// A gateway without a shard map.
 pub(crate) struct Seeker {
+    pub(crate) door: Door,
     config: Config,
     output: Output,
     inboxes: Inboxes,
@@ -53,6 +55,7 @@ impl Seeker {
             mailbox,
         };
         Ok(Self {
+            door: Door::new(config.limits.admission.clone()),
             output: Output {
                 cluster: config.cluster.clone(),
                 bus,
@@ -160,7 +163,7 @@ impl Seeker {
         };
         let edge = Edge::new(me, &map, namespaces);
         Mesh::new(
-            Arc::new(config),
+            (Arc::new(config), self.door),
             self.output,
             self.inboxes,
             self.handle,

@@ -24,6 +24,7 @@ mod rows;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proto::catalog::{self, Catalog};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::shard::{self, Fence, ShardId, ShardMap, Sharding};
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,8 @@ pub enum Command {
     },
     /// Removes a member that has no shards.
     Remove(NodeRef),
+    /// Changes an app. The previous release cannot decode this command.
+    App(Box<catalog::Change>),
 }
 
 /// The permanent settings of a cluster.
@@ -153,6 +156,9 @@ pub struct Cluster {
     /// Encoded separately, because the previous release does not know them.
     #[serde(skip)]
     destinations: Destinations,
+    /// Encoded separately as well.
+    #[serde(skip)]
+    pub catalog: Arc<Catalog>,
 }
 
 impl Cluster {
@@ -180,6 +186,13 @@ impl Cluster {
                 self.with_member(&node, |member| member.off_bus = !hears)
             }
             Command::Remove(node) => self.remove(&node),
+            Command::App(change) => {
+                if Arc::make_mut(&mut self.catalog).apply(*change) {
+                    Outcome::Done
+                } else {
+                    Outcome::Refused("the apps have changed meanwhile".into())
+                }
+            }
         }
     }
 

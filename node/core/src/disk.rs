@@ -5,7 +5,8 @@
 //!     └─ records ─▶ standby ──▶ log of its node ── synced ──▶ the standby confirms
 //! ```
 //!
-//! Only records of durable channels are written. The copy of a shard begins with
+//! Only records of durable channels and of webhook jobs are written. Without durable channels,
+//! nothing waits for the log. The copy of a shard begins with
 //! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
 //! [`recovery`] turns them into shards again, and [`compaction`] decides when the log is
 //! rewritten.
@@ -34,6 +35,13 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Whether it replaces the earlier entries of its shard.
+    pub fn is_state(&self) -> bool {
+        self.records
+            .first()
+            .is_some_and(|first| matches!(**first, Record::Begin(_)))
+    }
+
     /// The approximate size in the log, in bytes.
     pub fn bytes(&self) -> u64 {
         self.records.iter().map(|it| it.bytes() as u64).sum()
@@ -64,11 +72,13 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         }
         Record::Begin(begin) => {
             return Some(Arc::new(Record::Begin(Begin {
-                forgetful: begin.forgetful || !namespaces.is_durable_by_default(),
+                forgetful: begin.forgetful
+                    || namespaces.has_durable() && !namespaces.is_durable_by_default(),
                 tables: begin.tables.clone(),
             })));
         }
-        Record::Keys(_) | Record::Forget { .. } => return Some(Arc::clone(record)),
+        Record::Keys(_) => return namespaces.has_durable().then(|| Arc::clone(record)),
+        Record::Hook(_) | Record::Forget { .. } => return Some(Arc::clone(record)),
         Record::Whole | Record::Close { .. } | Record::Release(_) | Record::Attach(_) => {
             return None;
         }

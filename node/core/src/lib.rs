@@ -6,6 +6,7 @@
 //! | [`serving`] | which shards this node serves, and how standbys follow them |
 //! | [`cluster`] | what all nodes agree on: members, owners, leases, dead processes |
 //! | [`disk`] | what is written to the log on disk, and what a start makes of it |
+//! | [`webhooks`] | when an event is sent to an endpoint, sent again or given up |
 //! | [`busiest`] | which channels cause most of the load |
 //!
 //! ```text
@@ -29,4 +30,5 @@ mod golden;
 pub mod serving;
 pub mod shard;
 pub mod sharing;
+pub mod webhooks;
 pub mod wire;

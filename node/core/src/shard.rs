@@ -17,6 +17,7 @@ mod counting;
 pub mod effect;
 mod following;
 pub mod history;
+pub mod hooks;
 pub mod idempotency;
 pub mod interest;
 pub mod interest_check;
@@ -37,6 +38,8 @@ use std::time::Duration;
 use crate::cluster::gateways::LiveGateways;
 use crate::disk::Receipt;
 use crate::sharing::Sharing;
+use crate::webhooks::Settlement;
+use crate::webhooks::endpoints::Endpoints;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, GatewayId, GatewayRef, NodeRef};
 use proto::inspection::{ChannelState, Excerpt};
@@ -127,6 +130,10 @@ pub enum Input {
     Synced(Receipt),
     /// Whether the log cannot grow.
     DiskFull(bool),
+    /// Where webhooks go.
+    Endpoints(Arc<Endpoints>),
+    /// What has become of a webhook job.
+    Settle(Settlement),
     /// Time has passed.
     Tick,
 }
@@ -156,6 +163,7 @@ pub struct Shard {
     caches: Caches,
     presence: Presence,
     counting: Counting,
+    hooks: hooks::Hooks,
     /// The last positions of channels that have no state any more.
     tombstones: Tombstones,
     repair: Recent<ChannelKey>,
@@ -214,6 +222,7 @@ impl Shard {
             caches: Caches::default(),
             presence: Presence::default(),
             counting: Counting::default(),
+            hooks: hooks::Hooks::default(),
             tombstones: Tombstones::default(),
             repair: Recent::new(REPAIR_BYTES_MAX, REPAIR_AGE),
             gateways: HashMap::new(),
@@ -255,10 +264,13 @@ impl Shard {
             Input::Lost(node) => self.replication.leave_out(&node),
             Input::Synced(receipt) => self.synced(receipt),
             Input::DiskFull(is_full) => self.is_disk_full = is_full,
+            Input::Endpoints(endpoints) => self.set_endpoints(now, endpoints, decisions),
+            Input::Settle(settlement) => self.settle(now, settlement),
             Input::Tick => {
                 self.expire(now);
                 self.expire_members(now, decisions);
                 self.send_counts(now, decisions);
+                self.tick_hooks(now, decisions);
             }
         }
     }

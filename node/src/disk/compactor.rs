@@ -81,8 +81,12 @@ impl Compactor {
         {
             return Ok(());
         }
-        let first = self.log.with(Segments::rotate).await?;
-        if self.visit_all(Some(&self.log)).await.is_none() {
+        let rotate =
+            |segments: &mut Segments| segments.rotate().inspect(|_| segments.has_holes = false);
+        let first = self.log.with(rotate).await?;
+        if self.visit_all(Some(&self.log)).await.is_none()
+            || self.log.with(|it| Ok(it.has_holes)).await?
+        {
             return Ok(());
         }
         while let Some(oldest) = self.log.with(move |it| Ok(it.oldest_before(first))).await? {

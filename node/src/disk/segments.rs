@@ -35,6 +35,8 @@ pub(crate) struct Segments {
     /// The lengths of all segments before the last, by number.
     closed: BTreeMap<u64, u64>,
     last: Option<Last>,
+    /// Whether entries were left out since the last compaction began.
+    pub(super) has_holes: bool,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl Segments {
             folder: data.join("log"),
             closed: BTreeMap::new(),
             last: None,
+            has_holes: false,
         };
         let failed = |file: &Path, error: io::Error| Error::Log {
             file: file.display().to_string(),
@@ -236,12 +239,17 @@ impl Segments {
 
     pub(super) fn space(&self) -> io::Result<Space> {
         let Some(last) = &self.last else {
-            return Ok(Space { log: 0, free: 0 });
+            return Ok(Space {
+                log: 0,
+                free: 0,
+                has_holes: false,
+            });
         };
         let disk = statvfs(&self.folder)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         Ok(Space {
             log: self.bytes(),
+            has_holes: self.has_holes,
             free: free.saturating_add(last.reserved.saturating_sub(last.length)),
         })
     }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
+use proto::catalog::Change;
 use proto::id::{ClusterUuid, NodeRef};
 use proto::shard::ShardId;
 
@@ -52,6 +53,7 @@ impl Driver {
             // Otherwise the members of the single server would stay for a minute.
             let gone = Command::GatewaysGone(vec![origin.gateway()]);
             let _ = self.host.propose(consensus, gone).await;
+            self.bring_apps(consensus).await?;
             self.all_shards(&me).await?
         } else {
             let cluster = Arc::clone(&self.shown.snapshot.borrow().cluster);
@@ -64,6 +66,29 @@ impl Driver {
         self.host.start_again();
         self.register(consensus, [self.claims.clone(), more].concat())
             .await
+    }
+
+    /// Stores the apps of the single server in the cluster.
+    async fn bring_apps(&self, consensus: &Consensus) -> Result<(), Error> {
+        let agreed = || Arc::clone(&consensus.cluster().borrow().catalog);
+        for (id, entry) in Origin::catalog(&self.host.store)?.entries {
+            while agreed().entries.get(&id) != Some(&entry) {
+                let change = Change {
+                    version: agreed().version,
+                    id: id.clone(),
+                    entry: entry.clone(),
+                };
+                if self
+                    .host
+                    .propose(consensus, Command::App(Box::new(change)))
+                    .await
+                    .is_err()
+                {
+                    tokio::time::sleep(super::TICK).await;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Waits until the leader has assigned all shards, and claims them.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::random;
@@ -17,6 +18,10 @@ use crate::core::cluster::placement::{
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Founding};
 use crate::raft::{self, Consensus};
+
+/// How long a shard waits for a node that has only its webhook jobs on disk. Its channels are not
+/// served meanwhile.
+const JOBS_WAIT: Duration = Duration::from_secs(60);
 
 /// The leader's tasks.
 pub(super) struct Leader {
@@ -187,12 +192,17 @@ impl Leader {
                 })
                 .collect();
         }
-        if !config.namespaces.has_durable() {
+        let mut apps = cluster.catalog.entries.values();
+        let patience = if config.namespaces.has_durable() {
+            config.disk_wait
+        } else if apps.any(|app| app.webhooks.is_some() || app.declared.is_some()) {
+            config.disk_wait.min(JOBS_WAIT)
+        } else {
             return BTreeSet::new();
-        }
+        };
         let serves = |node: &NodeRef| self.host.monitor.silence(node).is_some();
         self.outages
-            .awaited(Timestamp::now(), config.disk_wait, (cluster, out), serves)
+            .awaited(Timestamp::now(), patience, (cluster, out), serves)
     }
 
     /// Declares gateways dead that a majority of the nodes has reported.

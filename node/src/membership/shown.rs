@@ -47,6 +47,7 @@ impl Shown {
             next.given_up = given_up;
         }
         if !is_same {
+            next.set_catalog(&cluster.catalog);
             next.agreed = agreed(&before, cluster);
             // Operators see only the events since the registration.
             if matches!(*self.phase.borrow(), Phase::Registered(_)) {

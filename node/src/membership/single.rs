@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use proto::catalog::Catalog;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::random;
@@ -18,6 +19,8 @@ use crate::saved::{self, Saved};
 
 /// The key of the [`Origin`] in the store.
 const ORIGIN: &str = "single-server";
+/// The key of its catalog of apps.
+const CATALOG: &str = "catalog";
 
 /// What a single server remembers about itself.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -35,7 +38,12 @@ impl Origin {
 
     /// A cluster has taken over the shards.
     pub(super) fn remove(store: &Store) -> Result<(), store::Error> {
-        store.remove(ORIGIN)
+        store.remove(ORIGIN)?;
+        store.remove(CATALOG)
+    }
+
+    pub(super) fn catalog(store: &Store) -> Result<Catalog, store::Error> {
+        Ok(store.get(CATALOG)?.unwrap_or_default())
     }
 
     pub(super) fn writer(self) -> Writer {
@@ -97,6 +105,14 @@ impl Single {
             store,
             origin,
         })
+    }
+
+    pub(super) fn catalog(&self) -> Result<Catalog, store::Error> {
+        Origin::catalog(&self.store)
+    }
+
+    pub(super) fn store_catalog(&self, catalog: &Catalog) -> Result<(), store::Error> {
+        self.store.put(CATALOG, catalog)
     }
 
     /// The seed of the shard map.

@@ -30,13 +30,17 @@ pub(super) struct Applied {
 
 impl Applied {
     /// The snapshot. The destinations of shards follow as a second value, which the previous
-    /// release ignores.
+    /// release ignores, and the catalog of apps as a third.
     pub(super) fn encode(&self) -> Vec<u8> {
         let expected = "our types always encode into memory";
         let mut bytes = rmp_serde::to_vec(self).expect(expected);
         let destinations = self.cluster.destinations();
-        if !destinations.is_empty() {
+        let catalog = &self.cluster.catalog;
+        if !destinations.is_empty() || catalog.version > 0 {
             rmp_serde::encode::write(&mut bytes, destinations).expect(expected);
+        }
+        if catalog.version > 0 {
+            rmp_serde::encode::write(&mut bytes, catalog).expect(expected);
         }
         bytes
     }
@@ -48,8 +52,11 @@ impl Applied {
     pub(super) fn decode(mut bytes: &[u8]) -> std::result::Result<Self, decode::Error> {
         let mut applied: Self = rmp_serde::from_read(&mut bytes)?;
         if !bytes.is_empty() {
-            let destinations = rmp_serde::from_slice(bytes)?;
+            let destinations = rmp_serde::from_read(&mut bytes)?;
             applied.cluster = applied.cluster.with_destinations(destinations);
+        }
+        if !bytes.is_empty() {
+            applied.cluster.catalog = rmp_serde::from_slice(bytes)?;
         }
         Ok(applied)
     }

@@ -7,6 +7,13 @@ use super::Replicator;
 impl Replicator {
     pub(super) fn write(&mut self) {
         let entries = self.replicas.take_unwritten();
+        if let Some(log) = self
+            .log
+            .as_ref()
+            .filter(|log| !log.is_awaited && !entries.is_empty())
+        {
+            return log.write(entries, || {});
+        }
         let numbers = entries
             .iter()
             .map(|entry| self.confirmations.write(entry.shard));

@@ -15,6 +15,8 @@ spec:
     - port: admin
       interval: {{ $.Values.metrics.interval }}
       authorization: { credentials: { name: {{ include "dunlin.tokens" $ }}, key: metrics-token } }
+      # The operator would replace the label `endpoint` of webhooks.
+      honorLabels: true
       # Rules and dashboards expect these names of jobs.
       relabelings: [{ targetLabel: job, replacement: dunlin-{{ . }} }]
 {{- end }}

@@ -17,10 +17,10 @@ const HEALS: Duration = Duration::from_secs(10);
 
 /// Gateways without the bus: since when, and until when.
 #[derive(Default)]
-struct Silences(Vec<(u8, Moment, Option<Moment>)>);
+pub(super) struct Silences(Vec<(u8, Moment, Option<Moment>)>);
 
 impl Silences {
-    fn see(&mut self, now: Moment, fact: &Fact) {
+    pub(super) fn see(&mut self, now: Moment, fact: &Fact) {
         let (Fact::Begins(fault) | Fact::Ends(fault)) = fact else {
             return;
         };
@@ -41,7 +41,7 @@ impl Silences {
         }
     }
 
-    fn hide(&self, now: Moment, gateway: u8) -> bool {
+    pub(super) fn hide(&self, now: Moment, gateway: u8) -> bool {
         self.0.iter().any(|(of, since, until)| {
             let end = until.unwrap_or(now);
             *of == gateway && end.since(*since) >= SILENT && now.since(end) <= HEALS

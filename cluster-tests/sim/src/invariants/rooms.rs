@@ -28,6 +28,8 @@ pub(super) struct Rooms {
     /// How often a gateway was declared gone.
     pub(super) gone: usize,
     at: BTreeMap<Connection, u8>,
+    /// Subscriptions of other channels, and whether they are acknowledged.
+    subscribers: BTreeMap<(Channel, Connection), bool>,
 }
 
 impl Rooms {
@@ -39,6 +41,28 @@ impl Rooms {
                 gateway,
             } => {
                 self.at.insert(connection, gateway);
+            }
+            Fact::Subscribed {
+                connection,
+                channel,
+                ..
+            } => {
+                self.subscribers.insert((channel, connection), false);
+            }
+            Fact::Attached {
+                connection,
+                channel,
+                ..
+            } => {
+                self.subscribers
+                    .entry((channel, connection))
+                    .and_modify(|it| *it = true);
+            }
+            Fact::Unsubscribed {
+                connection,
+                channel,
+            } => {
+                self.subscribers.remove(&(channel, connection));
             }
             Fact::Closed { connection } => self.close(connection),
             Fact::Ended {
@@ -122,6 +146,20 @@ impl Rooms {
         members.all(|((_, connection), _)| at(connection).is_some_and(&gateways))
     }
 
+    /// Whether any client wants a channel.
+    pub(super) fn is_occupied(&self, channel: Channel) -> bool {
+        self.users(channel) != 0 || self.subscribers.keys().any(|(of, _)| *of == channel)
+    }
+
+    /// Whether any client has an acknowledged subscription.
+    pub(super) fn is_surely_occupied(&self, channel: Channel) -> bool {
+        self.of(channel).any(|member| member.view.is_some())
+            || self
+                .subscribers
+                .iter()
+                .any(|((of, _), is_acknowledged)| *of == channel && *is_acknowledged)
+    }
+
     /// The users that are really present.
     pub(super) fn users(&self, channel: Channel) -> Users {
         let members = self.of(channel);
@@ -141,6 +179,7 @@ impl Rooms {
 
     fn close(&mut self, connection: Connection) {
         self.at.remove(&connection);
+        self.subscribers.retain(|(_, of), _| *of != connection);
         let of = self.members.keys().filter(|(_, of)| *of == connection);
         let channels: Vec<Channel> = of.map(|(channel, _)| *channel).collect();
         for channel in channels {

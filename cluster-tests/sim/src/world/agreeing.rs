@@ -470,6 +470,7 @@ impl World {
                 seed,
                 now,
                 followers_min: self.followers_min,
+                has_webhooks: self.has_webhooks,
                 checkpoint,
             },
             state,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use node_core::cluster::placement;
+use node_core::shard::hooks::DOUBT;
 use proto::id::GatewayRef;
 
 use super::{Event, HEALING, PROBING, Program, RUNNING, SAMPLE, SUBSCRIPTION, Slot, World};
@@ -171,6 +172,7 @@ impl World {
                 self.publish_to(channel, at);
             }
         }
-        self.schedule(self.now + PROBING, Event::Finish);
+        let last_webhooks = 2 * u32::from(self.has_webhooks) * DOUBT;
+        self.schedule(self.now + PROBING + last_webhooks, Event::Finish);
     }
 }

@@ -70,6 +70,17 @@ export function shardActions(state, number, owner) {
   return others.length > 0 && [action("Move", others), action("Pin", [owner, ...others])];
 }
 
+/** @param {Record<string, string>} filter */
+export const jobActions = (filter) =>
+  ["Retry", "Delete"].map((verb) =>
+    button({
+      verb,
+      object: filter.id ? "this job" : Object.keys(filter).length ? "these jobs" : "all jobs",
+      path: () => `/admin/jobs/${verb.toLowerCase()}`,
+      body: { filter },
+    }),
+  );
+
 /** @param {Action} action */
 const button = (action, text = `${action.verb} ${action.object}`) =>
   h("button", { onclick: () => open(action) }, `${text}…`);

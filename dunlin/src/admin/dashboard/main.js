@@ -8,14 +8,17 @@ import { channels } from "./screens/channels.js";
 import { events } from "./screens/events.js";
 import { find, users } from "./screens/find.js";
 import { help } from "./screens/help.js";
+import { jobs } from "./screens/jobs.js";
 import { overview } from "./screens/overview.js";
 import { dashboardOf, gateways, nodes } from "./screens/processes.js";
 import { shards } from "./screens/shards.js";
 import { Refused, hasToken, keepToken, session } from "./server.js";
 import { follow } from "./stream.js";
 
-const SCREENS = new Map(Object.entries({ overview, channels, events, shards, gateways, nodes, find, users, help }));
-const MENU = ["Overview", "Channels", "Events", "Shards", "Gateways", "Nodes"];
+const SCREENS = new Map(
+  Object.entries({ overview, channels, events, shards, gateways, nodes, jobs, find, users, help }),
+);
+const MENU = ["Overview", "Channels", "Events", "Shards", "Gateways", "Nodes", "Jobs"];
 const field = /** @type {HTMLInputElement} */ (part("#find"));
 
 /** @type {State | undefined} */

@@ -52,6 +52,10 @@ impl Edge {
                 }
             },
             Question::Busiest { node } => Some(node),
+            Question::Jobs { .. } => {
+                let why = "only nodes know jobs; ask the admin address of a node";
+                return effects.push(unavailable(ticket, why.into()));
+            }
             Question::Nodes
             | Question::Gateways
             | Question::Shards

@@ -197,6 +197,9 @@ impl<S: std::io::Write> Worker<S> {
         if !channel.channel.is_cache() {
             return;
         }
+        if kept.is_none() {
+            self.report_miss(client, channel);
+        }
         let Some(it) = self.clients.get(client) else {
             return;
         };

@@ -8,6 +8,7 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::time::{Timestamp, UnixTime};
+use proto::webhook::CACHE_MISS;
 
 use super::channels::index;
 use super::client::{Client, EventStream, NewClient, Opening, Session, Wire};
@@ -278,10 +279,45 @@ impl<S: io::Write> Worker<S> {
         self.effects.push(Effect::Publish(publisher, order));
     }
 
+    /// Reports an empty cache channel to its owner, for a webhook. One report stands for all
+    /// clients that subscribe within a second.
+    pub(super) fn report_miss(&mut self, client: usize, key: &ChannelKey) {
+        let session = self.clients.get(client).and_then(|it| it.session.as_ref());
+        let is_wanted = session.is_some_and(|it| it.connection.app().reports_cache_misses);
+        let Some(connection) = self.connection_id(client).filter(|_| is_wanted) else {
+            return;
+        };
+        let (second, reported) = &mut self.misses;
+        if std::mem::replace(second, self.now.0 / 1_000) != *second {
+            reported.clear();
+        }
+        if reported.insert(key.clone()) {
+            let event: Arc<str> = CACHE_MISS.into();
+            let publisher = Publisher {
+                worker: self.id,
+                index: index(client),
+                connection,
+                event: Arc::clone(&event),
+            };
+            let order = Order {
+                key: key.clone(),
+                event,
+                data: Arc::default(),
+                exclude: None,
+                accepted_at: UnixTime(0),
+                idempotency: None,
+                by: None,
+            };
+            self.effects.push(Effect::Publish(publisher, order));
+        }
+    }
+
     /// Informs a client that its event was not published, or that the outcome is unknown.
     pub(super) fn not_published(&mut self, publisher: &Publisher, code: ErrorCode) {
         let client = publisher.index.0 as usize;
-        if self.connection_id(client) == Some(publisher.connection) {
+        if self.connection_id(client) == Some(publisher.connection)
+            && &*publisher.event != CACHE_MISS
+        {
             let event = Arc::clone(&publisher.event);
             self.send(client, &Frame::NotPublished { event, code });
         }

@@ -20,6 +20,8 @@ pub struct Space {
     pub log: u64,
     /// What can still be written, including the reserve.
     pub free: u64,
+    /// Whether entries were left out because the disk was full.
+    pub has_holes: bool,
 }
 
 impl Space {
@@ -34,7 +36,7 @@ impl Space {
         } else {
             state + SLACK
         };
-        self.log > state + tolerated && state + MIB < self.free
+        (self.has_holes || self.log > state + tolerated) && state + MIB < self.free
     }
 }
 
@@ -47,7 +49,7 @@ pub struct Schedule {
 impl Schedule {
     /// Whether to measure now.
     pub fn is_due(&mut self, now: Timestamp, space: Space) -> bool {
-        let pause = if space.is_tight() {
+        let pause = if space.is_tight() || space.has_holes {
             MEASURE_TIGHT
         } else {
             MEASURE
@@ -71,6 +73,7 @@ mod tests {
         Space {
             log: log * MIB,
             free: free * MIB,
+            has_holes: false,
         }
     }
 

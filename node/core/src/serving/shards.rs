@@ -37,6 +37,8 @@ use crate::shard::effect::{Count, Decision, Effect, ToEgress, ToWorker};
 use crate::shard::replication::Leases;
 use crate::shard::{self, Shard, Tenure};
 use crate::sharing::FOLLOWERS_MIN;
+use crate::webhooks::Settlement;
+use crate::webhooks::endpoints::Endpoints;
 
 /// Most decisions that one shard holds for standbys and leases. Beyond it, requests
 /// are dropped, and gateways repeat them.
@@ -97,6 +99,10 @@ pub enum Input {
     Synced(Vec<Receipt>),
     /// Whether the log cannot grow.
     DiskFull(bool),
+    /// Where webhooks go.
+    Endpoints(Arc<Endpoints>),
+    /// What has become of webhook jobs.
+    Settle(Vec<Settlement>),
     /// Time has passed.
     Tick,
 }
@@ -175,6 +181,7 @@ pub struct Shards {
     /// The node stops, and serves nothing any more.
     rests: bool,
     uses_disk: bool,
+    endpoints: Arc<Endpoints>,
     is_disk_full: bool,
     /// Empty between inputs. Reused, so that decisions cost no allocation.
     decisions: Vec<Decision>,
@@ -210,6 +217,7 @@ impl Shards {
             followers_min: FOLLOWERS_MIN,
             rests: false,
             uses_disk: false,
+            endpoints: Arc::default(),
             is_disk_full: false,
             decisions: Vec::new(),
         }
@@ -277,6 +285,19 @@ impl Shards {
                 self.live_gateways = Arc::clone(&live);
                 let input = || shard::Input::LiveGateways(Arc::clone(&live));
                 self.all(now, input, effects);
+            }
+            Input::Endpoints(endpoints) => {
+                self.endpoints = Arc::clone(&endpoints);
+                self.all(
+                    now,
+                    || shard::Input::Endpoints(Arc::clone(&endpoints)),
+                    effects,
+                );
+            }
+            Input::Settle(settlements) => {
+                for it in settlements {
+                    self.one(now, it.shard, shard::Input::Settle(it), effects);
+                }
             }
             Input::UseDisk => self.use_disk(now, effects),
             Input::Synced(receipts) => self.synced(now, receipts, effects),
@@ -549,6 +570,14 @@ impl Shards {
         };
         shard.share_from(self.followers_min);
         shard.listen(now, Arc::clone(&self.live_gateways));
+        shard.handle(
+            now,
+            shard::Input::Endpoints(Arc::clone(&self.endpoints)),
+            &mut self.decisions,
+        );
+        if !self.decisions.is_empty() {
+            shard.gate(now, &self.leases, &mut self.decisions, effects);
+        }
         let known = self.without_members.values();
         let concerned = known.filter(|it| it.concerns(shard, id));
         let concerned: Vec<GatewayRef> = concerned.map(|it| it.gateway.clone()).collect();

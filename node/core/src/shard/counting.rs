@@ -9,13 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
+use proto::channel::{ChannelKey, ChannelKind};
 use proto::id::{GatewayId, GatewayRef};
 use proto::message::{Reply, Subscribers};
 use proto::time::{Timers, Timestamp};
 
 use super::Shard;
 use super::effect::Decision;
+use crate::webhooks::What;
 
 /// The shortest time between two counts of a channel.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -39,6 +40,8 @@ struct Counted {
     /// The gateways that want the count.
     gateways: BTreeSet<GatewayId>,
     last: Option<Sent>,
+    /// The count of the last webhook.
+    told: u32,
     /// When the count is checked next.
     due: Option<Timestamp>,
 }
@@ -114,6 +117,7 @@ impl Shard {
                 continue;
             }
             if count == 0 {
+                self.tell_count(now, &key, 0, decisions);
                 self.counting.channels.remove(&key);
                 continue;
             }
@@ -135,9 +139,24 @@ impl Shard {
             counted.last = Some(Sent { count, at, repeats });
             let gateways = counted.gateways.clone();
             self.send_count(&key, count, &gateways, decisions);
+            self.tell_count(now, &key, count, decisions);
             if repeats < REPEATS {
                 self.plan(now + AGAIN, key);
             }
+        }
+    }
+
+    fn tell_count(
+        &mut self,
+        now: Timestamp,
+        key: &ChannelKey,
+        count: u32,
+        decisions: &mut Vec<Decision>,
+    ) {
+        let counted = self.counting.channels.get_mut(key);
+        let is_new = counted.is_some_and(|it| std::mem::replace(&mut it.told, count) != count);
+        if is_new && key.channel.kind() != ChannelKind::Presence {
+            self.tell(now, key, What::Count(count), decisions);
         }
     }
 

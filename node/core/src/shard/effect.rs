@@ -20,6 +20,7 @@ use proto::shard::{Fence, ShardId};
 use super::interest::Recipients;
 use super::record::Changes;
 use crate::disk;
+use crate::webhooks::Offer;
 
 /// What a shard wants to be done, in this order.
 #[derive(Debug, Clone, PartialEq)]
@@ -51,6 +52,8 @@ pub enum Decision {
         /// Whether one process is enough.
         may_be_alone: bool,
     },
+    /// Deliver a webhook.
+    Offer(Offer),
     /// Count something.
     Count(Count),
 }
@@ -137,6 +140,8 @@ pub enum ToReplicator {
 /// What the worker of a shard has to note.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ToWorker {
+    /// Give a job to the dispatcher of webhooks.
+    Offer(Offer),
     /// Append an entry to the log, and return the receipt when it is on disk.
     Write(disk::Entry, disk::Receipt),
     /// The node serves a shard from now on.
@@ -209,6 +214,7 @@ impl Decision {
                 acknowledge(&mut reply, copies, may_be_alone);
                 Effect::Egress(ToEgress::Reply { to, reply })
             }
+            Self::Offer(offer) => Effect::Worker(ToWorker::Offer(offer)),
             Self::Count(count) => Effect::Count(count),
         }
     }

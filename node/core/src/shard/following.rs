@@ -157,6 +157,7 @@ impl Shard {
         self.interest -= ended.len();
         for key in &ended {
             self.uncount(now, key, gateway);
+            self.doubt(now, key);
         }
         for key in unwanted {
             self.set_check(now, &key);
@@ -236,10 +237,12 @@ impl Shard {
         let verdict = match change {
             Change::Began => {
                 self.interest += 1;
+                self.occupy(now, key, decisions);
                 self.gateway(from).check.insert(key)
             }
             Change::Ended => {
                 self.interest -= 1;
+                self.vacate_if_empty(now, key, decisions);
                 self.gateway(from).check.remove(key)
             }
             Change::Same | Change::Stale => Verdict::Nothing,

@@ -70,6 +70,11 @@ impl InterestCheck {
     }
 
     /// Ends a difference if the owner now knows what the last beat reported.
+    /// Whether the owner knows that it lacks joins or leaves of the gateway.
+    pub fn is_restating(&self) -> bool {
+        matches!(self.stage, Stage::Restating(_))
+    }
+
     fn compare(&mut self) -> Verdict {
         match self.stage {
             Stage::Doubted(reported) | Stage::Restating(reported) if reported == self.known => {

@@ -399,7 +399,7 @@ impl Shard {
     }
 
     /// Since when this owner has received every report about members.
-    fn listens_since(&self) -> Option<Timestamp> {
+    pub(super) fn listens_since(&self) -> Option<Timestamp> {
         let hears_since = self.presence.live_gateways.hears_since?;
         Some(hears_since.max(self.presence.began?))
     }
@@ -477,6 +477,7 @@ impl Shard {
             mark: Some(Box::new(Mark::Change(change.clone()))),
         })?;
         self.apply_change(key, &change, from);
+        self.tell_change(now, key, &change, decisions);
         self.set_check(now, key);
         Ok(appended)
     }

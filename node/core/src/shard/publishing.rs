@@ -11,12 +11,14 @@ use proto::position::{Epoch, Offset, Position};
 use proto::presence::Mark;
 use proto::publication::Publication;
 use proto::time::Timestamp;
+use proto::webhook::CACHE_MISS;
 
 use super::effect::{Count, Decision};
 use super::idempotency;
 use super::publish_table::{Admission, PublishTable};
 use super::record::{Performed, Record};
 use super::{Shard, Tenure};
+use crate::webhooks::What;
 
 /// What a request has changed, for the standbys.
 pub(super) enum Done {
@@ -164,6 +166,10 @@ impl Shard {
         decisions: &mut Vec<Decision>,
     ) -> PublishResult {
         let key = publish.key.clone();
+        if &*publish.event == CACHE_MISS {
+            self.tell_miss(now, &key, decisions);
+            return Ok(Published::Skipped);
+        }
         if standby == Standby::Require && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
         }
@@ -180,6 +186,9 @@ impl Shard {
             mark: publish.by.map(|user| Box::new(Mark::By(user))),
         })?;
         self.set_check(now, &key);
+        if publication.exclude.is_some() && publication.event.starts_with("client-") {
+            self.tell(now, &key, What::Client(Arc::clone(&publication)), decisions);
+        }
         *done = match standby {
             Standby::None => Some(Done::Alone(idempotency)),
             _ => self.replication.is_recorded().then_some(Done::Replicated {

@@ -23,6 +23,8 @@ use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
 use serde::{Deserialize, Serialize};
 
+use super::hooks::outbox::HookRecord;
+
 /// What has changed in one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Changes {
@@ -123,6 +125,8 @@ pub enum Record {
     /// The sender is the new owner. If the standby has exactly this, it keeps its copy and
     /// need not receive the state again.
     Attach(Held),
+    /// A change of the webhook jobs.
+    Hook(HookRecord),
 }
 
 /// How many records a standby has.
@@ -273,6 +277,7 @@ impl Record {
                     let results = begin.tables.iter().map(|(_, _, results)| results.len());
                     results.map(|results| FIXED + 32 * results).sum()
                 }
+                Self::Hook(record) => record.bytes(),
                 Self::Keys(keys) => keys.len() * 64,
                 Self::Tombstones(stones) => stones.len() * 32,
                 Self::Channel(piece) => piece.bytes(),

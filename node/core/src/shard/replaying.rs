@@ -109,6 +109,7 @@ impl Shard {
                 .map(|piece| Record::Keys(piece.to_vec())),
         );
         head.extend(self.stones(now, goes));
+        head.extend(self.hooks.outbox.pieces(now).map(Record::Hook));
         head
     }
 
@@ -127,6 +128,7 @@ impl Shard {
     pub fn replay(&mut self, now: Timestamp, record: Record) {
         match record {
             Record::Begin(begin) => self.begin(begin),
+            Record::Hook(record) => self.hooks.outbox.apply(now, &record),
             Record::Keys(keys) => {
                 for piece in &keys {
                     self.keys.restore(now, piece);

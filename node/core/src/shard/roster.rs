@@ -55,6 +55,11 @@ pub enum Admission {
 }
 
 impl Roster {
+    /// The ids of the users, in order.
+    pub fn user_ids(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.users.keys()
+    }
+
     /// Decides on a member that a gateway states. The limit of users is `users_max`, but at
     /// most [`USERS_MAX`].
     pub fn admit(

@@ -271,7 +271,7 @@ impl Host {
                 return self.decide(&consensus, command).await;
             }
             // For the node itself, or for another one at the request of an operator.
-            Command::Drain(_) | Command::Remove(_) => {
+            Command::Drain(_) | Command::Remove(_) | Command::App(_) => {
                 return self.decide(&consensus, command).await;
             }
             // Likewise. All other assignments are up to the leader.

@@ -107,7 +107,7 @@ pub fn verify_channel(
         return Err(Error::WrongKey);
     }
     let text = channel_text(connection, channel, channel_data);
-    verify(&app.secret, text, signature)
+    verify(app, text, signature)
 }
 
 /// Checks a client's `auth` for a sign-in with this `user_data`.
@@ -121,7 +121,7 @@ pub fn verify_user(
     if key != &*app.key {
         return Err(Error::WrongKey);
     }
-    verify(&app.secret, user_text(connection, user_data), signature)
+    verify(app, user_text(connection, user_data), signature)
 }
 
 /// The signature for a sign-in, as the app's backend computes it: the `auth` of the client without
@@ -202,7 +202,7 @@ pub fn verify_request(app: &App, request: Request<'_>, now: UnixTime) -> Result<
     let timestamp: u64 = get("auth_timestamp")?
         .parse()
         .map_err(|_| Error::Missing("auth_timestamp"))?;
-    verify(&app.secret, request_text(request, &parameters), signature)?;
+    verify(app, request_text(request, &parameters), signature)?;
     // Last, so that only clients with the secret can read this server's clock.
     let off_secs = timestamp.abs_diff(now.secs());
     if off_secs > TIMESTAMP_TOLERANCE_SECS {
@@ -257,11 +257,13 @@ fn sign(secret: &Secret, text: &str) -> String {
     hex::encode(mac.finalize().into_bytes())
 }
 
-fn verify(secret: &Secret, text: String, signature: &str) -> Result<(), Error> {
-    let mac = keyed(secret).chain_update(&text);
+fn verify(app: &App, text: String, signature: &str) -> Result<(), Error> {
+    let mut macs = app
+        .secrets()
+        .map(|secret| keyed(secret).chain_update(&text));
     match hex::decode(signature) {
-        Ok(signature) if mac.verify_slice(&signature).is_ok() => Ok(()),
-        _ => Err(Error::WrongSignature { of: text }),
+        Ok(signature) if macs.any(|mac| mac.verify_slice(&signature).is_ok()) => Ok(()),
+        _ => Err(Error::WrongSignature { of: text.clone() }),
     }
 }
 

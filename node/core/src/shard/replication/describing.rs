@@ -68,7 +68,7 @@ impl Replication {
         if self
             .disk
             .as_ref()
-            .is_some_and(|disk| disk.synced < disk.written)
+            .is_some_and(|disk| disk.synced < disk.required())
         {
             return Some("the disk".into());
         }

@@ -16,11 +16,20 @@ use crate::shard::record::Record;
 pub(super) struct Disk {
     namespaces: Arc<Namespaces>,
     unwritten: Vec<Arc<Record>>,
-    pub(super) written: u64,
+    written: u64,
     pub(super) synced: u64,
 }
 
 impl Disk {
+    /// The entry for which a new decision waits.
+    pub(super) fn required(&self) -> u64 {
+        if self.namespaces.has_durable() {
+            self.written
+        } else {
+            0
+        }
+    }
+
     pub(super) fn push(&mut self, record: &Arc<Record>) {
         self.unwritten
             .extend(durable_part(record, &self.namespaces));

@@ -8,6 +8,7 @@ use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
+use super::disk::Disk;
 use super::standby::{Peer, Stage};
 use super::{Leases, Replication};
 use crate::cluster::agreed::Standbys;
@@ -36,10 +37,7 @@ impl Replication {
         if let Some(disk) = &mut self.disk {
             disk.write((shard, fence), effects);
         }
-        let required = (
-            self.required,
-            self.disk.as_ref().map_or(0, |disk| disk.written),
-        );
+        let required = (self.required, self.disk.as_ref().map_or(0, Disk::required));
         if self.held.is_empty() {
             self.moved_at = Some(now);
         }

@@ -1,0 +1,130 @@
+use super::*;
+
+fn of_text(server: Server, text: &str) -> Result<Import, String> {
+    server.import(
+        &Value::Null,
+        &variables::read(text, &[("OUTER".into(), "1e5".into())].into()),
+    )
+}
+
+#[test]
+fn variables_are_found_in_all_kinds_of_files() {
+    for text in [
+        "A_B=1e5",
+        "export A_B='1e5' # it's fine",
+        "  A_B:   \"1e5\"\r\n",
+        "  - \"A_B=1e5\"",
+        "ENV A_B=1e5\t# comment",
+        "  -e A_B=\"${OUTER}\" \\",
+        "Environment=\"A_B=1e5\"",
+        "- name: A_B\n  value: '1e5'",
+        "A_B = ${UNSET:-1e5}\n# A_B=other",
+    ] {
+        let outer = [("OUTER".into(), "1e5".into())].into();
+        assert_eq!(
+            variables::read(text, &outer),
+            [("A_B".into(), "1e5".into())].into(),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn the_variables_of_soketi() {
+    let import = of_text(Server::Soketi, r#"
+        PUSHER_APP_KEY: overruled
+        SOKETI_DEFAULT_APP_ID: 007
+        SOKETI_DEFAULT_APP_KEY: k
+        SOKETI_DEFAULT_APP_SECRET: ${OUTER}
+        SOKETI_DEFAULT_APP_MAX_CONNS: -1
+        SOKETI_DEFAULT_APP_MAX_CONNECTIONS: 5
+        SOKETI_DEFAULT_APP_USER_AUTHENTICATION: 1
+        SOKETI_DEFAULT_APP_WEBHOOKS: '[{"url":"http://api/h","event_types":["channel_vacated"],"filter":{"channel_name_starts_with":"p"}},{"lambda_function":"f"}]'
+        SOKETI_EVENT_MAX_SIZE_IN_KB: 1000
+        SOKETI_SHUTDOWN_GRACE_PERIOD: 2500
+        SOKETI_METRIC_ENABLED: 1
+        PORT: 80"#).unwrap();
+    let webhook = json!({ "url": "http://api/h", "events": ["channel_vacated"], "channel_prefix": "p", "batch_events_max": 1, "batch_ms": 50, "timeout_s": 10 });
+    let app = json!({
+        "id": "007", "key": "k", "secret": "1e5", "client_events": false, "client_events_per_s": 0,
+        "connections_max": 0, "connections_scope": "cluster", "payload_bytes_max": 409_600,
+        "user_authentication_timeout_s": 30, "webhooks": [webhook],
+    });
+    assert_eq!(
+        json!(import.config),
+        json!({ "listen": "0.0.0.0:6001", "drain_window_s": 3, "apps": [app] })
+    );
+    assert_eq!(
+        import.notes["SOKETI_EVENT_MAX_SIZE_IN_KB"].0,
+        Verdict::Different
+    );
+    assert_eq!(
+        import.notes["SOKETI_DEFAULT_APP_WEBHOOKS[1]"].0,
+        Verdict::NotSupported
+    );
+    assert!(
+        import.notes["SOKETI_METRIC_ENABLED"]
+            .1
+            .ends_with("did you mean SOKETI_METRICS_ENABLED?")
+    );
+    assert!(!import.notes.contains_key("PORT"));
+}
+
+#[test]
+fn a_database_of_soketi_becomes_a_url() {
+    let file = json!({ "appManager.driver": "postgres", "database": { "postgres": { "host": "db", "password": "p@ss/%41" } } });
+    let import = Server::Soketi.import(&file, &BTreeMap::new()).unwrap();
+    assert_eq!(
+        import.config["apps_database"],
+        "postgres://postgres:p%40ss%2F%2541@db:5432/main"
+    );
+}
+
+#[test]
+fn the_policy_of_sockudo_takes_precedence() {
+    let app = json!({ "id": 1, "key": "k", "secret": "s", "max_connections": "5", "policy": { "limits": { "max_connections": 9 } } });
+    let file = json!({ "ssl": { "enabled": false, "cert_path": "c" }, "app_manager": { "array": { "apps": [app] } } });
+    let config = json!(
+        Server::Sockudo
+            .import(&file, &[("PORT".into(), "7".into())].into())
+            .unwrap()
+            .config
+    );
+    assert_eq!(config["apps"][0]["connections_max"], 9);
+    assert_eq!(
+        json!([
+            config["listen"],
+            config["metrics_names"],
+            config["tls_cert"]
+        ]),
+        json!(["0.0.0.0:7", ["sockudo"], null])
+    );
+}
+
+#[test]
+fn reverb_listens_on_its_own_port_and_allows_whispers() {
+    let config = of_text(
+        Server::Reverb,
+        "REVERB_APP_ID=1\nREVERB_APP_KEY=k\nREVERB_APP_SECRET=s\nREVERB_PORT=443",
+    )
+    .unwrap()
+    .config;
+    assert_eq!(
+        json!([config["listen"], config["apps"][0]["client_events"]]),
+        json!(["0.0.0.0:8080", true])
+    );
+}
+
+#[test]
+fn no_default_replaces_a_missing_or_invalid_value() {
+    for (text, error) in [
+        ("SOKETI_DEFAULT_APP_KEY=k", "has no secret"),
+        ("SOKETI_DEFAULT_APP_SECRET=${UNSET}", "is not set"),
+        ("SOKETI_DEFAULT_APP_MAX_CONNS=many", "expected a number"),
+    ] {
+        assert!(
+            of_text(Server::Soketi, text).unwrap_err().contains(error),
+            "{text}"
+        );
+    }
+}

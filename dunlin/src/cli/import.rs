@@ -1,0 +1,90 @@
+//! `dunlin import`: prints a configuration for the settings of Soketi, Sockudo or Reverb.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use admin_core::import::{Server, variables};
+use clap::{Args, ValueEnum};
+use serde_json::Value;
+
+use super::apps::parse;
+use super::inspect::print;
+use super::table::Table;
+use crate::config::file::read_text;
+use crate::config::{environment, foreign, values};
+use crate::exit::{Exit, Failure};
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The server that Dunlin replaces.
+    #[arg(ignore_case = true)]
+    server: Old,
+    /// Its configuration (JSON, TOML), or files that set its variables: .env, docker-compose.yml, a
+    /// Dockerfile. Later files take precedence, and can refer to variables of earlier ones.
+    #[arg(required_unless_present = "env", value_name = "FILE", value_parser = values::path())]
+    files: Vec<PathBuf>,
+    /// Import the variables of this environment. They take precedence over files.
+    #[arg(long)]
+    env: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Old {
+    Soketi,
+    Sockudo,
+    Reverb,
+}
+
+pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+    let server = match options.server {
+        Old::Soketi => Server::Soketi,
+        Old::Sockudo => Server::Sockudo,
+        Old::Reverb => Server::Reverb,
+    };
+    let invalid = |why: String| Exit::Config.because(why);
+    let (file, variables) = options.read().map_err(invalid)?;
+    let import = server.import(&file, &variables).map_err(invalid)?;
+    if import.notes.is_empty() {
+        return Err(invalid(format!("no settings of {server:?} were found")));
+    }
+    let mut notes: Vec<_> = import.notes.iter().collect();
+    notes.sort_by_key(|(_, (verdict, _))| *verdict);
+    let mut table = Table::new(&["setting", "result", "in dunlin"]);
+    for (name, (verdict, why)) in notes {
+        table.row([name, &verdict.as_str(), why]);
+    }
+    eprintln!("{table}");
+    print(&foreign::to_file(&import).map_err(invalid)?.0)
+}
+
+impl Options {
+    fn read(&self) -> Result<(Value, BTreeMap<String, String>), String> {
+        let (mut document, mut found, mut known) =
+            (serde_json::Map::new(), BTreeMap::new(), environment::all());
+        for path in &self.files {
+            let named = |why: String| format!("{}: {why}", path.display());
+            let text = read_text(path).map_err(named)?;
+            let start = text.trim_start();
+            if start.starts_with("<?php") {
+                let command = r#"php artisan tinker --execute 'echo json_encode(config("reverb"));' > reverb.json"#;
+                return Err(named(format!(
+                    "PHP is not run; import .env, or the result of: {command}"
+                )));
+            }
+            if start.starts_with('{')
+                || path
+                    .extension()
+                    .is_some_and(|it| it.eq_ignore_ascii_case("toml"))
+            {
+                document.extend(
+                    parse(&variables::expand(&text, |name| known.get(name))).map_err(named)?,
+                );
+            } else {
+                found.extend(variables::read(&text, &known));
+                known.extend(found.clone());
+            }
+        }
+        found.extend(self.env.then(environment::all).unwrap_or_default());
+        Ok((document.into(), found))
+    }
+}

@@ -1,0 +1,197 @@
+//! The jobs of all shards that a node owns, in one queue per endpoint. No queue waits for
+//! another.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::id::AppId;
+use proto::shard::{Fence, ShardId};
+use proto::time::Timestamp;
+use proto::webhook::{EndpointInfo, JobAction, JobFilter, Jobs, Response};
+
+use super::endpoints::{Endpoints, Target};
+use super::queue::{self, Queue};
+use super::{EndpointId, Event, Offer, Settlement};
+
+/// Most bytes of jobs that wait in all queues.
+const BYTES_MAX: usize = 4 * queue::BYTES_MAX;
+
+/// What happens to a dispatcher.
+#[derive(Debug)]
+pub enum Input {
+    /// The apps have other endpoints.
+    Endpoints(Arc<Endpoints>),
+    /// A shard has a job.
+    Offer(Offer),
+    /// The node no longer serves a shard under the fence of its jobs.
+    Stopped(ShardId),
+    /// A request has ended.
+    Ended(Request, Result<(), Response>),
+}
+
+/// What is to be done.
+#[derive(Debug)]
+pub enum Effect {
+    /// Send a request, and report its end.
+    Send(Request),
+    /// Tell a shard what has become of a job.
+    Settle(Settlement),
+    /// Count a job that will not be delivered.
+    Lost {
+        app: AppId,
+        endpoint: String,
+        loss: Loss,
+    },
+}
+
+/// Why a job is not delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// `retry_for_s` has passed.
+    Expired,
+    /// The endpoint keeps refusing it while it accepts others.
+    Refused,
+    /// The endpoint was removed.
+    Removed,
+    /// The queue was full. The job is not kept.
+    Overflow,
+}
+
+impl Loss {
+    pub const ALL: [Self; 4] = [Self::Expired, Self::Refused, Self::Removed, Self::Overflow];
+
+    /// As metrics name it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Expired => "expired",
+            Self::Refused => "refused",
+            Self::Removed => "removed",
+            Self::Overflow => "overflow",
+        }
+    }
+}
+
+/// One attempt to deliver some events.
+#[derive(Debug)]
+pub struct Request {
+    pub(super) number: u64,
+    pub target: Arc<Target>,
+    /// Which of the target's secrets signs.
+    pub secret: usize,
+    pub events: Vec<Arc<Event>>,
+    /// The time of the oldest event.
+    pub since: Timestamp,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub struct Dispatcher {
+    endpoints: Arc<Endpoints>,
+    queues: BTreeMap<EndpointId, Queue>,
+    /// The fence of the jobs of each shard.
+    fences: BTreeMap<ShardId, Fence>,
+}
+
+impl Dispatcher {
+    /// Applies one input.
+    pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
+        match input {
+            Input::Endpoints(endpoints) if Arc::ptr_eq(&endpoints, &self.endpoints) => {}
+            Input::Endpoints(endpoints) => {
+                let mut targets = BTreeMap::new();
+                for target in endpoints.all() {
+                    self.queue(target.id, &target.app);
+                    targets.insert(target.id, Arc::clone(target));
+                }
+                for (id, queue) in &mut self.queues {
+                    queue.retarget(now, targets.remove(id), effects);
+                }
+                self.endpoints = endpoints;
+            }
+            Input::Offer(offer) => {
+                // A shard that begins again under another fence offers all its jobs again.
+                if self
+                    .fences
+                    .insert(offer.shard, offer.fence)
+                    .is_some_and(|it| it != offer.fence)
+                {
+                    self.handle(now, Input::Stopped(offer.shard), effects);
+                }
+                let queue = self.queue(offer.job.endpoint, &offer.job.event.key.app);
+                queue.push(now, offer, effects);
+                while queue.bytes > queue::BYTES_MAX {
+                    queue.shed(effects);
+                }
+            }
+            Input::Stopped(shard) => self
+                .queues
+                .values_mut()
+                .for_each(|queue| queue.forget(shard)),
+            Input::Ended(request, result) => {
+                if let Some(queue) = self.queues.get_mut(&request.target.id) {
+                    queue.ended(now, &request, result, effects);
+                }
+            }
+        }
+    }
+
+    /// Begins the requests that are due. To be called only while the node has its lease.
+    pub fn send(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        self.queues.retain(|_, queue| !queue.is_unused());
+        while self.queues.values().map(|queue| queue.bytes).sum::<usize>() > BYTES_MAX
+            && let Some(largest) = self.queues.values_mut().max_by_key(|queue| queue.bytes)
+        {
+            largest.shed(effects);
+        }
+        for queue in self.queues.values_mut() {
+            effects.extend(std::iter::from_fn(|| queue.request(now)).map(Effect::Send));
+        }
+    }
+
+    /// When [`Self::send`] has something to do.
+    pub fn due(&self) -> Option<Timestamp> {
+        self.queues.values().filter_map(Queue::due).min()
+    }
+
+    /// Does what an operator asks for. Returns the jobs as they were before.
+    pub fn operate(
+        &mut self,
+        now: Timestamp,
+        action: JobAction,
+        filter: &JobFilter,
+        effects: &mut Vec<Effect>,
+    ) -> Jobs {
+        let (mut jobs, mut revived) = (Jobs::default(), Vec::new());
+        for queue in self.queues.values_mut() {
+            jobs.merge(queue.list(now, filter));
+            match action {
+                JobAction::List => {}
+                JobAction::Delete => queue.delete(filter, effects),
+                JobAction::Retry => {
+                    revived.extend(queue.retry(now, filter, &self.endpoints, effects))
+                }
+            }
+        }
+        for offer in revived {
+            self.handle(now, Input::Offer(offer), effects);
+        }
+        jobs
+    }
+
+    /// The endpoints, each with the age of its oldest job that waits.
+    pub fn describe(&self, now: Timestamp) -> impl Iterator<Item = (EndpointInfo, Duration)> {
+        self.queues.values().map(move |queue| {
+            (
+                queue.describe(now),
+                now.since(queue.oldest().unwrap_or(now)),
+            )
+        })
+    }
+
+    fn queue(&mut self, id: EndpointId, app: &AppId) -> &mut Queue {
+        self.queues
+            .entry(id)
+            .or_insert_with(|| Queue::new(app.clone()))
+    }
+}

@@ -1,0 +1,90 @@
+//! The endpoints of all apps, and which events each one wants.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proto::catalog::Catalog;
+use proto::channel::{ChannelKey, ChannelKind};
+use proto::id::AppId;
+use proto::webhook::{Endpoint, Hidden, Kind};
+use regex::Regex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::EndpointId;
+
+/// An endpoint with the credentials of its app.
+#[derive(Debug)]
+pub struct Target {
+    pub id: EndpointId,
+    pub app: AppId,
+    pub key: Arc<str>,
+    /// At least one.
+    pub secrets: Vec<Hidden>,
+    pub endpoint: Endpoint,
+    pattern: Option<Regex>,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub struct Endpoints(BTreeMap<AppId, Vec<Arc<Target>>>);
+
+/// Compiles a `channel_pattern`. `None`: it matches all channels.
+///
+/// # Errors
+/// What is wrong with the pattern.
+pub fn pattern(text: &str) -> Result<Option<Regex>, regex::Error> {
+    (!text.is_empty()).then(|| Regex::new(text)).transpose()
+}
+
+impl Endpoints {
+    /// The endpoints of a catalog. Its entries were checked before they were stored.
+    pub fn of(catalog: &Catalog) -> Self {
+        let apps = catalog.entries.iter().filter_map(|(app, entry)| {
+            let webhooks = entry.declared.as_ref().or(entry.webhooks.as_ref())?;
+            let targets = webhooks.endpoints.iter().filter_map(|endpoint| {
+                Some(Arc::new(Target {
+                    id: xxh3_64(format!("{app} {}", endpoint.name).as_bytes()),
+                    app: app.clone(),
+                    key: Arc::clone(&webhooks.key),
+                    secrets: Some(webhooks.secrets.clone()).filter(|all| !all.is_empty())?,
+                    pattern: pattern(&endpoint.channel_pattern).ok()?,
+                    endpoint: endpoint.clone(),
+                }))
+            });
+            Some((app.clone(), targets.collect()))
+        });
+        Self(apps.collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all().next().is_none()
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Target>> {
+        self.0.values().flatten()
+    }
+
+    /// The endpoints that want any of these events of a channel.
+    pub fn wanting<'a>(
+        &'a self,
+        key: &'a ChannelKey,
+        kinds: &'a [Kind],
+    ) -> impl Iterator<Item = EndpointId> {
+        let of_app = self
+            .0
+            .get(&key.app)
+            .filter(|_| key.channel.kind() != ChannelKind::User);
+        let wants = |target: &&Arc<Target>| {
+            let (endpoint, name) = (&target.endpoint, key.channel.as_str());
+            kinds.iter().any(|kind| endpoint.events.contains(kind))
+                && name.starts_with(&endpoint.channel_prefix)
+                && name.ends_with(&endpoint.channel_suffix)
+                && target.pattern.as_ref().is_none_or(|it| it.is_match(name))
+        };
+        of_app
+            .into_iter()
+            .flatten()
+            .filter(wants)
+            .map(|target| target.id)
+    }
+}

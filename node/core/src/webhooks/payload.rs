@@ -1,0 +1,59 @@
+//! The body and the signature of a webhook, as Pusher defines them.
+
+use std::sync::Arc;
+
+use hmac::{Hmac, KeyInit, Mac};
+use proto::app::Secret;
+use proto::time::UnixTime;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+use sha2::Sha256;
+
+use super::{Event, What};
+
+struct Json<'a>(&'a Event);
+
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Event { key, what } = self.0;
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("name", &what.kind())?;
+        map.serialize_entry("channel", key.channel.as_str())?;
+        match what {
+            What::Occupied | What::Vacated | What::CacheMiss => {}
+            What::Added(user) | What::Removed(user) => map.serialize_entry("user_id", user)?,
+            What::Count(count) => map.serialize_entry("subscription_count", count)?,
+            What::Client(publication) => {
+                map.serialize_entry("event", &publication.event)?;
+                map.serialize_entry("data", &publication.data)?;
+                map.serialize_entry("socket_id", &publication.exclude.map(|id| id.to_string()))?;
+                if let Some(user) = publication.by() {
+                    map.serialize_entry("user_id", user)?;
+                }
+            }
+        }
+        map.end()
+    }
+}
+
+/// One event.
+pub fn event(event: &Event) -> String {
+    serde_json::to_string(&Json(event)).expect("our types always encode into memory")
+}
+
+/// The body of a request. Each attempt has a new time, because Pusher's SDK for Python refuses
+/// one that is older than five minutes.
+pub fn body(now: UnixTime, events: &[Arc<Event>]) -> String {
+    let events: Vec<Json<'_>> = events.iter().map(|event| Json(event)).collect();
+    let events = serde_json::to_string(&events).expect("our types always encode into memory");
+    format!(r#"{{"time_ms":{},"events":{events}}}"#, now.0 / 1_000)
+}
+
+/// The value of `X-Pusher-Signature`.
+pub fn signature(secret: &Secret, body: &str) -> String {
+    let mac = Hmac::<Sha256>::new_from_slice(secret.expose().as_bytes());
+    let mac = mac
+        .expect("HMAC takes keys of any length")
+        .chain_update(body);
+    hex::encode(mac.finalize().into_bytes())
+}

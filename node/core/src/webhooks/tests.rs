@@ -1,0 +1,320 @@
+use std::collections::BTreeMap;
+
+use proto::app::Secret;
+use proto::catalog::{Catalog, Entry};
+use proto::position::Offset;
+use proto::presence::Mark;
+use proto::time::UnixTime;
+use proto::webhook::{Endpoint, JobAction, JobFilter, JobState, Jobs, Webhooks};
+
+use super::dispatcher::{Dispatcher, Effect, Input, Loss, Request};
+use super::endpoints::Endpoints;
+use super::*;
+use crate::shard::hooks::outbox::HookRecord;
+use crate::shard::record::Record;
+
+fn event(channel: &str, what: What) -> Arc<Event> {
+    let key = ChannelKey {
+        app: "a".parse().unwrap(),
+        channel: channel.parse().unwrap(),
+    };
+    Arc::new(Event { key, what })
+}
+
+fn client(event: &str, data: &str, user: Option<&str>) -> What {
+    What::Client(Arc::new(Publication {
+        offset: Offset(1),
+        event: event.into(),
+        data: data.into(),
+        exclude: Some("123.456".parse().unwrap()),
+        accepted_at: UnixTime(0),
+        mark: user.map(|user| Box::new(Mark::By(user.into()))),
+    }))
+}
+
+fn catalog(names: &[&str]) -> Catalog {
+    let endpoint = |name: &&str| Endpoint {
+        name: (*name).into(),
+        url: "u".into(),
+        headers: BTreeMap::new(),
+        events: vec![Kind::SubscriptionCount],
+        channel_prefix: String::new(),
+        channel_suffix: String::new(),
+        channel_pattern: String::new(),
+        batch_events_max: 20,
+        batch_ms: 50,
+        timeout_s: 4,
+        retry_for_s: 3_600,
+    };
+    let webhooks = Webhooks {
+        key: "k".into(),
+        secrets: vec!["old".into(), "new".into()],
+        endpoints: names.iter().map(endpoint).collect(),
+    };
+    let entry = Entry {
+        webhooks: Some(webhooks),
+        ..Entry::default()
+    };
+    Catalog {
+        version: 1,
+        entries: [("a".parse().unwrap(), entry)].into(),
+    }
+}
+
+/// A dispatcher whose jobs are numbered counts.
+#[derive(Default)]
+struct Rig {
+    dispatcher: Dispatcher,
+    endpoints: Arc<Endpoints>,
+    effects: Vec<Effect>,
+    now: u64,
+    requests: usize,
+    received: BTreeMap<String, Vec<u32>>,
+    lost: Vec<Loss>,
+}
+
+impl Rig {
+    fn with(mut self, names: &[&str]) -> Self {
+        self.endpoints = Arc::new(Endpoints::of(&catalog(names)));
+        self.handle(Input::Endpoints(Arc::clone(&self.endpoints)));
+        self
+    }
+
+    fn handle(&mut self, input: Input) {
+        self.dispatcher
+            .handle(Timestamp(self.now), input, &mut self.effects);
+    }
+
+    fn offer(&mut self, shard: u32, number: u32) {
+        for target in Arc::clone(&self.endpoints).all() {
+            let job = Job {
+                number: number.into(),
+                endpoint: target.id,
+                event: event("c", What::Count(number)),
+                since: Timestamp(self.now),
+                failure: None,
+            };
+            self.handle(Input::Offer(Offer {
+                shard: ShardId(shard as u16),
+                fence: Fence(1),
+                job,
+                is_inherited: false,
+            }));
+        }
+    }
+
+    /// `answer` returns the status for a request with these numbers.
+    fn run(&mut self, seconds: u64, answer: impl Fn(&Request, &[u32]) -> Option<u16>) {
+        for _ in 0..seconds * 20 {
+            self.now += 50;
+            self.dispatcher.send(Timestamp(self.now), &mut self.effects);
+            for effect in std::mem::take(&mut self.effects) {
+                match effect {
+                    Effect::Send(request) => self.answer(request, &answer),
+                    Effect::Lost { loss, .. } => self.lost.push(loss),
+                    Effect::Settle(_) => {}
+                }
+            }
+        }
+    }
+
+    fn answer(&mut self, request: Request, answer: impl Fn(&Request, &[u32]) -> Option<u16>) {
+        let number = |event: &Arc<Event>| {
+            if let What::Count(number) = event.what {
+                number
+            } else {
+                unreachable!()
+            }
+        };
+        let numbers: Vec<u32> = request.events.iter().map(number).collect();
+        self.requests += 1;
+        let status = answer(&request, &numbers);
+        let received = self
+            .received
+            .entry(request.target.endpoint.name.clone())
+            .or_default();
+        let result = (status == Some(200)).then(|| received.extend(numbers));
+        self.handle(Input::Ended(
+            request,
+            result.ok_or(Response {
+                status,
+                text: "no".into(),
+            }),
+        ));
+    }
+
+    fn operate(&mut self, action: JobAction, state: Option<JobState>) -> Jobs {
+        let filter = JobFilter {
+            state,
+            ..JobFilter::default()
+        };
+        self.dispatcher
+            .operate(Timestamp(self.now), action, &filter, &mut self.effects)
+    }
+}
+
+/// The signatures were computed with OpenSSL.
+#[test]
+fn bodies_have_the_signatures_of_the_test_vectors() {
+    let signed = |ms: u64, events: &[Arc<Event>]| {
+        let body = payload::body(UnixTime((1_700_000_000_000 + ms) * 1_000), events);
+        payload::signature(&Secret::new("wh-secret-1"), &body)
+    };
+    assert_eq!(
+        signed(0, &[event("private-orders", What::Occupied)]),
+        "e2eb59480cd09878a184d8551bc496132ffba6b8a6855a91cffeebc591f455ad"
+    );
+    let three = [
+        event("presence-room", What::Added("42".into())),
+        event(
+            "presence-room",
+            client("client-typing", r#"{"on":true}"#, Some("42")),
+        ),
+        event("news", What::Count(3)),
+    ];
+    assert_eq!(
+        signed(250, &three),
+        "73e7309620f418e492c5e8a67498c43f916c4c15a7d806e6ee93f5fe75474631"
+    );
+    let text = event("private-chat", client("client-msg", "héllo", None));
+    assert_eq!(
+        signed(500, &[text]),
+        "2be9567dd5c34b961af7fb27eeb7a2d3fe160c47de92a525043f2aab17d1e048"
+    );
+}
+
+/// They are in logs, checkpoints and snapshots, so every later version must read them.
+#[test]
+fn records_and_the_catalog_have_these_bytes() {
+    let failure = Arc::new(Failure {
+        attempts: 3,
+        response: Response {
+            status: Some(500),
+            text: "t".into(),
+        },
+    });
+    let whats = [
+        What::Occupied,
+        What::Vacated,
+        What::Added("u".into()),
+        What::Removed("u".into()),
+        client("e", "d", None),
+        What::CacheMiss,
+    ];
+    let events = whats.map(|what| HookRecord::Event(event("c", what), 1, vec![2]));
+    let fates = [
+        Fate::Removed,
+        Fate::Revived(2),
+        Fate::Failed(Arc::clone(&failure)),
+    ]
+    .map(|fate| HookRecord::Settled(1, fate));
+    let job = HookRecord::Job {
+        number: 1,
+        endpoint: 2,
+        event: event("c", What::Count(4)),
+        age_ms: 5,
+        failure: Some(failure),
+    };
+    let records = events
+        .into_iter()
+        .chain(fates)
+        .chain([job])
+        .map(|it| crate::wire::encode(&Record::Hook(it)));
+    let catalog = catalog(&["e"]);
+    let change = crate::cluster::Command::App(Box::new(
+        catalog
+            .edit(&"b".parse().unwrap(), |it| it.settings = Some("{}".into()))
+            .unwrap(),
+    ));
+    let id = Endpoints::of(&catalog).all().next().unwrap().id;
+    let all = records.chain([
+        crate::wire::encode(&catalog),
+        crate::wire::encode(&change),
+        crate::wire::encode(&id),
+    ]);
+    expect_test::expect![[r#"
+        0181a4686f6f6b81a56576656e74939292a161a163a86f63637570696564019102
+        0181a4686f6f6b81a56576656e74939292a161a163a776616361746564019102
+        0181a4686f6f6b81a56576656e74939292a161a16381a56164646564a175019102
+        0181a4686f6f6b81a56576656e74939292a161a16381a772656d6f766564a175019102
+        0181a4686f6f6b81a56576656e74939292a161a16381a6636c69656e749501a165a164927bcd01c800019102
+        0181a4686f6f6b81a56576656e74939292a161a163aa63616368655f6d697373019102
+        0181a4686f6f6b81a7736574746c65649201a772656d6f766564
+        0181a4686f6f6b81a7736574746c6564920181a77265766976656402
+        0181a4686f6f6b81a7736574746c6564920181a66661696c6564920392cd01f4a174
+        0181a4686f6f6b81a36a6f629501029292a161a16381a5636f756e740405920392cd01f4a174
+        01920181a16193c093a16b92a36f6c64a36e6577919ba165a1758091b2737562736372697074696f6e5f636f756e74a0a0a0143204cd0e10c0
+        0181a36170709301a16293a27b7dc0c0
+        01cfa7282d32b59616e3"#]].assert_eq(&all.map(hex::encode).collect::<Vec<_>>().join("\n"));
+}
+
+#[test]
+fn an_endpoint_that_is_away_for_ten_minutes_gets_everything_and_delays_no_other() {
+    let mut rig = Rig::default().with(&["away", "well"]);
+    (0..2_000).for_each(|number| rig.offer(number % 100, number));
+    let answer =
+        |request: &Request, _: &[u32]| (request.target.endpoint.name == "well").then_some(200);
+    rig.run(1, answer);
+    assert_eq!(rig.received["well"].len(), 2_000);
+    rig.requests = 0;
+    rig.run(600, answer);
+    assert!((20..30).contains(&rig.requests), "{}", rig.requests);
+    let away = rig.operate(JobAction::List, None).endpoints.remove(0);
+    assert_eq!((away.unreachable, away.waiting), (true, 2_000));
+    rig.run(32, |_, _| Some(200));
+    for shard in 0..100 {
+        let own = rig.received["away"]
+            .iter()
+            .copied()
+            .filter(|number| number % 100 == shard);
+        assert!(own.eq((shard..2_000).step_by(100)));
+    }
+    assert!(!rig.operate(JobAction::List, None).endpoints[0].unreachable);
+}
+
+#[test]
+fn only_the_event_that_is_always_refused_is_given_up_and_can_be_retried() {
+    let mut rig = Rig::default().with(&["e"]);
+    (0..3).for_each(|number| rig.offer(0, number));
+    for number in 3..200 {
+        rig.offer(number, number);
+        rig.run(1, |_, numbers| {
+            Some(if numbers.contains(&1) { 500 } else { 200 })
+        });
+    }
+    assert_eq!(
+        (rig.received["e"].len(), &rig.lost[..]),
+        (199, &[Loss::Refused][..])
+    );
+    assert_eq!(
+        rig.operate(JobAction::Retry, Some(JobState::Failed)).jobs[0].id,
+        "0-1"
+    );
+    rig.run(1, |_, _| Some(200));
+    assert_eq!(rig.received["e"].last(), Some(&1));
+}
+
+#[test]
+fn jobs_of_a_removed_endpoint_can_be_retried_at_its_successor() {
+    let mut rig = Rig::default().with(&["typo"]);
+    rig.offer(0, 7);
+    let mut rig = rig.with(&["right"]);
+    assert_eq!(
+        rig.operate(JobAction::Retry, Some(JobState::Failed)).found,
+        1
+    );
+    // This receiver has the new secret already.
+    rig.run(2, |request, _| {
+        Some(if request.secret == 1 { 200 } else { 401 })
+    });
+    assert_eq!(rig.received, [("right".into(), vec![7])].into());
+}
+
+#[test]
+fn a_full_queue_drops_its_oldest_jobs() {
+    let mut rig = Rig::default().with(&["e"]);
+    (0..340_000).for_each(|number| rig.offer(0, number));
+    rig.run(1, |_, _| Some(200));
+    assert!(rig.lost.len() > 6_000 && rig.lost.iter().all(|loss| *loss == Loss::Overflow));
+    assert_eq!(rig.received["e"][0] as usize, rig.lost.len());
+}

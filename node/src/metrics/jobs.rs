@@ -1,0 +1,175 @@
+//! The metrics of webhook deliveries. Their labels come from the configuration.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use prometheus::{Histogram, HistogramOpts, IntCounterVec, IntGaugeVec, Opts, Registry};
+use proto::id::AppId;
+use proto::time::Timestamp;
+use proto::webhook::EndpointInfo;
+
+use super::add;
+use crate::core::webhooks::dispatcher::{Loss, Request};
+
+const SECONDS: [f64; 11] = [
+    0.01, 0.025, 0.05, 0.1, 0.3, 1.0, 4.0, 15.0, 60.0, 600.0, 3_600.0,
+];
+const LABELS: [&str; 2] = ["app", "endpoint"];
+
+/// The metrics of webhook deliveries.
+#[derive(Debug)]
+pub struct JobMetrics {
+    processed: IntCounterVec,
+    failed: IntCounterVec,
+    lost: IntCounterVec,
+    /// Waiting, dead, the oldest age, unreachable.
+    gauges: [IntGaugeVec; 4],
+    duration: Histogram,
+    latency: Histogram,
+    /// The endpoints with series, and whether their last attempt had failed.
+    known: Mutex<BTreeMap<[String; 2], bool>>,
+}
+
+impl JobMetrics {
+    pub(super) fn register(registry: &Registry) -> Result<Self, prometheus::Error> {
+        let counter = |name: &str, help: &str, labels: &[&str]| {
+            add(registry, IntCounterVec::new(Opts::new(name, help), labels)?)
+        };
+        let gauge = |name: &str, help: &str| {
+            add(registry, IntGaugeVec::new(Opts::new(name, help), &LABELS)?)
+        };
+        let histogram = |name: &str, help: &str| {
+            add(
+                registry,
+                Histogram::with_opts(HistogramOpts::new(name, help).buckets(SECONDS.into()))?,
+            )
+        };
+        Ok(Self {
+            processed: counter(
+                "dunlin_jobs_processed_total",
+                "Webhook events that an endpoint has accepted.",
+                &LABELS,
+            )?,
+            failed: counter(
+                "dunlin_jobs_failed_total",
+                "Webhook events in requests that have failed; each attempt counts.",
+                &LABELS,
+            )?,
+            lost: counter(
+                "dunlin_jobs_final_failures_total",
+                "Webhook events that were given up, by reason: expired, refused, removed or overflow.",
+                &["app", "endpoint", "reason"],
+            )?,
+            gauges: [
+                gauge(
+                    "dunlin_jobs_waiting",
+                    "Webhook events that are not delivered yet.",
+                )?,
+                gauge(
+                    "dunlin_jobs_dead",
+                    "Webhook events that were given up and can be retried by an operator.",
+                )?,
+                gauge(
+                    "dunlin_jobs_oldest_age_seconds",
+                    "Age of the oldest webhook event that waits.",
+                )?,
+                gauge(
+                    "dunlin_webhook_endpoint_unreachable",
+                    "1 if the endpoint has answered no request for a minute.",
+                )?,
+            ],
+            duration: histogram(
+                "dunlin_job_duration_seconds",
+                "Duration of webhook requests.",
+            )?,
+            latency: histogram(
+                "dunlin_job_latency_seconds",
+                "Age of the oldest event of an accepted webhook request when it was sent.",
+            )?,
+            known: Mutex::default(),
+        })
+    }
+
+    /// Creates the series of an endpoint.
+    pub fn add_endpoint(&self, app: &str, name: &str) {
+        for counter in [&self.processed, &self.failed] {
+            counter.with_label_values(&[app, name]);
+        }
+        for gauge in &self.gauges {
+            gauge.with_label_values(&[app, name]);
+        }
+        for loss in Loss::ALL {
+            self.lost.with_label_values(&[app, name, loss.as_str()]);
+        }
+    }
+
+    pub(crate) fn count(
+        &self,
+        request: &Request,
+        began: Timestamp,
+        ended: Timestamp,
+        is_accepted: bool,
+    ) {
+        let labels = [request.target.app.as_str(), &request.target.endpoint.name];
+        let counter = if is_accepted {
+            &self.processed
+        } else {
+            &self.failed
+        };
+        counter
+            .with_label_values(&labels)
+            .inc_by(request.events.len() as u64);
+        self.duration.observe(ended.since(began).as_secs_f64());
+        if is_accepted {
+            self.latency
+                .observe(began.since(request.since).as_secs_f64());
+        }
+    }
+
+    pub(crate) fn lose(&self, app: &AppId, endpoint: &str, loss: Loss) {
+        self.lost
+            .with_label_values(&[app.as_str(), endpoint, loss.as_str()])
+            .inc();
+    }
+
+    /// Sets the gauges, and logs endpoints that begin or cease to fail.
+    pub(crate) fn observe(&self, endpoints: impl Iterator<Item = (EndpointInfo, Duration)>) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = std::mem::take(&mut *known);
+        for (info, age) in endpoints {
+            let labels = [info.app.to_string(), info.name];
+            let [app, endpoint] = &labels;
+            let failed = before.remove(&labels);
+            if failed.is_none() {
+                self.add_endpoint(app, endpoint);
+            }
+            match (&info.response, failed.unwrap_or_default()) {
+                (Some(response), false) => {
+                    let why = response
+                        .status
+                        .map_or_else(|| response.text.clone(), |it| format!("status {it}"));
+                    tracing::warn!(%app, %endpoint, %why, "a webhook has failed; see `dunlin jobs list`");
+                }
+                (None, true) => tracing::info!(%app, %endpoint, "webhooks no longer fail"),
+                _ => {}
+            }
+            let values = [
+                info.waiting,
+                info.failed,
+                age.as_secs(),
+                info.unreachable.into(),
+            ];
+            for (gauge, value) in self.gauges.iter().zip(values) {
+                gauge.with_label_values(&labels).set(value as i64);
+            }
+            known.insert(labels, info.response.is_some());
+        }
+        for (labels, gauge) in before
+            .keys()
+            .flat_map(|labels| self.gauges.iter().map(move |it| (labels, it)))
+        {
+            let _ = gauge.remove_label_values(labels);
+        }
+    }
+}
