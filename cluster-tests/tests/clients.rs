@@ -134,6 +134,8 @@ async fn limits_of_an_app() -> Result<()> {
 async fn across_gateways(file: &str) -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.add_gateways_of(APPS, &["c1", "c2"]).await?;
+    // Without standbys, a node that stalls on a busy machine would lose publications.
+    cluster.protected().await;
     let gateways = ["c1", "c2"].map(|name| &cluster.gateways[name]);
     let urls = gateways.map(Dev::url);
     let (one, admin) = (&urls[0], &gateways[0].admin);
@@ -353,9 +355,9 @@ pub(crate) async fn run_node_test(
     let printed = String::from_utf8_lossy(&output.stdout);
     ensure!(
         output.status.success(),
-        "{file}:\n{printed}\n{}\nserver:\n{}",
-        String::from_utf8_lossy(&output.stderr),
-        log()
+        "server:\n{}\n{file}:\n{printed}\n{}",
+        log(),
+        String::from_utf8_lossy(&output.stderr)
     );
     // A file without tests, or one that skips all of them, would pass as well.
     ensure!(
