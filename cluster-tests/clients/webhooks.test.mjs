@@ -11,7 +11,7 @@ import AxeBuilder from "@axe-core/playwright";
 import { open, reads } from "./dashboard.mjs";
 import { Inbox, app, channelName, publisher, pusherClient, subscribe, unless, withoutBrowser } from "./support.mjs";
 
-const { DUNLIN, DUNLIN_ADMIN } = process.env;
+const { DUNLIN, DUNLIN_ADMIN, DUNLIN_ADMIN_TOKEN } = process.env;
 const missing = !(DUNLIN && DUNLIN_ADMIN) && "DUNLIN and DUNLIN_ADMIN are not set";
 const tools = fileURLToPath(new URL("../../target/tools", import.meta.url));
 const dunlin = (...words) => execFileSync(DUNLIN, [...words, "--admin", DUNLIN_ADMIN], { encoding: "utf8", stdio: "pipe" });
@@ -87,7 +87,7 @@ unless(missing || withoutBrowser)("an operator finds failed jobs, deletes one an
   const state = await backend(t, [{ events: ["channel_occupied"], channel_prefix: "job-", retry_for_s: 1 }]);
   state.secret = "another";
   for (const name of ["job-1", "job-2"]) await subscribe(state.client, name);
-  const page = await open(t, `${DUNLIN_ADMIN}/#/jobs`);
+  const page = await open(t, `${DUNLIN_ADMIN}/#jobs`, { token: DUNLIN_ADMIN_TOKEN });
   const confirm = async (verb) => {
     await page.locator("main").getByRole("button", { name: verb }).click();
     await reads(page, "dialog", "1 webhook job will be");

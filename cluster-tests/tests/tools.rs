@@ -242,8 +242,8 @@ async fn config_prints_what_each_command_would_run_with() -> Result<()> {
     std::fs::remove_file(&file)?;
     for (arguments, code, word) in [
         (&["config", "node"][..], 78, "--data"),
-        (&["config", "gateway"], 78, "--app"),
-        (&["gateway"], 78, "--app"),
+        // A gateway without apps of its own serves those of the cluster.
+        (&["config", "gateway"], 0, ""),
         (&["gateway", "--bus", "nats://u:hunter2"], 64, "--bus"),
         (&["config", "node", "--bootstrap-expect", "8"], 64, "7"),
         (&["config", "node", "--join", "a"], 64, "HOST:PORT"),

@@ -8,6 +8,7 @@ use cluster_tests::client::{Pusher, get, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::member::Member;
 use cluster_tests::nats::free_address;
+use cluster_tests::process::{Dev, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::single::Single;
 use cluster_tests::verify::times;
@@ -71,8 +72,14 @@ async fn jobs(admin: &str) -> Value {
 #[tokio::test]
 async fn sdks_accept_all_events_and_operators_see_the_jobs() -> Result<()> {
     let server = Single::new()?;
-    let server = server.start("").await?;
+    let file = server.data.with_file_name("tokens").display().to_string();
+    let scope = "--scope=cluster:admin,content:read";
+    let token = run(["token", "admin", "--name=on-call", scope, "--file", &file]).await?;
+    let mut command = server.command("")?;
+    command.args(["--admin-token-file", &file]);
+    let server = Dev::start_command(command).await?;
     let places = [
+        ("DUNLIN_ADMIN_TOKEN", token.stdout.trim().into()),
         ("DUNLIN_URL", server.url()),
         ("DUNLIN_ADMIN", format!("http://{}", server.admin)),
         ("PUSHER_APP_ID", "12".into()),
