@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::webhooks::{EndpointId, Event, Failure, Fate, Job, What};
 
-/// A change of an [`Outbox`], or a piece of it.
+/// A change of an outbox, or a piece of it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HookRecord {
