@@ -28,6 +28,12 @@ apps:
 # Settings for channels by name, as in `[[namespaces]]`.
 namespaces: []
 
+mastodon:
+  # Whether to serve the streaming API of a Mastodon instance instead of apps.
+  enabled: false
+  # ConfigMaps and Secrets with its variables for Redis and PostgreSQL, as in `envFrom` of a container.
+  envFrom: []
+
 gateway:
   # Number of gateways, unless autoscaling is enabled.
   replicas: 2

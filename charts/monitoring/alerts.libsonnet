@@ -25,6 +25,7 @@ function(config)
     group('risks', (import 'alerts/risks.libsonnet')(config)),
     group('clients', (import 'alerts/clients.libsonnet')(config)),
     group('webhooks', (import 'alerts/webhooks.libsonnet')(config)),
+    group('mastodon', (import 'alerts/mastodon.libsonnet')(config)),
     group('budgets', (import 'alerts/budgets.libsonnet')(config)),
   ]
   + (if config.kubernetes then [group('kubernetes', (import 'alerts/kubernetes.libsonnet')(config))] else [])

@@ -7,6 +7,7 @@ local sources(config) = [
   (import 'dashboards/gateways.libsonnet')(config),
   (import 'dashboards/channels.libsonnet')(config),
   (import 'dashboards/nodes.libsonnet')(config),
+  (import 'dashboards/mastodon.libsonnet')(config),
 ];
 
 {

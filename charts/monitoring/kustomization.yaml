@@ -11,6 +11,8 @@ configMapGenerator:
     files: [generated/dashboards/dunlin-channels.json]
   - name: dunlin-nodes
     files: [generated/dashboards/dunlin-nodes.json]
+  - name: dunlin-mastodon
+    files: [generated/dashboards/dunlin-mastodon.json]
 generatorOptions:
   disableNameSuffixHash: true
   # Grafana's sidecar finds dashboards by this label.

@@ -81,6 +81,17 @@ withHelm("the values in the manual are accepted", async () => {
   for (const values of blocks) await render({ values });
 });
 
+withHelm("for Mastodon, nodes and gateways get its variables, and only its streams are public", async () => {
+  const all = await objects({ files: ["ci/mastodon.yaml"] });
+  for (const { spec } of [find(all, "Deployment", "gateway"), find(all, "StatefulSet", "node")]) {
+    const [{ args, envFrom }] = spec.template.spec.containers;
+    assert.deepEqual([args.at(-1), envFrom], ["--mastodon", [{ secretRef: { name: "mastodon-env" } }]]);
+    // A Service named redis would set REDIS_PORT to a URL.
+    assert.equal(spec.template.spec.enableServiceLinks, false);
+  }
+  assert.deepEqual(find(all, "Ingress", "gateway").spec.rules[0].http.paths.map(({ path }) => path), ["/api/v1/streaming"]);
+});
+
 withHelm("every port has a rule in a NetworkPolicy", async () => {
   const all = await objects({ files: ["ci/default.yaml"], values: { "nats.replicas": 3 } });
   for (const name of ["gateway", "node", "nats"]) {

@@ -41,7 +41,7 @@ pub struct Cluster {
     /// Fixed addresses of gateways that restart at the same place.
     places: BTreeMap<String, String>,
     /// The binary for processes started from now on.
-    binary: PathBuf,
+    pub binary: PathBuf,
     folder: Folder,
 }
 
@@ -216,13 +216,17 @@ impl Cluster {
 
     /// The command that runs a gateway, with more arguments.
     pub fn gateway_command(&self, name: &str, arguments: &[&str]) -> Command {
+        let mut command = self.gateway_without_apps(name);
+        command.args(["--app", APP]).args(arguments);
+        command
+    }
+
+    /// The command that runs a gateway, without the usual app.
+    pub fn gateway_without_apps(&self, name: &str) -> Command {
         let bus = self.bus_url(name);
         let mut command = command_of(&self.binary, ["gateway", "--name", name, "--bus", &bus]);
         let place = self.places.get(name).map_or("127.0.0.1:0", String::as_str);
-        command
-            .args(["--listen", place, "--admin", "127.0.0.1:0"])
-            .args(["--app", APP])
-            .args(arguments);
+        command.args(["--listen", place, "--admin", "127.0.0.1:0"]);
         command
     }
 

@@ -108,6 +108,7 @@ async fn begin_gateway_of(
     let metrics = gateway::Metrics::register(registry, bus.name(), &apps.borrow())?;
     let metrics = Arc::new(metrics);
     let config = gateway::Config {
+        mastodon: None,
         cluster: "test".parse()?,
         gateway: GatewayRef {
             id: name.parse()?,
@@ -142,6 +143,7 @@ pub async fn start_node(bus: &BusHandle, shutdown: watch::Receiver<bool>) -> Res
         incarnation: Incarnation(1),
     };
     let config = node::Config {
+        feed: None,
         cluster: "test".parse()?,
         node: me.clone(),
         namespaces: Namespaces::default(),

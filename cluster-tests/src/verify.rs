@@ -15,7 +15,7 @@ use crate::cluster::{APP, Cluster};
 use crate::process::command;
 
 /// Longer than any test; the test stops it earlier.
-const LONG: &str = "1h";
+const LONG: &str = "24h";
 /// How long `dunlin verify` waits for late publications, and how long the test waits for
 /// `dunlin verify`.
 const SETTLE: Duration = Duration::from_secs(40);

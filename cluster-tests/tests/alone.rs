@@ -1,5 +1,5 @@
 //! Tests that need the whole machine: they load a cluster and measure how it reacts, or
-//! simulate clusters on all cores. `make verify` runs them one after another.
+//! simulate clusters on all cores. `make verify` runs them after all others.
 
 mod cluster_bars;
 mod cluster_scale;
@@ -11,6 +11,7 @@ mod faults_interest;
 mod faults_nodes;
 mod faults_resume;
 mod faults_voters;
+mod mastodon;
 mod moves;
 mod presence;
 mod pusher_bars;

@@ -195,3 +195,62 @@ fn rows_in_titles(text: &str) -> Vec<usize> {
         .filter_map(|row| row.parse().ok())
         .collect()
 }
+
+/// The arguments of each `dunlin` command in the code of a page.
+fn commands(page: &str) -> Vec<Vec<&str>> {
+    let code = page.split('`').skip(1).step_by(2);
+    let simple = code
+        .flat_map(str::lines)
+        .filter_map(|line| line.split(" #").next())
+        .flat_map(|line| line.split(['|', '&', ';', '(', ')']));
+    simple
+        .filter_map(|it| {
+            Some(
+                it.trim()
+                    .trim_start_matches("$ ")
+                    .trim_start_matches("./")
+                    .strip_prefix("dunlin ")?
+                    .split_whitespace()
+                    .collect(),
+            )
+        })
+        .collect()
+}
+
+#[tokio::test]
+async fn every_command_of_the_manual_exists_with_its_flags() -> Result<()> {
+    let (mut helps, mut wrong) = (std::collections::BTreeMap::new(), Vec::new());
+    for path in crate::tidy::files("", ".md")
+        .iter()
+        .filter(|it| !it.to_string_lossy().contains("docs/adr"))
+    {
+        let page = std::fs::read_to_string(path)?;
+        for words in commands(page.split("## Not built").next().unwrap_or_default()) {
+            let mut command: Vec<String> = Vec::new();
+            for word in &words {
+                if !helps.contains_key(&command) {
+                    let help = run(command.iter().map(String::as_str).chain(["--help"])).await?;
+                    helps.insert(command.clone(), help.stdout);
+                }
+                let (help, flag) = (&helps[&command], word.split('=').next().unwrap_or_default());
+                let is_command = help.contains("\nCommands:")
+                    && word.chars().all(char::is_lowercase)
+                    && words[command.len()] == *word;
+                if is_command && help.contains(&format!("\n  {word} ")) {
+                    command.push((*word).into());
+                } else if is_command
+                    || (flag.starts_with("--")
+                        && !help.split([' ', '\n', '[', '=']).any(|it| it == flag))
+                {
+                    wrong.push(format!(
+                        "{}: {word} in `dunlin {}`",
+                        path.display(),
+                        words.join(" ")
+                    ));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty() && helps.len() > 20, "{wrong:#?}");
+    Ok(())
+}

@@ -34,6 +34,7 @@ mod leaving;
 mod limits;
 mod lossy_bus;
 mod make_cluster;
+mod mastodon;
 mod monitoring;
 mod moving;
 mod one_server;

@@ -128,3 +128,28 @@ async fn an_imported_configuration_serves_the_app_and_its_webhooks() -> Result<(
     assert!(receiver.told("a").is_empty());
     Ok(())
 }
+
+#[tokio::test]
+async fn mistakes_of_a_move_are_explained() -> Result<()> {
+    let folder = Folder::new()?;
+    for (text, command, expected) in [
+        (
+            r#"{"port": 6002.0}"#,
+            ["import", "soketi"],
+            "0.0.0.0:6002\"",
+        ),
+        ("// ours\n{}", ["import", "soketi"], "not valid JSON"),
+        ("{}", ["config", "--config"], "`dunlin import`"),
+    ] {
+        let file = folder.file("config.json", text)?;
+        let ended = run([command[0], command[1], &file.to_string_lossy()]).await?;
+        let output = ended.stdout + &ended.stderr;
+        assert!(output.contains(expected), "{output}");
+    }
+    let server = Dev::start_configured(&crate::webhooks::config(&[]), &["--app", "a:k:s"]).await?;
+    eventually("a warning", async || {
+        server.log().contains("replaces all [[apps]]").then_some(())
+    })
+    .await;
+    Ok(())
+}

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use cluster_tests::repository;
 
 /// All files below a folder with this ending, sorted, without build output.
-fn files(below: &str, ending: &str) -> Vec<PathBuf> {
+pub(crate) fn files(below: &str, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![repository().join(below)];
     while let Some(folder) = folders.pop() {
@@ -42,8 +42,11 @@ fn pure_code_imports_no_io() {
             .into_iter()
             .filter(|path| !sweep(path)),
     );
-    let is_shell =
-        |path: &PathBuf| path.to_string_lossy().contains("/bus") || path.ends_with("src/files.rs");
+    let is_shell = |path: &PathBuf| {
+        path.to_string_lossy().contains("/bus")
+            || path.ends_with("src/files.rs")
+            || path.ends_with("src/ticks.rs")
+    };
     pure.extend(
         files("proto/src", ".rs")
             .into_iter()

@@ -190,10 +190,17 @@ impl Admin {
         &self,
         clients: &Clients,
         port: u16,
+        mastodon: Option<&gateway::mastodon::Mastodon>,
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), Failure> {
         let names = clients.metrics_names.iter().copied().collect();
         let _ = self.exporter.aliases.set((names, port.to_string()));
+        if let Some(mastodon) = mastodon {
+            let (exporter, ready) = (Arc::clone(&self.exporter), Arc::clone(&self.ready));
+            mastodon
+                .exporter
+                .get_or_init(|| Box::new(move || exporter.text(ready().is_ok())));
+        }
         if let Some(address) = clients.metrics_listen {
             let listener = TcpListener::bind(address).await.map_err(|error| {
                 Exit::Io.because(format!("could not listen on {address}: {error}; choose another address with --metrics-listen"))

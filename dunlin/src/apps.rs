@@ -66,6 +66,7 @@ pub(crate) struct Follower {
     counted: Vec<AppId>,
     /// The warnings that have been logged and still apply.
     warned: BTreeSet<String>,
+    needs_apps: bool,
 }
 
 /// The gateway of a follower.
@@ -79,6 +80,11 @@ pub(crate) struct Served {
 impl Follower {
     /// Begins with the apps of the configuration. `alias` is a second id for the first one.
     pub(crate) fn new(clients: &Clients, alias: Option<AppId>) -> Self {
+        if clients.are_apps_replaced {
+            tracing::warn!(
+                "--app or DUNLIN_APPS replaces all [[apps]] of the configuration file, so their settings are ignored; use only one of the two"
+            );
+        }
         for (name, (verdict, why)) in &clients.foreign {
             match verdict {
                 Verdict::Taken | Verdict::NotNeeded => {
@@ -107,6 +113,7 @@ impl Follower {
             mirror: Mirror::default(),
             counted: Vec::new(),
             warned: BTreeSet::new(),
+            needs_apps: !clients.mastodon,
         };
         let first = follower.combine();
         follower.apps.send_replace(Arc::new(first));
@@ -236,11 +243,11 @@ impl Follower {
                 it.app.id, it.source, it.overridden_by?
             ))
         };
-        let none = "there are no apps yet: run `dunlin apps add`, set --app ID:KEY:SECRET, or add [[apps]] to the configuration file";
+        let none = "there are no apps yet: run `dunlin apps add` or `dunlin import`, set --app ID:KEY:SECRET, or add [[apps]] to the configuration file";
         let warnings = listed
             .iter()
             .filter_map(overridden)
-            .chain((listed.is_empty() && !apps.is_partial).then(|| none.into()));
+            .chain((self.needs_apps && listed.is_empty() && !apps.is_partial).then(|| none.into()));
         let before = std::mem::replace(&mut self.warned, warnings.collect());
         self.warned
             .difference(&before)

@@ -7,6 +7,7 @@
 mod bus;
 mod compare;
 mod crowd;
+mod dialect;
 mod fanout;
 mod flood;
 mod floor;

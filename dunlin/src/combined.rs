@@ -22,8 +22,8 @@ use crate::admin::reporter::{GatewayPart, NodePart, Parts};
 use crate::admin::tokens::Tokens;
 use crate::admin::{Admin, Role};
 use crate::apps::{Follower, Served};
-use crate::config::Dev;
 use crate::config::reload::{Source, WithApps};
+use crate::config::{Dev, Server};
 use crate::exit::{Exit, Failure};
 use crate::process::{self, Signals, report_end};
 use crate::telemetry::{self, Exporter};
@@ -38,7 +38,7 @@ const LAST_CLIENTS: Duration = Duration::from_millis(400);
 pub(crate) struct Combined<'a, C> {
     pub(crate) config: &'a C,
     pub(crate) source: Source<C>,
-    pub(crate) admin: SocketAddr,
+    pub(crate) server: &'a Server,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) namespaces: Namespaces,
     /// `None`: this is `dunlin dev`.
@@ -74,30 +74,34 @@ impl<C: WithApps> Combined<'_, C> {
         let registries = [
             telemetry::registry_of("gateway").map_err(bug)?,
             telemetry::registry_of("node").map_err(bug)?,
+            prometheus::Registry::new(),
         ];
+        let mastodon = crate::mastodon::of_gateway(self.server, &registries[2]).map_err(bug)?;
+        let feed = crate::mastodon::of_node(self.server, &registries[2]).map_err(bug)?;
         let gateway_metrics =
             gateway::Metrics::register(&registries[0], bus.name(), &apps.borrow());
         let gateway_metrics = Arc::new(gateway_metrics.map_err(bug)?);
         let node_metrics =
             Arc::new(node::Metrics::register(&registries[1], bus.name()).map_err(bug)?);
-        let workers = clients.workers();
-        let of_roles = [("gateway", workers), ("node", workers)];
+        let workers = crate::config::threads_beside_workers(clients.workers);
+        let of_roles = [("gateway", clients.workers()), ("node", workers)];
         let exporter = Exporter::new(registries.into(), Arc::clone(&bus), &of_roles);
         let exporter = Arc::new(exporter.map_err(bug)?);
-        let (admin_listener, admin_address) = process::bind_admin(self.admin).await?;
+        let (admin_listener, admin_address) = process::bind_admin(self.server.admin).await?;
 
         let (map, me, of_gateway) = identities(data.as_ref());
         let cluster = map.cluster;
         let tenants =
             Tenants::alone(map, member(&me), data.clone()).map_err(crate::node::failed)?;
         let view = tenants.view.clone();
-        let common = crate::gateway::configure(
+        let mut common = crate::gateway::configure(
             clients,
             me.id.clone(),
             of_gateway.clone(),
             apps.clone(),
             namespaces.clone(),
         );
+        common.mastodon.clone_from(&mastodon);
         let (role, gateway_config) = match data {
             // Clients stay until the channels are saved.
             Some(_) => (
@@ -128,11 +132,13 @@ impl<C: WithApps> Combined<'_, C> {
         let is_ready = serves.clone();
         let parts = Parts {
             node: Some(NodePart {
+                feed: feed.as_ref().map(|it| it.metrics.clone()),
                 name: me.id.clone(),
                 metrics: Arc::clone(&node_metrics),
                 view: view.clone(),
             }),
             gateway: Some(GatewayPart {
+                mastodon: mastodon.clone(),
                 name: of_gateway.id.clone(),
                 metrics: Arc::clone(&gateway_metrics),
                 inspector: gateway.inspector.clone(),
@@ -169,7 +175,12 @@ impl<C: WithApps> Combined<'_, C> {
             leave: None,
         };
         admin
-            .export(clients, gateway.address.port(), shutdown.clone())
+            .export(
+                clients,
+                gateway.address.port(),
+                mastodon.as_deref(),
+                shutdown.clone(),
+            )
             .await?;
         let served = Served {
             name: of_gateway.id,
@@ -189,6 +200,7 @@ impl<C: WithApps> Combined<'_, C> {
         // The log of a durable server has everything already.
         let checkpoint = data.as_ref().filter(|_| !namespaces.has_only_durable());
         let node_config = node::Config {
+            feed,
             cluster: me.id.clone(),
             node: me,
             namespaces,

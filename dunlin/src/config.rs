@@ -45,6 +45,7 @@ pub(crate) mod file;
 pub(crate) mod flags;
 pub(crate) mod foreign;
 mod keys;
+mod mastodon;
 pub(crate) mod reference;
 pub(crate) mod reload;
 mod single;
@@ -63,6 +64,9 @@ pub(crate) struct Server {
     pub(crate) admin_token_file: Option<PathBuf>,
     #[schemars(with = "String")]
     pub(crate) log: LogFormat,
+    pub(crate) mastodon: bool,
+    #[serde(skip)]
+    pub(crate) instance: Option<mastodon::Instance>,
 }
 
 /// Settings of servers with clients.
@@ -95,6 +99,10 @@ pub(crate) struct Clients {
     pub(crate) metrics_names: BTreeSet<Names>,
     #[serde(skip)]
     pub(crate) foreign: BTreeMap<String, (Verdict, String)>,
+    #[serde(skip)]
+    pub(crate) are_apps_replaced: bool,
+    #[serde(skip)]
+    pub(crate) mastodon: bool,
     pub(crate) limits: LimitsConfig,
     pub(crate) apps: Vec<AppConfig>,
 }
@@ -189,7 +197,10 @@ impl Server {
                  and set --admin-token-file to the file, or use a loopback address",
             ));
         }
+        let mastodon = file.server.mastodon.unwrap_or_default();
         Ok(Self {
+            mastodon,
+            instance: mastodon.then(mastodon::Instance::read).transpose()?,
             admin,
             admin_token_file: file.server.admin_token_file.clone(),
             log: file.server.log.unwrap_or_default(),
@@ -202,7 +213,11 @@ const CLIENT_PORT: u16 = 6001;
 
 impl Clients {
     fn from_file(file: &File, ip: Ipv4Addr, server: &Server) -> Result<Self, String> {
-        let listen = file.clients.listen.unwrap_or((ip, CLIENT_PORT).into());
+        let default = server
+            .instance
+            .as_ref()
+            .map_or((ip, CLIENT_PORT).into(), |it| it.listen);
+        let listen = file.clients.listen.unwrap_or(default);
         if listen == server.admin && listen.port() != 0 {
             return Err(format!(
                 "listen and admin are both {listen}; use different addresses",
@@ -259,8 +274,11 @@ impl Clients {
                 .metrics_names
                 .iter()
                 .flat_map(|list| list.0.clone())
+                .chain(server.mastodon.then_some(Names::Mastodon))
                 .collect(),
+            mastodon: server.mastodon,
             foreign: file.foreign.clone(),
+            are_apps_replaced: file.are_apps_replaced,
             limits: file.sections.limits.clone(),
             apps: file.sections.apps.clone(),
         })
@@ -636,13 +654,14 @@ pub(crate) fn to_toml(config: &impl Serialize) -> Result<String, Failure> {
 /// The main runtime answers HTTP requests and exchanges messages with nodes. More threads
 /// than half of the workers would only wake each other.
 pub(crate) fn threads_beside_workers(configured: u8) -> usize {
-    (threads(configured) / 2).max(1)
+    (workers(configured).min(workers(0)) / 2).max(1)
 }
 
 /// Size of the main runtime of a node, whose workers are tasks. More threads than cores would
-/// only wake each other.
+/// only wake each other. But with one thread, a long task delays the beats and echoes of a node
+/// that is short of CPU, and the node loses its standbys.
 pub(crate) fn threads(configured: u8) -> usize {
-    workers(configured).min(workers(0))
+    workers(configured).min(workers(0)).max(2)
 }
 
 /// The number of workers; 0 means one per core.

@@ -23,8 +23,7 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
         let combined = Combined {
             config: &config,
             source,
-
-            admin: config.server.admin,
+            server: &config.server,
             tokens,
             namespaces,
             data: None,
@@ -35,6 +34,13 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
 
 /// Prints the addresses and the first commands to try.
 fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
+    if config.server.mastodon {
+        return process::greet(&format!(
+            "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     http://{admin}   dashboard\n",
+            env!("CARGO_PKG_VERSION"),
+            crate::mastodon::place(&config.server, &config.clients, clients)
+        ));
+    }
     if !clients.ip().is_loopback() {
         tracing::warn!(
             address = %clients,

@@ -53,6 +53,7 @@ async fn serve(
     let bug = |error: prometheus::Error| Exit::Software.with(error);
     let workers = config.clients.workers();
     let registry = Registry::new();
+    let mastodon = crate::mastodon::of_gateway(&config.server, &registry).map_err(bug)?;
     let metrics =
         Arc::new(gateway::Metrics::register(&registry, bus.name(), &apps.borrow()).map_err(bug)?);
     let exporter = Arc::new(
@@ -67,6 +68,7 @@ async fn serve(
     let gateway_config = gateway::Config {
         drain_delay: config.drain_delay(),
         leaving: config.leaving(),
+        mastodon: mastodon.clone(),
         ..configure(
             &config.clients,
             config.bus.cluster.clone(),
@@ -85,6 +87,7 @@ async fn serve(
     let parts = Parts {
         node: None,
         gateway: Some(GatewayPart {
+            mastodon: mastodon.clone(),
             name: config.name.clone(),
             metrics: Arc::clone(&metrics),
             inspector: gateway.inspector.clone(),
@@ -93,12 +96,11 @@ async fn serve(
         }),
     };
     process::greet(&format!(
-        "Dunlin {}: gateway {} of cluster {}.\n\n  clients   {}://{}\n  admin     http://{admin_address}\n",
+        "Dunlin {}: gateway {} of cluster {}.\n\n  clients   {}\n  admin     http://{admin_address}\n",
         env!("CARGO_PKG_VERSION"),
         config.name,
         config.bus.cluster,
-        config.clients.scheme(),
-        gateway.address,
+        crate::mastodon::place(&config.server, &config.clients, gateway.address),
     ));
     let relay = Relay {
         bus: Arc::clone(&bus),
@@ -131,6 +133,7 @@ async fn serve(
         .export(
             &config.clients,
             gateway.address.port(),
+            mastodon.as_deref(),
             admin_shutdown.clone(),
         )
         .await?;
@@ -195,6 +198,7 @@ pub(crate) fn configure(
         drain_delay: Duration::ZERO,
         leaving: Pace::AT_ONCE,
         playground: None,
+        mastodon: None,
         mode: gateway::Mode::Gateway,
     }
 }
@@ -240,7 +244,7 @@ fn readiness(
 /// The exit code for an error of the gateway.
 pub(crate) fn failed(error: gateway::Error) -> Failure {
     let exit = match error {
-        gateway::Error::Listen { .. } => Exit::Io,
+        gateway::Error::Listen { .. } | gateway::Error::Socket(..) => Exit::Io,
         // A restart would end the other gateway of this name, which would restart too.
         gateway::Error::Tls(_) | gateway::Error::Superseded(_) => Exit::Config,
         gateway::Error::WorkerPanicked | gateway::Error::Panicked(_) => Exit::Software,

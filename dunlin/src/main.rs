@@ -33,6 +33,7 @@ mod follow;
     reason = "shell: creates a new incarnation at each start, starts the components"
 )]
 mod gateway;
+mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
 #[expect(
@@ -87,7 +88,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a gateway and a node in one process, for development.
+    /// Run a gateway and a node in one process without a disk, for development or Mastodon.
     Dev(Flags<Dev>),
     /// Run a gateway and a node in one process, for production on one machine.
     Server(Flags<Single>),

@@ -44,6 +44,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     let bug = |error: prometheus::Error| Exit::Software.with(error);
     let bus = connect(&config.bus, format!("node {}", config.name)).await?;
     let registry = Registry::new();
+    let feed = crate::mastodon::of_node(&config.server, &registry).map_err(bug)?;
     let metrics = Arc::new(node::Metrics::register(&registry, bus.name()).map_err(bug)?);
     let cluster_metrics = Arc::new(node::ClusterMetrics::register(&registry).map_err(bug)?);
     let workers = config::workers(config.workers);
@@ -98,6 +99,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     };
     let parts = Parts {
         node: Some(NodePart {
+            feed: feed.as_ref().map(|it| it.metrics.clone()),
             name: config.name.clone(),
             metrics: Arc::clone(&metrics),
             view: membership.view.clone(),
@@ -122,6 +124,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         Ok(Some(me)) => {
             tokio::spawn(journal::record(admin, Arc::clone(&membership), me.clone()));
             let node_config = node::Config {
+                feed,
                 cluster: config.bus.cluster.clone(),
                 node: me.clone(),
                 namespaces: config.namespaces(),

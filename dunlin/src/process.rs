@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -35,7 +36,10 @@ where
     let token_file = token_file
         .transpose()
         .map_err(|problem| Exit::Config.because(problem))?;
-    telemetry::init(config.log);
+    telemetry::init(
+        config.log,
+        config.instance.as_ref().map_or("info", |it| it.log_level),
+    );
     for Unknown { name, meant } in variables.unknown() {
         match meant {
             Some(meant) => {
@@ -45,16 +49,29 @@ where
         }
     }
     file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .enable_all()
-        .build()
-        .map_err(|error| Exit::Software.with(error))?;
+    // The scheduler for one thread is cheaper. It also runs tasks in the order of their wake-ups,
+    // so requests that arrive together are sent on together.
+    let runtime = match threads {
+        1 => Builder::new_current_thread().enable_all().build(),
+        _ => Builder::new_multi_thread()
+            .worker_threads(threads)
+            .enable_all()
+            .build(),
+    };
+    let runtime = runtime.map_err(|error| Exit::Software.with(error))?;
     let tokens = token_file.as_ref().map(TokenFile::tokens);
     if let Some(file) = token_file {
         runtime.spawn(file.follow());
     }
-    let result = runtime.block_on(serve(tokens));
+    // `serve` reads large files, so tasks do not run on its thread.
+    let result = std::thread::scope(|scope| {
+        let (_serving, ended) = tokio::sync::oneshot::channel::<()>();
+        std::thread::Builder::new()
+            .name("tasks".into())
+            .spawn_scoped(scope, || runtime.block_on(ended))
+            .map_err(|error| Exit::Software.with(error))?;
+        runtime.handle().block_on(serve(tokens))
+    });
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
 }

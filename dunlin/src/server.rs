@@ -23,17 +23,16 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
         let combined = Combined {
             config: &config,
             source,
-
-            admin: config.server.admin,
+            server: &config.server,
             tokens,
             namespaces,
             data: Some(node::Single::open(data).map_err(crate::node::failed)?),
         };
         let greet = |clients, admin| {
             process::greet(&format!(
-                "Dunlin {} is running.\n\n  clients   {}://{clients}\n  admin     http://{admin}\n  data      {}   {kept}\n",
+                "Dunlin {} is running.\n\n  clients   {}\n  admin     http://{admin}\n  data      {}   {kept}\n",
                 env!("CARGO_PKG_VERSION"),
-                config.clients.scheme(),
+                crate::mastodon::place(&config.server, &config.clients, clients),
                 data.display(),
             ));
         };

@@ -28,18 +28,19 @@ use crate::terminal::{self, one_line};
 
 /// The log filter without `RUST_LOG`. Dunlin logs the problems of these libraries
 /// itself.
-const DEFAULT_FILTER: &str = "info,async_nats=off,openraft=off,quinn=error,quinn_proto=error";
+const DEFAULT_FILTER: &str = "async_nats=off,openraft=off,quinn=error,quinn_proto=error,sqlx=error";
 
 /// Starts logging to stderr; stdout is for output. `RUST_LOG` sets the filter.
 ///
 /// Two libraries are silent by default. The NATS client logs every attempt to
 /// connect, while the bus reports the loss of the connection once. The Raft library
 /// logs an error for every node that has not started yet.
-pub(crate) fn init(format: LogFormat) {
+pub(crate) fn init(format: LogFormat, level: &str) {
+    let default = || EnvFilter::new(format!("{level},{DEFAULT_FILTER}"));
     let (filter, problem) = match environment::log_filter().map(EnvFilter::try_new) {
         Some(Ok(filter)) => (filter, None),
-        Some(Err(problem)) => (EnvFilter::new(DEFAULT_FILTER), Some(problem)),
-        None => (EnvFilter::new(DEFAULT_FILTER), None),
+        Some(Err(problem)) => (default(), Some(problem)),
+        None => (default(), None),
     };
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -8,7 +8,7 @@ mod access;
 mod body;
 mod channel;
 mod listing;
-mod publishing;
+pub(crate) mod publishing;
 mod users;
 
 pub(crate) use body::read_body;

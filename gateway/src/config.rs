@@ -12,6 +12,7 @@ use proto::subject::ClusterName;
 use tokio::sync::watch;
 
 use crate::core::{admission, connection, leaving};
+use crate::mastodon::Mastodon;
 use crate::tls;
 
 /// The configuration of a gateway.
@@ -50,6 +51,8 @@ pub struct Config {
     pub playground: Option<SocketAddr>,
     /// How the gateway starts and stops.
     pub mode: Mode,
+    /// The Mastodon instance that is served instead of the apps.
+    pub mastodon: Option<Arc<Mastodon>>,
 }
 
 /// How a gateway starts and stops.

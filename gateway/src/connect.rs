@@ -19,6 +19,7 @@ use crate::door::Seat;
 use crate::protocol::Protocol;
 
 mod event_stream;
+pub(crate) mod mastodon;
 mod websocket;
 
 pub(crate) use websocket::refuse_path;

@@ -100,6 +100,11 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
+    /// The address or network of the client, if limits count it.
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.of.as_ref()?.1.map(|origin| origin.0)
+    }
+
     /// The app of the client, if it was admitted.
     pub(crate) fn app(&self) -> Option<&Arc<App>> {
         self.of.as_ref().map(|(app, _)| app)

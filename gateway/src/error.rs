@@ -17,6 +17,9 @@ pub enum Error {
         /// The error of the system.
         error: std::io::Error,
     },
+    /// The Unix socket cannot be created.
+    #[error("could not listen on {0:?}: {1}; choose another path with SOCKET")]
+    Socket(std::path::PathBuf, std::io::Error),
     /// The certificate is not usable.
     #[error("the certificate for clients cannot be used; see --tls-cert and --tls-key")]
     Tls(#[from] tls::Error),

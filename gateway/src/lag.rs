@@ -12,7 +12,7 @@ use prometheus::Histogram;
 use tokio::runtime::Handle;
 
 /// How often a runtime is probed.
-const EVERY: Duration = Duration::from_millis(20);
+const EVERY: Duration = Duration::from_millis(200);
 
 /// Measures until it is dropped.
 #[derive(Debug)]

@@ -38,6 +38,8 @@ mod lag;
     reason = "shell: measures idle connections by the clock"
 )]
 mod load;
+#[expect(clippy::disallowed_methods, reason = "shell: waits for a database")]
+pub mod mastodon;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: owns the clock of the edge"
@@ -148,8 +150,11 @@ pub async fn start(
     shutdown: watch::Receiver<bool>,
 ) -> Result<Gateway, Error> {
     // First, so that a wrong address is reported before anything that waits.
-    let bound = server::Bound::new(config.listen)?;
-    let address = bound.address;
+    let bound = match config.mastodon.as_ref().and_then(|it| it.socket.as_ref()) {
+        Some(path) => server::Bound::unix(path)?,
+        None => server::Bound::tcp(config.listen)?,
+    };
+    let address = bound.address().unwrap_or(config.listen);
     let tls = config.tls.clone().map(tls::Tls::load).transpose()?;
     if config.mode == Mode::Server {
         bound.queue_connections()?;
@@ -198,6 +203,7 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
     };
     tokio::select! {
         () = known => true,
+        () = async {}, if config.mastodon.is_some() => true,
         _ = shutdown.wait_for(|stop| *stop) => false,
     }
 }
@@ -264,7 +270,7 @@ async fn serve(
         metrics: Arc::clone(&metrics),
         draining: shutdown.clone(),
     };
-    let routes = server::routes(context);
+    let routes = Arc::new(server::Routes::new(context));
     let mailboxes = workers.iter().map(worker::Handle::mailbox).collect();
     // The mesh ends last, so that pending requests get their answers.
     let (stop_mesh, mesh_shutdown) = watch::channel(false);

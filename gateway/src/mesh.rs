@@ -4,6 +4,7 @@
 //! shard map, a [`Seeker`] runs instead.
 
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{GatewayBeat, Message, Request, Requests};
 use proto::subject::{Address, ClusterName, Subject};
+use proto::ticks;
 use proto::time::{Timestamp, UnixTime};
 use tokio::sync::{mpsc, watch};
-use tokio::time::MissedTickBehavior;
 
 use crate::config::Config;
 use crate::core::attachment::Step;
@@ -38,7 +39,7 @@ pub(crate) use seeker::Seeker;
 /// Inputs of one round at most.
 const ROUND: usize = 256;
 /// How often time passes for the edge.
-const TICK: Duration = Duration::from_millis(20);
+const TICK: Duration = ticks::STEP;
 
 /// The mailbox of a worker.
 type Mailbox = mpsc::Sender<worker::Input>;
@@ -110,14 +111,14 @@ impl Mesh {
         workers: Vec<Mailbox>,
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), Error> {
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks::every(TICK);
         let mut mail = Vec::with_capacity(ROUND);
         let mut effects = Vec::new();
+        let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             // Not biased: otherwise a busy source would delay all sources after it.
             tokio::select! {
-                _ = shutdown.wait_for(|stop| *stop) => return Ok(()),
+                () = &mut stopped => return Ok(()),
                 _ = tick.tick() => {
                     self.edge.handle(Timestamp::now(), Input::Tick, &mut effects);
                     let silent = self.edge.silent_nodes();
@@ -290,11 +291,16 @@ impl Mesh {
         let to = step.workers();
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
         let input = worker::Input::from_step(Timestamp::now(), key, step, place_of);
-        for worker in to.iter() {
-            if let Some(mailbox) = workers.get(usize::from(worker.0)) {
-                // The gateway notices by other means that a worker has ended.
-                let _ = mailbox.send(input.clone()).await;
-            }
+        let mailboxes = || to.iter().filter_map(|it| workers.get(usize::from(it.0)));
+        if let (Some(instance), worker::Input::Broadcast(broadcast)) =
+            (&self.config.mastodon, &input)
+            && instance.takes(broadcast, mailboxes().cloned())
+        {
+            return;
+        }
+        for mailbox in mailboxes() {
+            // The gateway notices by other means that a worker has ended.
+            let _ = mailbox.send(input.clone()).await;
         }
     }
 

@@ -11,41 +11,35 @@
 mod connection;
 mod http2;
 mod idlers;
+mod listener;
 mod patience;
+mod routes;
 mod spoken;
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use axum::Router;
-use axum::extract::{MatchedPath, Request, State};
-use axum::http::Method;
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
-use hyper::body::Body as _;
-use proto::error::ErrorCode;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::context::Context;
 #[cfg(doc)]
 use crate::context::Slot;
 use crate::core::limits::Limiter;
 use crate::error::Error;
 use crate::load::Load;
 use crate::metrics::Metrics;
-use crate::problem::Problem;
-use crate::request::wants_websocket;
 use crate::tls::{self, Tls};
-use crate::{api, connect, playground, probes, worker};
+use crate::worker;
 use connection::{Connection, RoundRobin};
 use idlers::Idlers;
+pub(crate) use listener::Bound;
+use listener::Listener;
+pub(crate) use routes::Routes;
 use spoken::{Mistakes, Spoken};
 
 /// How long a client can take to send the head of a request.
@@ -62,150 +56,10 @@ const LOOK_FOR_ROOM: Duration = Duration::from_millis(20);
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(2);
 /// How long the first bytes of a new connection can take at shutdown.
 const LAST_CALL: Duration = Duration::from_millis(250);
-/// Connections that can wait in the kernel to be accepted.
-const BACKLOG: u32 = 4_096;
-
-/// A bound address. Until [`listen`](Self::listen), the kernel refuses connections, so that
-/// clients can try another gateway at once.
-pub(crate) struct Bound {
-    socket: TcpSocket,
-    pub(crate) address: SocketAddr,
-}
-
-impl Bound {
-    pub(crate) fn new(address: SocketAddr) -> Result<Self, Error> {
-        let bind = || -> io::Result<Self> {
-            let socket = match address {
-                SocketAddr::V4(_) => TcpSocket::new_v4()?,
-                SocketAddr::V6(_) => TcpSocket::new_v6()?,
-            };
-            // Otherwise a restarted server could not bind its address for a minute.
-            socket.set_reuseaddr(true)?;
-            socket.bind(address)?;
-            let address = socket.local_addr()?;
-            Ok(Self { socket, address })
-        };
-        bind().map_err(|error| Error::Listen { address, error })
-    }
-
-    /// Makes connections wait in the kernel until [`listen`](Self::listen).
-    pub(crate) fn queue_connections(&self) -> Result<(), Error> {
-        let listening = rustix::net::listen(&self.socket, BACKLOG as i32);
-        listening.map_err(|error| Error::Listen {
-            address: self.address,
-            error: error.into(),
-        })
-    }
-
-    pub(crate) fn listen(self) -> Result<TcpListener, Error> {
-        let Self { socket, address } = self;
-        let listening = socket.listen(BACKLOG);
-        listening.map_err(|error| Error::Listen { address, error })
-    }
-}
-
-/// All routes of the client address.
-pub(crate) fn routes(context: Context) -> Router {
-    let playground = context.config.playground.is_some();
-    let mut router = Router::new()
-        .merge(connect::routes())
-        .merge(api::routes())
-        .merge(probes::routes());
-    router = router.merge(if playground {
-        playground::routes()
-    } else {
-        probes::front()
-    });
-    router
-        .fallback(unknown_path)
-        .layer(from_fn_with_state(context.clone(), count))
-        .with_state(context)
-}
-
-/// The response for a path without a route. A WebSocket client gets a close code, because an
-/// HTTP status would make it try again forever.
-async fn unknown_path(State(context): State<Context>, request: Request) -> Response {
-    if wants_websocket(&request) {
-        return connect::refuse_path(&context, request).await;
-    }
-    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
-        return probes::options(State(context)).await;
-    }
-    let problem = Problem::unknown_route(request.uri().path());
-    let unread = !request.body().is_end_stream();
-    if unread {
-        problem.closing().into_response()
-    } else {
-        problem.into_response()
-    }
-}
-
-/// Counts requests by route template, never by the raw path.
-async fn count(State(context): State<Context>, request: Request, next: Next) -> Response {
-    let route = request
-        .extensions()
-        .get::<MatchedPath>()
-        .map_or_else(|| "unknown".to_owned(), |path| path.as_str().to_owned());
-    let method = known_method(request.method());
-    let began = Instant::now();
-    let response = if is_text(request.uri().path()) {
-        next.run(request).await
-    } else {
-        let message = "the path is not valid UTF-8";
-        Problem::new(ErrorCode::BadRequest, message)
-            .closing()
-            .into_response()
-    };
-    let code = response.status();
-    context
-        .metrics
-        .http_requests
-        .with_label_values(&[&route, method, code.as_str()])
-        .inc();
-    context
-        .metrics
-        .http_duration
-        .with_label_values(&[&route])
-        .observe(began.elapsed().as_secs_f64());
-    response
-}
-
-/// Whether a path is valid UTF-8 after percent-decoding.
-fn is_text(path: &str) -> bool {
-    if !path.contains('%') {
-        return true;
-    }
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let bytes = path.as_bytes();
-    let mut text = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(byte) = bytes.get(at) {
-        let escaped = (*byte == b'%')
-            .then(|| Some((digit(bytes.get(at + 1)?)?, digit(bytes.get(at + 2)?)?)))
-            .flatten();
-        text.push(escaped.map_or(*byte, |(high, low)| (high * 16 + low) as u8));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    std::str::from_utf8(&text).is_ok()
-}
-
-/// Clients can invent methods, but the number of labels must stay bounded.
-fn known_method(method: &Method) -> &'static str {
-    match method.as_str() {
-        "GET" => "GET",
-        "POST" => "POST",
-        "OPTIONS" => "OPTIONS",
-        "HEAD" => "HEAD",
-        "PUT" => "PUT",
-        "DELETE" => "DELETE",
-        "CONNECT" => "CONNECT",
-        _ => "other",
-    }
-}
 
 /// The parts that a server is made of.
 pub(crate) struct Serving {
-    pub(crate) routes: Router,
+    pub(crate) routes: Arc<Routes>,
     pub(crate) workers: Vec<worker::Handle>,
     pub(crate) tls: Option<Tls>,
     pub(crate) config: Arc<Config>,
@@ -215,7 +69,7 @@ pub(crate) struct Serving {
 
 /// Accepts and serves connections until the shutdown.
 pub(crate) async fn run(
-    listener: TcpListener,
+    listener: Listener,
     serving: Serving,
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), Error> {
@@ -253,7 +107,7 @@ pub(crate) async fn run(
             _ = shutdown.wait_for(|stop| *stop) => break,
         };
         match accepted {
-            Ok((stream, peer)) => server.serve(stream, peer.ip()),
+            Ok((stream, peer)) => server.serve(stream, peer),
             Err(error) => {
                 server.metrics.accept_errors.inc();
                 if complained.is_none_or(|at: Instant| at.elapsed() >= COMPLAIN_EVERY) {
@@ -268,7 +122,7 @@ pub(crate) async fn run(
     while server.others() < requests_max
         && let Some(Ok((stream, peer))) = listener.accept().now_or_never()
     {
-        server.serve(stream, peer.ip());
+        server.serve(stream, peer);
     }
     drop(listener);
     let Server {
@@ -293,7 +147,7 @@ pub(crate) async fn run(
 
 /// The open connections, and everything that new ones need.
 struct Server {
-    routes: Router,
+    routes: Arc<Routes>,
     workers: Arc<RoundRobin>,
     tls: Option<Tls>,
     config: Arc<Config>,
@@ -321,7 +175,7 @@ impl Server {
         let connection = Connection {
             peer,
             accepted_at: Instant::now(),
-            routes: self.routes.clone(),
+            routes: Arc::clone(&self.routes),
             workers: Arc::clone(&self.workers),
             config: Arc::clone(&self.config),
             load: Arc::clone(&load),
@@ -361,26 +215,5 @@ impl Server {
             }
         };
         self.idlers.add(self.connections.spawn(serve), load);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_text;
-
-    #[test]
-    fn paths_are_text() {
-        for path in [
-            "/",
-            "/apps/a/users/Zo%C3%AB",
-            "/up/100%",
-            "/up/%zz",
-            "/up/%",
-        ] {
-            assert!(is_text(path), "{path}");
-        }
-        for path in ["/up/%ff", "/up/%C3", "/up/%C3x%AB"] {
-            assert!(!is_text(path), "{path}");
-        }
     }
 }

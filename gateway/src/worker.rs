@@ -29,6 +29,7 @@ use crate::door::Seat;
 use crate::load::Pending;
 use crate::mesh;
 use crate::metrics::Metrics;
+use crate::protocol::mastodon::session::Opening;
 use crate::protocol::{Close, CloseCode, Protocol};
 pub(crate) use socket::{patience, tune};
 use tasks::Worker;
@@ -71,6 +72,8 @@ pub(crate) enum Client {
     WebSocket(Seat, Protocol),
     /// A WebSocket that only receives the reason for its end.
     Refused(Seat, Protocol, Close),
+    /// A client of Mastodon.
+    Mastodon(Seat, Box<Opening>),
     /// An event stream of these channels, ordered by name.
     EventStream {
         seat: Seat,
@@ -97,9 +100,10 @@ impl Client {
     /// The seat that counts the connection.
     pub(crate) fn seat(&mut self) -> &mut Seat {
         match self {
-            Self::WebSocket(seat, _) | Self::Refused(seat, ..) | Self::EventStream { seat, .. } => {
-                seat
-            }
+            Self::WebSocket(seat, _)
+            | Self::Refused(seat, ..)
+            | Self::Mastodon(seat, _)
+            | Self::EventStream { seat, .. } => seat,
         }
     }
 }

@@ -17,8 +17,8 @@ use crate::core::cluster::detection::NODE_BEAT;
 use crate::peers::wire::Beat;
 use crate::replicator::ShardAssignment;
 
-/// How often the thread checks whether the node stops.
-const NOTICE: Duration = Duration::from_millis(10);
+/// The pause after each of the last beats.
+const FAREWELL_PAUSE: Duration = Duration::from_millis(10);
 /// How often the last beat is sent, because it may be lost.
 const FAREWELLS: usize = 3;
 /// A worker without progress for this long stops the beats.
@@ -63,6 +63,13 @@ impl Beats {
         let beats = std::thread::Builder::new().name("beats".into());
         beats.spawn(move || {
             let _context = runtime.enter();
+            for mut signal in [shutdown.clone(), leaves.clone()] {
+                let thread = std::thread::current();
+                runtime.spawn(async move {
+                    let _ = signal.wait_for(|it| *it).await;
+                    thread.unpark();
+                });
+            }
             let is_told = |by: &watch::Receiver<bool>| *by.borrow() || by.has_changed().is_err();
             let ends = || is_told(&shutdown) || is_told(&leaves);
             let mut next = Instant::now();
@@ -74,11 +81,11 @@ impl Beats {
                         self.beat(false);
                     }
                 }
-                std::thread::sleep(NOTICE);
+                std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
             }
             for _ in 0..FAREWELLS {
                 self.beat(true);
-                std::thread::sleep(NOTICE);
+                std::thread::sleep(FAREWELL_PAUSE);
             }
         })
     }

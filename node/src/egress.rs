@@ -4,14 +4,15 @@
 //! waits for a recipient or for the bus: publishing to a bus that is full or
 //! disconnected returns at once, and links repair the loss.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::bus::BusHandle;
 use proto::subject::{Address, Subject};
+use proto::ticks;
 use proto::time::Timestamp;
 use tokio::sync::{mpsc, watch};
-use tokio::time::MissedTickBehavior;
 
 use crate::core::serving::outbound::{Kind, Outbound, Parcel, TICK};
 use crate::core::shard::effect::{ToEgress, ToReplicator};
@@ -49,16 +50,15 @@ pub(crate) async fn run(
     let mut outbound = Outbound::new(config.node.clone(), config.namespaces.digest(), map);
     let mut clock = LeaseClock::new(Arc::clone(&leases));
     outbound.lease(leases);
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut beat = tokio::time::interval(BEAT);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = ticks::every(TICK);
+    let mut beat = ticks::every(BEAT);
     let mut round = Vec::with_capacity(ROUND);
     let mut parcels = Vec::new();
+    let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
     loop {
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = &mut stopped => return,
             () = View::changed(&mut assignments) => {
                 let ShardAssignment { snapshot, leases } = assignments.borrow_and_update().clone();
                 outbound.lease(clock.lease(leases));

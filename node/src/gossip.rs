@@ -1,12 +1,13 @@
 //! Shell: gossip between nodes over QUIC datagrams. Drives the core
 //! [`gossip`](crate::core::cluster::gossip).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::ticks;
 use proto::time::Timestamp;
 use tokio::sync::{mpsc, watch};
-use tokio::time::MissedTickBehavior;
 
 use crate::addresses::Addresses;
 use crate::core::cluster::RaftId;
@@ -17,7 +18,7 @@ use crate::metrics::GossipMetrics;
 use crate::peers::{Datagram, Peers};
 
 /// Resolution of the protocol's timers.
-const TICK: Duration = Duration::from_millis(20);
+const TICK: Duration = Duration::from_millis(50);
 /// How often a node sends a report about itself.
 const TELL: Duration = Duration::from_secs(1);
 
@@ -44,15 +45,14 @@ impl Gossip {
         let mut gossip = gossip::Gossip::new(report, members, self.seed);
         let mut effects = Vec::new();
         let mut freshness = Freshness::default();
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut tell = tokio::time::interval(TELL);
-        tell.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks::every(TICK);
+        let mut tell = ticks::every(TELL);
+        let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             let mut from = None;
             let datagram;
             let input = tokio::select! {
-                _ = shutdown.wait_for(|stop| *stop) => {
+                () = &mut stopped => {
                     gossip.handle(Timestamp::now(), Input::Leave, &mut effects);
                     self.perform(&mut effects, None);
                     return;

@@ -1,6 +1,7 @@
 //! Shell: passes messages from the bus to the workers, and answers requests that concern
 //! the whole node.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use proto::message::{
 };
 use proto::namespace::Namespaces;
 use proto::shard::{ShardId, ShardMap};
+use proto::ticks;
 use proto::time::Timestamp;
 use tokio::sync::{mpsc, watch};
-use tokio::time::MissedTickBehavior;
 
 use crate::core::busiest;
 use crate::core::cluster::gateways::LiveGateways;
@@ -115,17 +116,16 @@ impl Ingress {
         mut inboxes: Inboxes,
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), Error> {
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut report = tokio::time::interval(REPORT);
-        report.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks::every(TICK);
+        let mut report = ticks::every(REPORT);
         let mut snapshot = self.view.snapshot.clone();
         // Gateways that were dead before this node started are neither counted nor logged.
         let gone = Arc::clone(&snapshot.borrow_and_update().agreed.gone);
         self.gateways.lose(&gone);
+        let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             let next = tokio::select! {
-                _ = shutdown.wait_for(|stop| *stop) => return Ok(()),
+                () = &mut stopped => return Ok(()),
                 _ = tick.tick() => Next::Tick,
                 _ = report.tick() => Next::Report,
                 () = View::changed(&mut snapshot) => Next::Snapshot,

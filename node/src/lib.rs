@@ -23,6 +23,8 @@ mod directory;
     reason = "shell: writes the log from a thread"
 )]
 mod disk;
+#[expect(clippy::disallowed_methods, reason = "shell: listens to Redis")]
+pub mod feed;
 #[expect(clippy::disallowed_methods, reason = "shell: owns the clock of gossip")]
 mod gossip;
 #[expect(
@@ -113,6 +115,8 @@ pub struct Config {
     pub namespaces: Namespaces,
     /// Number of tasks that share the shards. Worker n modulo this number serves shard n.
     pub workers: usize,
+    /// The Redis of a Mastodon instance.
+    pub feed: Option<feed::Config>,
 }
 
 /// Why a node stopped by itself.
@@ -310,6 +314,7 @@ pub async fn start(
         metrics: Arc::clone(&metrics),
     };
     tasks.spawn(without_failure(webhooks.run(shutdown.clone())));
+    let (to_feed, demands) = mpsc::unbounded_channel();
     let (mut mailboxes, mut busiest) = (Vec::new(), Vec::new());
     for ((index, turned), news) in turned.into_iter().enumerate().zip(news) {
         let (mailbox, mail) = mpsc::channel(worker::MAILBOX);
@@ -323,6 +328,7 @@ pub async fn start(
             duty,
             (jobs.clone(), Arc::clone(&metrics)),
         );
+        worker.feed = config.feed.is_some().then(|| to_feed.clone());
         let own = restored.extract_if(.., |it| usize::from(it.tenure.shard.0) % of == index);
         let disk = log.clone().map(|log| (log, pairs[index].clone()));
         worker.begin(disk, own.map(|it| Input::Begin(Box::new(it))));
@@ -339,6 +345,14 @@ pub async fn start(
         let (me, agreement) = (config.node.clone(), agreement.clone());
         let reporting = load::report(me, agreement, mailboxes.clone(), shutdown.clone());
         tasks.spawn(without_failure(reporting));
+    }
+    if let Some(feed) = config.feed.clone() {
+        let cluster = view
+            .agreement
+            .is_some()
+            .then(|| view.snapshot.borrow().map().cluster.to_string());
+        let driver = feed::Driver::new(feed, cluster, demands, mailboxes.clone());
+        tasks.spawn(without_failure(driver.run(shutdown.clone())));
     }
     let sending = egress::run(
         Arc::clone(&config),

@@ -11,6 +11,7 @@ mod identity;
 mod join;
 mod keep;
 mod lead;
+mod leaderless;
 mod leases;
 mod monitor;
 mod place;
@@ -448,10 +449,11 @@ impl Driver {
     async fn watch(&self, consensus: &Consensus) -> Error {
         let mut cluster = consensus.cluster();
         let mut gossip = self.host.gossip_states.subscribe();
-        let mut tick = ticks();
-        let mut shown = None;
+        let mut tick = proto::ticks::every(TICK);
+        let (mut shown, mut leaderless) = (None, leaderless::Leaderless::default());
         loop {
             let status = consensus.status();
+            leaderless.observe(&status);
             if let Some(failure) = &status.failure {
                 return Error::Failed(failure.clone());
             }
@@ -490,7 +492,7 @@ impl Driver {
 
     async fn lead(&self, consensus: &Consensus) -> std::convert::Infallible {
         let mut cluster = consensus.cluster();
-        let mut tick = ticks();
+        let mut tick = proto::ticks::every(TICK);
         let mut leader = lead::Leader::new(Arc::clone(&self.host));
         loop {
             let status = consensus.status();
@@ -530,10 +532,4 @@ struct Sight {
     status: RaftStatus,
     gossip: Arc<GossipStates>,
     is_registered: bool,
-}
-
-fn ticks() -> tokio::time::Interval {
-    let mut tick = tokio::time::interval(TICK);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    tick
 }

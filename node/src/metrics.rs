@@ -549,7 +549,7 @@ impl ClusterMetrics {
     }
 }
 
-fn add<C: Collector + Clone + 'static>(
+pub(crate) fn add<C: Collector + Clone + 'static>(
     registry: &Registry,
     collector: C,
 ) -> Result<C, prometheus::Error> {

@@ -52,6 +52,9 @@ const COMPLAIN: Duration = Duration::from_secs(10);
 const COMPLAINTS_MAX: usize = 256;
 /// Most calls of one node that are answered at the same time.
 const STREAMS_MAX: u32 = 256;
+/// Packets that may arrive before QUIC acknowledges them. Each acknowledgement wakes the sender.
+/// Fewer than the first congestion window has, so that a transfer does not wait for a timer.
+const UNACKNOWLEDGED_MAX: u32 = 7;
 /// Most accepted connections.
 const CONNECTIONS_MAX: usize = 512;
 /// Most bytes of the first message.
@@ -160,11 +163,14 @@ impl Peers {
         node: Arc<dyn Serve>,
         datagrams: mpsc::Sender<Datagram>,
     ) -> std::io::Result<Self> {
+        let mut acks = quinn::AckFrequencyConfig::default();
+        acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_MAX));
         let mut transport = TransportConfig::default();
         transport
             .max_idle_timeout(Some(IDLE.try_into().map_err(std::io::Error::other)?))
             .keep_alive_interval(Some(KEEP_ALIVE))
             .initial_rtt(INITIAL_RTT)
+            .ack_frequency_config(Some(acks))
             .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
             .max_concurrent_uni_streams(VarInt::from_u32(0));
         let transport = Arc::new(transport);

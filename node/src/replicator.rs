@@ -16,15 +16,16 @@ mod ways;
 mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::shard::ShardId;
+use proto::ticks;
 use proto::time::Timestamp;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::MissedTickBehavior;
 
 use crate::agreement::{MapSnapshot, MapWatch};
 use crate::core::cluster::lease::{NodeLease, RENEW_PACE};
@@ -53,11 +54,11 @@ const EVENTS: usize = 1_024;
 /// Most incoming streams that wait for the replicator.
 const WELCOMES: usize = 64;
 /// The precision of beats to standbys.
-const TICK: Duration = Duration::from_millis(10);
+const TICK: Duration = ticks::STEP;
 /// How often replicas drop old state.
 const AGE: Duration = Duration::from_secs(1);
 /// The shortest time between two updates that only extend leases.
-const TELL_LEASES: Duration = Duration::from_millis(10);
+const TELL_LEASES: Duration = ticks::STEP;
 
 /// What workers and the egress send to the replicator.
 #[derive(Debug)]
@@ -208,17 +209,16 @@ impl Replicator {
         let mut effects = Vec::new();
         self.replicas.follow(Timestamp::now(), agreed, &mut effects);
         self.perform_replicas(effects);
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut age = tokio::time::interval(AGE);
-        age.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks::every(TICK);
+        let mut age = ticks::every(AGE);
         let mut mail = Vec::with_capacity(ROUND);
         let mut events = Vec::with_capacity(ROUND);
         let mut synced = self.synced.subscribe();
+        let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             let mut is_due = false;
             tokio::select! {
-                _ = shutdown.wait_for(|stop| *stop) => return,
+                () = &mut stopped => return,
                 Ok(()) = known.changed() => known.mark_changed(),
                 Some((from, way)) = self.welcomes.recv() => self.take(from, way),
                 _ = self.inbox.recv_many(&mut events, ROUND) => {}

@@ -1,6 +1,7 @@
 //! Shell: a task that owns some of the node's shards and drives them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use proto::inspection::Answer;
 use proto::message::{Published, Reply, ShardCounts};
 use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
+use proto::ticks;
 use proto::time::Timestamp;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::MissedTickBehavior;
 
 use crate::beats::Progress;
 use crate::core::busiest::{self, Sketch};
 use crate::core::disk::{Entry, Receipt};
+use crate::core::feed::{self, Fed};
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::reports::Reports;
 use crate::core::serving::shards::{Input, Lease, Part, Shards};
@@ -36,7 +38,7 @@ pub(crate) const MAILBOX: usize = 1_024;
 /// How often shards without traffic process the passing of time.
 const TICK: Duration = Duration::from_secs(1);
 /// How often a worker checks its leases, and reports that it is not stuck.
-const TURN: Duration = Duration::from_millis(20);
+const TURN: Duration = Duration::from_millis(50);
 /// How often a worker compares the standbys of its shards with the targets.
 const RECRUIT: Duration = Duration::from_millis(250);
 /// After this time, the worker logs what a blocked shard waits for.
@@ -52,6 +54,8 @@ const RECRUITS_MAX: usize = 64;
 pub(crate) enum Mail {
     /// Inputs for the shards, in order.
     Inputs(Vec<Input>),
+    /// Publish messages from Redis. Return those whose shards are not served.
+    Feed(Vec<Fed>, oneshot::Sender<Vec<Fed>>),
     /// A gateway reports how it has delivered publications.
     Counts(GatewayRef, Vec<ShardCounts>),
     /// Return the state of a channel.
@@ -97,6 +101,8 @@ pub(crate) struct Worker {
     /// What this round sends to the log.
     for_disk: (Vec<Entry>, Vec<Receipt>),
     jobs: webhooks::Mailbox,
+    /// `None`: the node has no Redis.
+    pub(crate) feed: Option<crate::feed::Mailbox>,
     metrics: Arc<Metrics>,
     by_shard: BTreeMap<ShardId, ShardMetrics>,
     /// The numbers of members that the gauges include, by app.
@@ -136,6 +142,7 @@ impl Worker {
             effects: Vec::new(),
             for_replicator: Vec::new(),
             disk: None,
+            feed: None,
             jobs,
             for_disk: Default::default(),
             metrics,
@@ -172,12 +179,9 @@ impl Worker {
         outputs: Outputs,
         mut shutdown: watch::Receiver<bool>,
     ) {
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut turn = tokio::time::interval(TURN);
-        turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut recruit = tokio::time::interval(RECRUIT);
-        recruit.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks::every(TICK);
+        let mut turn = ticks::every(TURN);
+        let mut recruit = ticks::every(RECRUIT);
         let Inboxes {
             mut mail,
             mut news,
@@ -187,11 +191,12 @@ impl Worker {
             .disk
             .as_ref()
             .map_or_else(|| watch::channel(false).1, |(log, _)| log.is_full.clone());
+        let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         let answer = loop {
             turned.record(Timestamp::now());
             let effects = tokio::select! {
                 biased;
-                _ = shutdown.wait_for(|stop| *stop) => return,
+                () = &mut stopped => return,
                 // Before the mail, so that a shard that has moved away is not served.
                 () = View::changed(&mut self.assignments) => self.follow(),
                 () = View::changed(&mut is_full) => {
@@ -211,6 +216,11 @@ impl Worker {
                 }
                 mail = mail.recv() => match mail {
                     Some(Mail::Inputs(inputs)) => self.handle(inputs),
+                    Some(Mail::Feed(mut all, answer)) => {
+                        let late = all.extract_if(.., |it| self.shards.fence(it.shard).is_none());
+                        let _ = answer.send(late.collect());
+                        self.handle(all.into_iter().map(Input::Feed))
+                    }
                     Some(Mail::Counts(from, counts)) => {
                         self.take_counts(&from, &counts);
                         continue;
@@ -297,6 +307,20 @@ impl Worker {
     fn dispatch(&self, input: dispatcher::Input) {
         // The receiver has ended if the node stops.
         let _ = self.jobs.send(webhooks::Mail::Input(input));
+    }
+
+    fn tell_feed(&self, input: feed::Input) {
+        static COMPLAINT: std::sync::Once = std::sync::Once::new();
+        match (&self.feed, input) {
+            // The receiver has ended if the node stops.
+            (Some(feed), input) => drop(feed.send(input)),
+            (None, feed::Input::Demand(_)) => COMPLAINT.call_once(|| {
+                tracing::error!(
+                    "clients of Mastodon get no events from this node; start it with --mastodon"
+                );
+            }),
+            (None, _) => {}
+        }
     }
 
     /// Time alone ends leases, and shows which standbys are silent.
@@ -488,11 +512,14 @@ impl Worker {
         match effect {
             ToWorker::Write(entry, receipt) => self.for_disk.extend([(entry, receipt)]),
             ToWorker::Offer(offer) => self.dispatch(dispatcher::Input::Offer(offer)),
+            ToWorker::Demand(demand) => self.tell_feed(feed::Input::Demand(demand)),
             ToWorker::Started(shard) => {
+                self.tell_feed(feed::Input::Started(shard));
                 self.by_shard.insert(shard, self.metrics.shard(shard));
                 self.metrics.shards_owned.inc();
             }
             ToWorker::Stopped(shard) => {
+                self.tell_feed(feed::Input::Stopped(shard));
                 self.dispatch(dispatcher::Input::Stopped(shard));
                 self.by_shard.remove(&shard);
                 self.metrics.remove_shard(shard);

@@ -93,6 +93,7 @@ impl Running {
         let bus: BusHandle = Arc::new(MemoryBus::default());
         let metrics = Metrics::register(&Registry::new(), bus.name()).expect("fresh");
         let config = Config {
+            feed: None,
             cluster: "test".parse().expect("valid"),
             node: self.registered().await,
             namespaces: Namespaces::default(),

@@ -140,6 +140,7 @@ impl Mesh {
         let registry = Registry::new();
         let metrics = Arc::new(Metrics::register(&registry, bus.name()).expect("fresh"));
         let config = Config {
+            feed: None,
             cluster: "test".parse().expect("valid"),
             node: node_ref("n", 5),
             namespaces: Namespaces::default(),
@@ -458,6 +459,7 @@ async fn a_view_that_never_changes_ends_nothing() {
     };
     let view = View::fixed((*map(1, me.clone(), me.clone())).clone(), member.clone());
     let config = Config {
+        feed: None,
         cluster: "test".parse().expect("valid"),
         node: me,
         namespaces: Namespaces::default(),

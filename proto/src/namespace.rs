@@ -97,6 +97,21 @@ pub struct Namespace {
     pub is_durable: bool,
 }
 
+/// Clients of Mastodon cannot resume, so its channels need no history.
+static MASTODON: Namespace = Namespace {
+    pattern: String::new(),
+    app: None,
+    history: HistoryLimits {
+        publications: 0,
+        age: Duration::ZERO,
+        bytes: 0,
+    },
+    standby: Standby::Prefer,
+    slow: Slow::Disconnect,
+    presence: Presence::List,
+    is_durable: false,
+};
+
 /// All namespaces, in order. The first match applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespaces {
@@ -197,6 +212,9 @@ impl Namespaces {
     }
 
     fn rule(&self, key: &ChannelKey) -> Option<&Namespace> {
+        if crate::mastodon::is_app(&key.app) {
+            return Some(&MASTODON);
+        }
         let base = key.channel.base();
         self.rules.iter().find(|rule| {
             rule.app.as_ref().is_none_or(|app| *app == key.app) && matches(&rule.pattern, base)

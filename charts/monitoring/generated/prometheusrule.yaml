@@ -649,6 +649,35 @@ spec:
               Events for {{ $labels.endpoint }} of app {{ $labels.app }} were not delivered: {{ $labels.reason }}. First step: Run `dunlin jobs --state failed`.
             runbook_url: https://dunlin.example/operating/alerts.md#dunlinwebhooksgivenup
             dashboard_url: https://grafana.example/d/dunlin-nodes
+    - name: dunlin-mastodon
+      rules:
+        - alert: DunlinRedisDown
+          expr: |-
+            min by (cluster, namespace, pod, instance) (dunlin_redis_connected) == 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: |-
+              A node has no connection to Redis
+            description: |-
+              Clients of Mastodon stay connected, but miss the events of its channels. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinredisdown
+            dashboard_url: https://grafana.example/d/dunlin-mastodon
+        - alert: DunlinPostgresFails
+          expr: |-
+            sum by (cluster, namespace, pod, instance) (rate(dunlin_mastodon_queries_total{result="failed"}[5m]))
+              > 0.1 * sum by (cluster, namespace, pod, instance) (rate(dunlin_mastodon_queries_total[5m]))
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: |-
+              Queries to PostgreSQL fail
+            description: |-
+              New clients of Mastodon are refused, and public statuses are withheld. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinpostgresfails
+            dashboard_url: https://grafana.example/d/dunlin-mastodon
     - name: dunlin-budgets
       rules:
         - alert: DunlinErrorBudgetBurn

@@ -22,7 +22,7 @@ const panels = (dashboard) => dashboard.panels.filter(({ type }) => type !== "ro
 
 /** The names of all metrics that a text mentions, without the endings of histograms. */
 const metrics = (text) => {
-  const names = text.match(/(?<![\w:])(?:dunlin|process)_(?!\d)[a-z0-9_]*[a-z0-9](?![a-z0-9_]*[(*…])/g) ?? [];
+  const names = text.match(/(?<![\w:])(?:dunlin|process|redis|pg_pool)_(?!\d)[a-z0-9_]*[a-z0-9](?![a-z0-9_]*[(*…])/g) ?? [];
   return new Set(names);
 };
 const reference = read("docs/reference/metrics.md");
@@ -91,7 +91,7 @@ test("links from alerts lead to a dashboard", () => {
 });
 
 test("dashboards are complete, and both forms have the same panels", () => {
-  assert.equal(dashboards.length, 8);
+  assert.equal(dashboards.length, 10);
   for (const { form, name, path, ...dashboard } of dashboards) {
     assert.equal(`${dashboard.uid}.json`, name);
     const variables = new Set(dashboard.templating.list.map((variable) => variable.name));

@@ -43,6 +43,8 @@
   local gateway = process + [
     ['dunlin_connected_clients', { app: 'a', type: 'websocket' }, gauge(500)],
     ['dunlin_connections_max', {}, gauge(10000)],
+    ['dunlin_mastodon_queries_total', { result: 'ok' }, counter(60)],
+    ['dunlin_mastodon_queries_total', { result: 'failed' }, counter(0)],
     ['dunlin_draining', {}, gauge(0)],
     ['dunlin_workers', { role: 'gateway' }, gauge(4)],
     ['dunlin_connects_total', { type: 'websocket', result: 'ok' }, counter(60)],
@@ -78,6 +80,7 @@
                  ['dunlin_disk_full', {}, gauge(0)],
                  ['dunlin_jobs_oldest_age_seconds', { app: 'a', endpoint: 'e' }, gauge(0)],
                  ['dunlin_jobs_final_failures_total', { app: 'a', endpoint: 'e', reason: 'expired' }, counter(0)],
+                 ['dunlin_redis_connected', {}, gauge(1)],
                  ['dunlin_raft_voters', {}, gauge(3)],
                  ['dunlin_raft_leader_changes_total', {}, counter(0)],
                  ['dunlin_shards_unassigned', {}, gauge(0)],

@@ -44,6 +44,14 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     ],
     fires: { '4': warnings(['WebhooksGivenUp', 'WebhooksLate']) },
   },
+  {
+    name: 'Redis and PostgreSQL of Mastodon are away',
+    changes: [
+      set('dunlin_redis_connected', { instance: 'n1' }, gauge(1, 0)),
+      set('dunlin_mastodon_queries_total', { instance: 'g1', result: 'failed' }, counter(0, 60)),
+    ],
+    fires: { '5': ['DunlinPostgresFails critical', 'DunlinRedisDown critical'] },
+  },
 
   // ---- service levels ----
   {

@@ -613,7 +613,10 @@ impl Node {
         let (shard, begins) = match effect {
             ToWorker::Started(shard) => (shard, true),
             ToWorker::Stopped(shard) => (shard, false),
-            ToWorker::Forget(_) | ToWorker::Write(..) | ToWorker::Offer(_) => return,
+            ToWorker::Forget(_)
+            | ToWorker::Write(..)
+            | ToWorker::Offer(_)
+            | ToWorker::Demand(_) => return,
         };
         trace.add(Fact::Serves {
             node: self.number,

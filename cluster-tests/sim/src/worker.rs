@@ -207,6 +207,8 @@ impl Worker {
             match effect {
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
+                Effect::TooSlow(..) => {}
+                Effect::LookUp(_) | Effect::Stream(..) => unreachable!("no client speaks Mastodon"),
                 Effect::Publish(..) => unreachable!("backends publish here, not clients"),
             }
         }

@@ -234,6 +234,8 @@ async fn a_client_that_reads_nothing_for_long_is_disconnected() -> Result<()> {
     })
     .await;
     assert!(waits? < 1_000_000.0, "below the limit for one client");
+    let line = r#"reads too slowly address=127.0.0.1 app="app-id" channels=["flood"]"#;
+    eventually(line, async || server.log().contains(line).then_some(())).await;
     eventually("nothing waits for the client any more", async || {
         let waits = metric(&server, "dunlin_outbox_bytes", &[]).await.ok()?;
         (waits == 0.0).then_some(())

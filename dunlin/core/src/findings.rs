@@ -15,6 +15,7 @@ use alerts::Alert;
 
 mod alerts;
 mod missed;
+mod services;
 mod serving;
 pub(crate) mod slow;
 
@@ -89,7 +90,9 @@ impl Findings {
                 let served = serving::served(seen, members);
                 let restart = serving::restart(seen, members, &served);
                 [
-                    served,
+                    services::mastodon(seen, members)
+                        .filter(|_| served.state == State::Good)
+                        .unwrap_or(served),
                     restart,
                     missed::missed(seen, members),
                     slow::slow(seen, members),
@@ -215,6 +218,7 @@ fn headline(seen: &Seen<'_>, answers: &[Finding]) -> String {
                 answer.state != State::Good && !(is_alone && answer.question == Question::Restart)
             })
         })
+        .or_else(|| services::webhooks(seen))
         .unwrap_or_else(|| "Nothing needs attention.".into())
 }
 

@@ -194,6 +194,11 @@ impl Reader {
                 Verdict::Different,
                 "all addresses are used instead of a host name".into(),
             ),
+            Rule::Part(part @ ("port" | "metrics_port"), to) => {
+                self.parts
+                    .insert(part, text(&value).trim_end_matches(".0").into());
+                (Verdict::Taken, to.into())
+            }
             Rule::Part(part, to) => {
                 self.parts.insert(part, text(&value));
                 (Verdict::Taken, to.into())

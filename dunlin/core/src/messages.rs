@@ -111,6 +111,12 @@ pub struct NodeVitals {
     pub standby_mean_us: Option<u32>,
     /// Whether its shards have waited for a lease during most of the last second.
     pub is_paused: bool,
+    /// Whether it has no connection to the Redis of Mastodon.
+    pub lacks_redis: bool,
+    /// Webhook jobs that were given up, and wait for an operator.
+    pub jobs_failed: u64,
+    /// Whether the last request to any webhook endpoint has failed.
+    pub webhooks_fail: bool,
     /// For each shard number a digit of base 36: the number of bits of its publications in ten
     /// seconds. Ends with the last shard that has any.
     pub loads: String,
@@ -128,6 +134,8 @@ pub struct GatewayVitals {
     pub process: Process,
     pub apps: Vec<AppId>,
     pub drains: bool,
+    /// Whether its last query to the PostgreSQL of Mastodon has failed.
+    pub lacks_postgres: bool,
     pub clients: u32,
     pub delivered_per_s: f32,
     /// From accepting a publication until its last write. `None` without deliveries.

@@ -40,6 +40,7 @@ pub(crate) struct NodePart {
     pub(crate) name: NodeId,
     pub(crate) metrics: Arc<node::Metrics>,
     pub(crate) view: node::View,
+    pub(crate) feed: Option<node::feed::Metrics>,
 }
 
 pub(crate) struct GatewayPart {
@@ -48,6 +49,7 @@ pub(crate) struct GatewayPart {
     pub(crate) inspector: gateway::Inspector,
     pub(crate) apps: watch::Receiver<Arc<Apps>>,
     pub(crate) follower: mpsc::Sender<Mail>,
+    pub(crate) mastodon: Option<Arc<gateway::mastodon::Mastodon>>,
 }
 
 struct Reporter {
@@ -161,6 +163,7 @@ impl Reporter {
         self.process.memory_mb = usage.map_or(0, |usage| (usage.rss_bytes >> 20) as u32);
         if let Some(part) = &self.parts.gateway {
             let mut vitals = self.gateway.vitals.clone();
+            vitals.lacks_postgres = part.mastodon.as_ref().is_some_and(|it| it.lacks_database());
             self.gateway.vitals.timings.clear();
             vitals.process = self.process.clone();
             vitals.apps = part
@@ -177,6 +180,8 @@ impl Reporter {
         if let Some(part) = &self.parts.node {
             self.node.measure_shards(now, &part.metrics.publications());
             let vitals = &mut self.node.vitals;
+            vitals.lacks_redis = part.feed.as_ref().is_some_and(|it| !it.is_connected());
+            (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();
             vitals.process = self.process.clone();
             let busiest = self.admin.inspector.ask(Question::Busiest {
                 node: part.name.clone(),

@@ -40,6 +40,8 @@ impl Crowd {
         let mut arguments = [
             "bench",
             "subscribers",
+            "--protocol",
+            &setup.dialect.name(),
             "--run",
             followers.run,
             "--channels",

@@ -11,6 +11,7 @@ use clap::Args;
 use futures_util::future::try_join_all;
 
 use super::crowd::{Crowd, Followers};
+use super::dialect::Publisher;
 use super::floor::{self, Rounds};
 use super::frames::{self, channel};
 use super::pace::{self, Progress};
@@ -90,7 +91,7 @@ fn measure(options: &Options, setup: Setup) -> anyhow::Result<Report> {
                 published.published() < complete + options.window
             };
             let lane = async || -> anyhow::Result<()> {
-                let mut connection = setup.server.connect().await?;
+                let mut connection = Publisher::connect(&setup).await?;
                 let channel = channel(&run, 0);
                 while Instant::now() < ends && !watching.is_finished() {
                     if room() {

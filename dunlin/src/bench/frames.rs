@@ -5,8 +5,8 @@ use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 
 /// Digits of the time of publishing, in nanoseconds of the monotonic clock.
 const STAMP_DIGITS: usize = 19;
-/// The text before the data in a frame.
-const DATA: &[u8] = b"\"data\":\"";
+/// The name of the data in a frame. Its quotes are escaped in some protocols.
+const DATA: &[u8] = b"\"data";
 
 /// The name of a channel of a run.
 pub(super) fn channel(run: &str, number: u32) -> String {
@@ -79,6 +79,7 @@ pub(super) fn published_ns(payload: &[u8]) -> Option<u64> {
         .windows(DATA.len())
         .position(|window| window == DATA)?
         + DATA.len();
+    let at = at + payload[at..].iter().position(|it| !b"\\\":".contains(it))?;
     let digits = payload.get(at..at + STAMP_DIGITS)?;
     std::str::from_utf8(digits).ok()?.parse().ok()
 }

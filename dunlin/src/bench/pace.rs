@@ -9,10 +9,11 @@ use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use tokio::time::Instant;
 
+use super::dialect::Publisher;
 use super::frames::{self, channel};
 use super::process::now_ns;
 use super::setup::Setup;
-use crate::client::{Connection, Event, Failed, problem};
+use crate::client::problem;
 
 /// Number of connections to the API, so that a publication need not wait for the previous
 /// acknowledgement.
@@ -64,26 +65,12 @@ impl Progress {
     pub(super) async fn publish(
         &self,
         setup: &Setup,
-        connection: &mut Connection,
+        connection: &mut Publisher,
         channel: &str,
         size: u32,
     ) -> anyhow::Result<()> {
         let data = frames::data(now_ns(), size as usize);
-        let event = Event {
-            channel,
-            name: "b",
-            data: &data,
-            idempotency_key: None,
-        };
-        let published = match connection.publish(&setup.app, &event).await {
-            // Some servers close the connection after each response.
-            Err(Failed::NotSent(_)) => {
-                *connection = setup.server.connect().await?;
-                connection.publish(&setup.app, &event).await
-            }
-            published => published,
-        };
-        let (status, body) = published?;
+        let (status, body) = connection.publish(setup, channel, &data).await?;
         match status {
             StatusCode::OK => self.published.fetch_add(1, Ordering::Relaxed),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
@@ -110,7 +97,7 @@ pub(super) async fn publish(
     let (began, next) = (Instant::now(), Cell::new(0_u64));
     let on_each = std::cell::RefCell::new(&mut on_each);
     let lane = async || {
-        let mut connection = setup.server.connect().await?;
+        let mut connection = Publisher::connect(setup).await?;
         loop {
             let number = next.get();
             if number >= pace.most || progress.is_enough() {

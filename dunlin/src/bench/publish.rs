@@ -157,6 +157,7 @@ async fn join(
     let apps = Arc::new(Apps::new([]));
     let metrics = gateway::Metrics::register(&prometheus::Registry::new(), bus.name(), &apps)?;
     let config = gateway::Config {
+        mastodon: None,
         cluster: config.cluster.clone(),
         gateway: GatewayRef {
             id: name.parse()?,

@@ -4,6 +4,7 @@ use anyhow::Context;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::dialect::Dialect;
 use super::process::{Helper, Usage};
 use crate::cli::AppOption;
 use crate::client::Server;
@@ -12,7 +13,7 @@ use crate::exit::{Exit, Failure};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServerOptions {
-    /// Client address of the server to measure, which can be any server with the Pusher protocol. By
+    /// Client address of the server to measure. By
     /// default the benchmark starts a `dunlin dev`.
     #[arg(long)]
     url: Option<Server>,
@@ -23,6 +24,12 @@ pub(super) struct ServerOptions {
     /// measure their CPU time and memory, which are added up.
     #[arg(long, requires = "url", value_delimiter = ',')]
     pid: Vec<u32>,
+    /// Protocol of the server. For Mastodon, its database needs the tokens `bench-0`, `bench-1` and so on.
+    #[arg(long, requires = "url")]
+    protocol: Option<Dialect>,
+    /// Redis of a Mastodon server, for publishing.
+    #[arg(long, requires = "protocol", value_name = "URL")]
+    redis: Option<String>,
     #[command(flatten)]
     app: AppOption,
 }
@@ -34,6 +41,8 @@ pub(super) struct Setup {
     /// The address for subscribers.
     pub(super) subscribe_at: Server,
     pub(super) app: AppArgument,
+    pub(super) dialect: Dialect,
+    pub(super) redis: Option<String>,
     pids: Vec<u32>,
     /// The server that was started for the run. It ends when this is dropped.
     _own: Option<Helper>,
@@ -42,10 +51,13 @@ pub(super) struct Setup {
 impl ServerOptions {
     pub(super) fn setup(&self) -> Result<Setup, Failure> {
         let app = self.app.parse()?;
+        let (dialect, redis) = (self.protocol.unwrap_or(Dialect::Pusher), self.redis.clone());
         let Some(server) = self.url.clone() else {
             let started = start_server(&app);
             let (own, server) = started.map_err(|error| Exit::Unavailable.with(error))?;
             return Ok(Setup {
+                dialect,
+                redis,
                 subscribe_at: server.clone(),
                 server,
                 app,
@@ -54,6 +66,8 @@ impl ServerOptions {
             });
         };
         Ok(Setup {
+            dialect,
+            redis,
             subscribe_at: self.subscribe_url.clone().unwrap_or_else(|| server.clone()),
             server,
             app,

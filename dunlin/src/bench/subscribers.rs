@@ -6,18 +6,18 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use clap::Args;
 use futures_util::{SinkExt, StreamExt, stream};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
+use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
-use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
+use super::dialect::{Dialect, confirms};
 use super::frames::{Frames, channel, published_ns};
 use super::process::{check_file_limit, now_ns};
 use crate::cli::{ServerArguments, Target};
@@ -44,6 +44,8 @@ pub(crate) struct Options {
     count: usize,
     #[arg(long)]
     stalled: bool,
+    #[arg(long, default_value = "pusher")]
+    protocol: Dialect,
     #[command(flatten)]
     server: ServerArguments,
 }
@@ -146,7 +148,7 @@ async fn open_all(
         .map(|number| {
             let channel = channel(&options.run, number as u32 % options.channels);
             open_at_last(
-                channel,
+                options.protocol.opening(&target.app.key, &channel, number),
                 target,
                 address,
                 source(options, address, number),
@@ -198,14 +200,14 @@ fn source(options: &Options, server: SocketAddr, number: usize) -> Source {
 
 /// Opens a connection with several attempts, because a busy server may refuse it.
 async fn open_at_last(
-    channel: String,
+    opening: (String, Option<String>),
     target: &Target,
     server: SocketAddr,
     source: Source,
     retried: &Cell<u64>,
 ) -> anyhow::Result<TcpStream> {
     for attempt in 1..ATTEMPTS {
-        match open(&channel, target, server, source).await {
+        match open(&opening, target, server, source).await {
             Ok(stream) => return Ok(stream),
             Err(_) => {
                 retried.set(retried.get() + 1);
@@ -213,7 +215,7 @@ async fn open_at_last(
             }
         }
     }
-    open(&channel, target, server, source).await
+    open(&opening, target, server, source).await
 }
 
 async fn connect(server: SocketAddr, source: Source) -> anyhow::Result<TcpStream> {
@@ -238,14 +240,13 @@ async fn connect(server: SocketAddr, source: Source) -> anyhow::Result<TcpStream
 /// Connects and subscribes with the WebSocket library. Afterwards the benchmark reads the
 /// socket itself, which is cheaper and leaves more CPU time to the server.
 async fn open(
-    channel: &str,
+    (path, subscribe): &(String, Option<String>),
     target: &Target,
     server: SocketAddr,
     source: Source,
 ) -> anyhow::Result<TcpStream> {
-    let Target { url, app } = target;
     let stream = connect(server, source).await?;
-    let url = url.websocket(&format!("/app/{}?protocol=7&client=dunlin-bench", app.key));
+    let url = target.url.websocket(path);
     // A small buffer, because data after the confirmation would be dropped with it.
     let config = WebSocketConfig::default()
         .read_buffer_size(1_024)
@@ -253,11 +254,10 @@ async fn open(
     let opening = async {
         let (mut socket, _) =
             tokio_tungstenite::client_async_with_config(url, stream, Some(config)).await?;
-        let data = json!({ "channel": channel });
-        let subscribe = json!({ "event": "pusher:subscribe", "data": data });
-        socket
-            .send(Message::Text(Utf8Bytes::from(subscribe.to_string())))
-            .await?;
+        let Some(subscribe) = subscribe else {
+            return Ok(socket.into_inner());
+        };
+        socket.send(Message::text(subscribe)).await?;
         loop {
             let Message::Text(text) = socket
                 .next()
@@ -266,11 +266,8 @@ async fn open(
             else {
                 continue;
             };
-            let frame: Value = serde_json::from_str(&text)?;
-            match frame["event"].as_str() {
-                Some("pusher_internal:subscription_succeeded") => return Ok(socket.into_inner()),
-                Some("pusher:connection_established") => {}
-                _ => bail!("the server refused a subscription: {frame}"),
+            if confirms(&text)? {
+                return Ok(socket.into_inner());
             }
         }
     };
@@ -307,7 +304,16 @@ impl Tally {
         };
         let now = now_ns();
         let result = frames.feed(&buffer[..count], |payload| {
-            if let Some(published) = published_ns(payload) {
+            // Centrifugo puts several publications into one frame.
+            let most = if payload.starts_with(b"{\"push\"") {
+                usize::MAX
+            } else {
+                1
+            };
+            for published in payload
+                .splitn(most, |it| *it == b'\n')
+                .filter_map(published_ns)
+            {
                 received.deliveries += 1;
                 received.last_ns = now;
                 latencies.saturating_record(now.saturating_sub(published) / 1_000);

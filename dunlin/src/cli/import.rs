@@ -53,7 +53,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     for (name, (verdict, why)) in notes {
         table.row([name, &verdict.as_str(), why]);
     }
-    eprintln!("{table}");
+    eprintln!("{table}\nNext: dunlin server --config FILE --data DIR");
     print(&foreign::to_file(&import).map_err(invalid)?.0)
 }
 
@@ -71,11 +71,16 @@ impl Options {
                     "PHP is not run; import .env, or the result of: {command}"
                 )));
             }
-            if start.starts_with('{')
-                || path
-                    .extension()
-                    .is_some_and(|it| it.eq_ignore_ascii_case("toml"))
-            {
+            let has_extension = |name| {
+                path.extension()
+                    .is_some_and(|it| it.eq_ignore_ascii_case(name))
+            };
+            if has_extension("json") && !start.starts_with('{') {
+                return Err(named(
+                    "not valid JSON: it must begin with {, without comments".into(),
+                ));
+            }
+            if start.starts_with('{') || has_extension("toml") {
                 document.extend(
                     parse(&variables::expand(&text, |name| known.get(name))).map_err(named)?,
                 );

@@ -559,7 +559,7 @@ fn print_channel(answer: &Channel) -> String {
             ("ack", state.ack.clone()),
         ]);
     } else {
-        let none = "none: the channel has no subscribers and no history";
+        let none = "none: the channel has no subscribers and no history in this app; --app selects another";
         lines.push(("state", none.to_owned()));
     }
     let mut text = labelled(lines);
@@ -568,7 +568,7 @@ fn print_channel(answer: &Channel) -> String {
         .as_ref()
         .map(|state| state.followers.as_slice());
     if let Some(followers @ [_, ..]) = followers {
-        let mut table = Table::new(&["gateway", "incarnation", "subscribers"]);
+        let mut table = Table::new(&["gateway", "incarnation", "subscribers last reported"]);
         for follower in followers {
             let Ref { id, incarnation } = &follower.gateway;
             table.row([id, incarnation, &follower.subscribers]);

@@ -91,7 +91,8 @@ impl Recover {
             print(&text)?;
             return Err(Exit::Usage.because(
                 "nothing was changed. If you can start a majority of these nodes again, do that instead, and nothing is lost. \
-                 If not, and none of them is running, --force lets this node decide alone. Decisions that the other nodes made without it \
+                 If not, and none of them is running, --force lets this node decide alone. Of several survivors, \
+                 choose the one with the highest last log entry. Decisions that the other nodes made without it \
                  are lost, shards that only they had start empty, and subscribers receive a gap. Never start one of the other nodes with \
                  its old data directory again: they would form a second cluster with the same name"
                     .to_owned(),
@@ -101,7 +102,7 @@ impl Recover {
         recovery.force().map_err(|error| Exit::Io.with(error))?;
         let _ = writeln!(
             text,
-            "node {name} now decides alone. Start it, then start other nodes with empty data directories. Remove the nodes that \
+            "node {name} now decides alone. Stop all other nodes that still run: the cluster would wait for them. Start it, then start other nodes with empty data directories. Remove the nodes that \
              will not come back with `dunlin nodes remove`"
         );
         Ok(text)

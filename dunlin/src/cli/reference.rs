@@ -114,6 +114,14 @@ fn metrics() -> Result<String, prometheus::Error> {
          | name | type | labels | meaning |\n|---|---|---|---|\n",
     );
     rows(&mut page, &later);
+    let mastodon = Registry::new();
+    gateway::mastodon::Metrics::register(&mastodon)?;
+    node::feed::Metrics::register(&mastodon)?;
+    page.push_str(
+        "\n## Mastodon\n\nWith `--mastodon`, nodes expose the metrics about Redis, and gateways the others. Gateways also expose the lag of their workers as `nodejs_eventloop_lag_seconds`, with p50, p90 and p99.\n\n\
+         | name | type | labels | meaning |\n|---|---|---|---|\n",
+);
+    rows(&mut page, &mastodon.gather());
     Ok(page)
 }
 

@@ -41,6 +41,9 @@ pub(crate) struct File {
     /// What has become of the variables of another server.
     #[schemars(skip)]
     pub(crate) foreign: BTreeMap<String, (Verdict, String)>,
+    /// Whether a flag or a variable has replaced apps of the file.
+    #[schemars(skip)]
+    pub(crate) are_apps_replaced: bool,
 }
 
 /// Keys that have no flags.
@@ -226,6 +229,7 @@ impl File {
             ))
         })?;
         Self::parse(&text).map_err(|Problem { line, message }| match line {
+_ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}:1: expected TOML, not JSON; `dunlin import` converts the files of other servers")),
             Some(line) => Exit::Config.because(format!("{shown}:{line}: {message}")),
             None => Exit::Config.because(format!("{shown}: {message}")),
         })
@@ -242,6 +246,7 @@ impl File {
             node: read_keys(text, &mut problems),
             storage: read_keys(text, &mut problems),
             foreign: BTreeMap::new(),
+            are_apps_replaced: false,
             sections: read_keys(text, &mut problems),
         };
         // Each group reports its first problem.

@@ -59,6 +59,7 @@ impl<C: Config> Flags<C> {
             return Err(Exit::Usage.because(format!("--bus: {error}")));
         }
         if !file.clients.app.is_empty() {
+            file.are_apps_replaced = !file.sections.apps.is_empty();
             let apps = file.clients.app.iter().map(AppConfig::from_text);
             file.sections.apps = apps.collect::<Result<Vec<_>, _>>()?.concat();
         }

@@ -45,10 +45,16 @@ pub(crate) struct ServerKeys {
     pub(crate) log: Option<LogFormat>,
     /// Number of workers, up to 64; 0 means one per core [default: 0].
     ///
-    /// In a gateway, a worker is a thread that serves connections. In a node, it is a task that serves a part of the shards. Everything else in the process shares at most as many threads.
+    /// In a gateway, a worker is a thread that serves connections. In a node, it is a task that serves a part of the shards. Everything else in the process shares at most as many threads, or two.
     #[arg(long, env = "DUNLIN_WORKERS", value_name = "N", value_parser = values::within(values::count::<u8>, 0..=64))]
     #[serde(deserialize_with = "written::count")]
     pub(crate) workers: Option<u8>,
+    /// Serve Mastodon's streaming API instead of apps [default: false].
+    ///
+    /// Mastodon's variables set Redis, PostgreSQL and the address for clients. In a cluster, all nodes need this too. See docs/migrate/mastodon.md.
+    #[arg(long, env = "DUNLIN_MASTODON", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub(crate) mastodon: Option<bool>,
 }
 
 /// Keys of servers with clients.

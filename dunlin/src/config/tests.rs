@@ -381,6 +381,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("url", "http://a:1"),
         ("witness", "yes"),
         ("durable", "yes"),
+        ("mastodon", "yes"),
         ("metrics-listen", "127.0.0.1:1"),
         ("metrics-names", "soketi"),
         ("bus-tls-first", "1"),
@@ -424,11 +425,11 @@ fn flags<C: Config>(typed: &[&str]) -> Flags<C> {
 }
 
 #[test]
-fn the_main_runtime_has_no_more_threads_than_workers() {
+fn the_main_runtime_has_threads_by_workers_and_cores() {
     let cores = workers(0);
     assert_eq!(
         (threads(0), threads(1), threads(64)),
-        (cores, 1, cores.min(64))
+        (cores.max(2), 2, cores.clamp(2, 64))
     );
     assert_eq!(
         (threads_beside_workers(1), threads_beside_workers(2)),

@@ -1,4 +1,4 @@
-//! Dunlin's metrics under the names of Soketi and Sockudo, for existing dashboards and alerts.
+//! Dunlin's metrics under the names of other servers, for existing dashboards and alerts.
 //! A family for which Dunlin measures nothing is left out, instead of being 0.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ use serde::Serialize;
 pub(crate) enum Names {
     Soketi,
     Sockudo,
+    Mastodon,
 }
 
 impl std::str::FromStr for Names {
@@ -21,6 +22,7 @@ impl std::str::FromStr for Names {
         match text.to_ascii_lowercase().as_str() {
             "soketi" => Ok(Self::Soketi),
             "sockudo" => Ok(Self::Sockudo),
+            "mastodon" => Ok(Self::Mastodon),
             _ => Err("expected soketi or sockudo"),
         }
     }
@@ -107,6 +109,9 @@ const SOKETI: Table = &[
     ),
     ("process_open_fds", "process_open_fds", Dropped),
     ("process_max_fds", "process_max_fds", Dropped),
+];
+
+const NODE_JS: Table = &[
     (
         "nodejs_eventloop_lag_seconds",
         "dunlin_runtime_lag_p50_seconds",
@@ -179,10 +184,12 @@ fn label<'a>(metric: &'a Metric, name: &str) -> Option<&'a str> {
 impl Names {
     /// Their families. `port` is that of the clients.
     pub(super) fn families(self, ours: &[MetricFamily], port: &str) -> Vec<MetricFamily> {
-        let (prefix, own) = match self {
-            Self::Soketi => ("soketi", SOKETI),
-            Self::Sockudo => ("sockudo", SOCKUDO),
+        let (prefix, tables): (_, &[Table]) = match self {
+            Self::Soketi => ("soketi_", &[BOTH, SOKETI, NODE_JS]),
+            Self::Sockudo => ("sockudo_", &[BOTH, SOCKUDO]),
+            Self::Mastodon => ("", &[NODE_JS]),
         };
+        let port = (self != Self::Mastodon).then_some(port);
         let find = |name: &str| ours.iter().find(|family| family.name() == name);
         let clients = find("dunlin_connected_clients")
             .into_iter()
@@ -199,15 +206,25 @@ impl Names {
                 only_app.filter(|_| is_of_apps),
                 port,
             ));
-            family.set_name(format!("{prefix}_{theirs}"));
+            family.set_name(format!("{prefix}{theirs}"));
             family.set_help(format!("From {source}."));
             (!family.get_metric().is_empty()).then_some(family)
         };
-        BOTH.iter().chain(own).filter_map(translate).collect()
+        tables
+            .iter()
+            .copied()
+            .flatten()
+            .filter_map(translate)
+            .collect()
     }
 }
 
-fn relabel(family: &MetricFamily, labels: Labels, app: Option<&str>, port: &str) -> Vec<Metric> {
+fn relabel(
+    family: &MetricFamily,
+    labels: Labels,
+    app: Option<&str>,
+    port: Option<&str>,
+) -> Vec<Metric> {
     let mut groups: BTreeMap<_, Vec<&Metric>> = BTreeMap::new();
     for metric in family.get_metric() {
         let renamed = match labels {
@@ -219,7 +236,7 @@ fn relabel(family: &MetricFamily, labels: Labels, app: Option<&str>, port: &str)
         };
         let app = label(metric, "app").or(app).map(|app| ("app_id", app));
         groups
-            .entry([app, renamed, Some(("port", port))])
+            .entry([app, renamed, port.map(|it| ("port", it))])
             .or_default()
             .push(metric);
     }

@@ -10,7 +10,7 @@ use prometheus::{HistogramOpts, HistogramVec, Registry};
 /// The histogram with all measurements.
 pub(super) const NAME: &str = "dunlin_runtime_lag_seconds";
 /// Time between two measurements.
-const INTERVAL: Duration = Duration::from_millis(20);
+const INTERVAL: Duration = Duration::from_millis(200);
 
 const PERCENTILES: [(u32, f64); 3] = [(50, 0.5), (90, 0.9), (99, 0.99)];
 
@@ -20,7 +20,7 @@ pub(super) fn watch(registry: &Registry) -> Result<(), prometheus::Error> {
     let lag = HistogramVec::new(
         HistogramOpts::new(
             NAME,
-            "Time until a tokio runtime starts a new task, measured every 20 ms. `main` is the runtime of the process, `worker` a thread that serves connections.",
+            "Time until a tokio runtime starts a new task, measured every 200 ms. `main` is the runtime of the process, `worker` a thread that serves connections.",
         )
         .buckets(vec![
             0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,

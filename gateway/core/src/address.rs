@@ -7,7 +7,7 @@ use ipnet::IpNet;
 /// The unit of limits per address: an IPv4 address, or an IPv6 network of 64 bits, which one
 /// customer usually has (RFC 6177).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Origin(IpAddr);
+pub struct Origin(pub IpAddr);
 
 impl Origin {
     /// The unit that contains an address.

@@ -12,6 +12,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use crate::attachment::Kept;
+use crate::protocol::mastodon::message::Message;
 use crate::protocol::{Frame, Protocol, pusher, sse};
 use crate::watchlist::News;
 use crate::websocket;
@@ -35,6 +36,7 @@ pub struct Broadcast {
     event_stream: OnceLock<Bytes>,
     body: OnceLock<Bytes>,
     envelope: OnceLock<Bytes>,
+    mastodon: OnceLock<Box<Message>>,
 }
 
 /// How a step changes the retained publication of a cache channel.
@@ -193,6 +195,7 @@ impl Broadcast {
             event_stream: OnceLock::new(),
             body: OnceLock::new(),
             envelope: OnceLock::new(),
+            mastodon: OnceLock::new(),
         }
     }
 
@@ -264,6 +267,21 @@ impl Broadcast {
             }
             Content::Gap(_) | Content::Members { .. } | Content::Count(_) => self.block().into(),
         })
+    }
+
+    /// What it means to clients of Mastodon.
+    pub fn mastodon(&self) -> &Message {
+        self.mastodon.get_or_init(|| {
+            Box::new(match &self.content {
+                Content::Publication(it) => Message::of(&self.key.channel, it),
+                _ => Message::Nothing,
+            })
+        })
+    }
+
+    /// Sets that, before any worker has the broadcast.
+    pub fn set_mastodon(&self, message: Message) {
+        self.mastodon.get_or_init(|| Box::new(message));
     }
 
     fn block(&self) -> String {

@@ -22,6 +22,7 @@ use crate::watchlist::News;
 mod close;
 #[cfg(test)]
 mod lines;
+pub mod mastodon;
 pub mod pusher;
 pub mod session;
 pub mod sse;

@@ -52,6 +52,8 @@ pub struct WebSocket {
     awaits_close: bool,
     /// The client has violated the protocol. All further input is ignored.
     failed: bool,
+    /// The violation was a text that is not UTF-8.
+    pub has_invalid_text: bool,
 }
 
 impl Default for WebSocket {
@@ -67,6 +69,7 @@ impl Default for WebSocket {
             context: WebSocketContext::new(Role::Server, Some(config)),
             awaits_close: false,
             failed: false,
+            has_invalid_text: false,
         }
     }
 }
@@ -122,6 +125,7 @@ impl WebSocket {
                     });
                 }
                 Err(error) => {
+                    self.has_invalid_text = matches!(error, Error::Utf8(_));
                     return Err(Close {
                         code: CloseCode::ProtocolError,
                         message: error.to_string(),
@@ -138,20 +142,18 @@ impl WebSocket {
 
     /// Begins the closing handshake. Appends the close frame to `output`.
     pub fn close(&mut self, close: &Close, output: &mut Vec<u8>) {
-        let mut reason = close.message.as_str();
-        while reason.len() > REASON_BYTES_MAX {
-            let end = reason.char_indices().next_back().map_or(0, |(at, _)| at);
-            reason = &reason[..end];
-        }
-        let frame = CloseFrame {
-            code: WireCode::from(close.code.number()),
-            reason: reason.into(),
-        };
+        self.close_with(Some((close.code.number(), &close.message)), output);
+    }
+
+    /// The same with any code and reason, or with none.
+    pub fn close_with(&mut self, why: Option<(u16, &str)>, output: &mut Vec<u8>) {
+        let frame = why.map(|(code, reason)| CloseFrame {
+            code: WireCode::from(code),
+            reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into(),
+        });
         self.awaits_close = true;
         // The pipe never fails, and closing twice has no effect.
-        let _ = self
-            .context
-            .close(&mut Pipe { input: &[], output }, Some(frame));
+        let _ = self.context.close(&mut Pipe { input: &[], output }, frame);
     }
 }
 

@@ -48,6 +48,8 @@ use super::limits::Limiter;
 use super::uplink::Order;
 use super::wheel::Wheel;
 use super::workers::WorkerId;
+use crate::protocol::mastodon::session::Change;
+use crate::protocol::mastodon::stream::Answer;
 use crate::protocol::session;
 
 mod apps;
@@ -57,6 +59,7 @@ mod client;
 mod closing;
 mod counting;
 mod delivery;
+mod mastodon;
 mod presence;
 mod receiving;
 mod resuming;
@@ -67,6 +70,7 @@ use channels::PendingFollow;
 use client::Client;
 pub use client::{NewClient, Opening, Transport};
 pub use delivery::Counts;
+pub use mastodon::Lookup;
 
 /// What a worker receives from the edge. The order matters within one channel.
 #[derive(Debug, Clone)]
@@ -77,6 +81,8 @@ pub enum Input {
     Step(ChannelKey, Step),
     /// The event of a client was not published, or the outcome is unknown.
     NotPublished(Publisher, ErrorCode),
+    /// Mastodon's database has answered.
+    LookedUp(Lookup, Answer),
 }
 
 /// What the driver does for a worker.
@@ -87,6 +93,12 @@ pub enum Effect {
     /// Publish the event of a client. The driver sets `accepted_at`. If the edge has no
     /// room, it returns [`Input::NotPublished`].
     Publish(Publisher, Order),
+    /// Ask Mastodon's database, and return [`Input::LookedUp`].
+    LookUp(Lookup),
+    /// A stream of Mastodon has begun or ended.
+    Stream(Transport, Change),
+    /// Log that this client was disconnected for reading too slowly, with some of its channels.
+    TooSlow(ConnectionIndex, Vec<ChannelKey>),
     /// Update metrics.
     Count(Count),
 }
@@ -267,6 +279,7 @@ impl<S: io::Write> Worker<S> {
         match input {
             Input::Broadcast(broadcast) => self.broadcast(broadcast),
             Input::Step(key, step) => self.step(&key, step),
+            Input::LookedUp(lookup, answer) => self.looked_up(lookup, answer),
             Input::NotPublished(publisher, code) => self.not_published(&publisher, code),
         }
         effects.append(&mut self.effects);

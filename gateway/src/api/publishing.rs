@@ -9,7 +9,6 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::any;
-use futures_util::future::join_all;
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
@@ -37,35 +36,54 @@ const ESCAPED: usize = 6;
 const COPIES: &str = "dunlin-copies";
 
 pub(super) fn routes() -> Router<Context> {
-    Router::new()
-        .route("/apps/{id}/events", any(events))
-        .route("/apps/{id}/batch_events", any(batch_events))
-}
-
-async fn events(context: State<Context>, id: Path<String>, request: Request) -> Response {
-    take(context, id, request, Kind::Event).await
-}
-
-async fn batch_events(context: State<Context>, id: Path<String>, request: Request) -> Response {
-    take(context, id, request, Kind::Batch).await
+    [Kind::Event, Kind::Batch]
+        .into_iter()
+        .fold(Router::new(), |router, kind| {
+            let handler = move |State(context): State<Context>,
+                                Path(id): Path<String>,
+                                request: Request| async move {
+                let (head, body) = request.into_parts();
+                take(&context, &id, &head, body, kind).await
+            };
+            router.route(kind.route(), any(handler))
+        })
 }
 
 /// The form of a request's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
     Event,
     Batch,
 }
 
-async fn take(
-    State(context): State<Context>,
-    Path(id): Path<String>,
-    request: Request,
+impl Kind {
+    /// The kind and the app of a path that publishes and needs no decoding.
+    pub(crate) fn of(path: &str) -> Option<(Self, &str)> {
+        let (kind, id) = match path.strip_prefix("/apps/")?.split_once('/')? {
+            (id, "events") => (Self::Event, id),
+            (id, "batch_events") => (Self::Batch, id),
+            _ => return None,
+        };
+        (!id.is_empty() && !id.contains('%')).then_some((kind, id))
+    }
+
+    pub(crate) fn route(self) -> &'static str {
+        match self {
+            Self::Event => "/apps/{id}/events",
+            Self::Batch => "/apps/{id}/batch_events",
+        }
+    }
+}
+
+pub(crate) async fn take(
+    context: &Context,
+    id: &str,
+    head: &Parts,
+    body: Body,
     kind: Kind,
 ) -> Response {
     let apps = context.apps();
-    let app = apps.by_id(&id);
-    let (head, body) = request.into_parts();
+    let app = apps.by_id(id);
     let origin = origin(&head.headers);
     if head.method == Method::OPTIONS {
         let usual = "authorization, content-type, idempotency-key, x-idempotency-key";
@@ -73,7 +91,7 @@ async fn take(
     }
     let unread = !body.is_end_stream();
     let mut response = if head.method == Method::POST {
-        answer(&context, app, &head, body, kind)
+        answer(context, app, head, body, kind)
             .await
             .unwrap_or_else(|problem| refused(problem, unread))
     } else {
@@ -198,13 +216,10 @@ async fn publish_all(
     let message = "publish rate limit of this app exceeded; nothing was published";
     let within = context.door.publish(app, channels);
     within.map_err(|refusal| too_often(context, refusal, message))?;
-    let digest = idempotency::body_digest(body);
+    let repeatable = head.key.map(|key| (key, idempotency::body_digest(body)));
     let published = match head.kind {
-        Kind::Event => {
-            let repeatable = head.key.map(|key| (key, digest));
-            publish(&context.mesh, app, &items[0].event, repeatable).await
-        }
-        Kind::Batch => publish_batch(&context.mesh, app, &items, head.key, digest).await,
+        Kind::Event => publish(&context.mesh, app, &items[0].event, repeatable).await,
+        Kind::Batch => publish_batch(&context.mesh, app, &items, repeatable).await,
     };
     let result = if published.is_ok() { "ok" } else { "failed" };
     context
@@ -249,12 +264,11 @@ async fn publish_batch(
     mesh: &mesh::Handle,
     app: &App,
     items: &[Item],
-    key: Option<idempotency::Key<'_>>,
-    digest: Digest,
+    repeatable: Option<(idempotency::Key<'_>, Digest)>,
 ) -> Result<u8, Problem> {
     let accepted_at = UnixTime::now();
-    let mut orders = Vec::new();
-    let mut channels = Vec::new();
+    let mut orders = Vec::with_capacity(items.len());
+    let mut channels = Vec::with_capacity(items.len());
     for (at, Item { event, key: own }) in items.iter().enumerate() {
         let own = own
             .as_ref()
@@ -268,17 +282,17 @@ async fn publish_batch(
                 app: app.id.clone(),
                 channel: channel.clone(),
             };
-            let idempotency = match (own, key) {
+            let idempotency = match (own, repeatable) {
                 (Some(own), _) => {
                     let body = format!("{}\n{}", event.name, event.data);
                     let digest = idempotency::body_digest(body.as_bytes());
                     Some(own.in_channel(&channel_key, digest))
                 }
-                (None, Some(key)) => Some(key.of_event(at, &channel_key, digest)),
+                (None, Some((key, digest))) => Some(key.of_event(at, &channel_key, digest)),
                 (None, None) => None,
             };
             channels.push(channel.clone());
-            orders.push(mesh.publish(Order {
+            orders.push(Order {
                 idempotency,
                 by: None,
                 key: channel_key,
@@ -286,11 +300,11 @@ async fn publish_batch(
                 data: Arc::clone(&event.data),
                 exclude: event.exclude,
                 accepted_at,
-            }));
+            });
         }
     }
-    let results = join_all(orders).await;
-    outcome(&channels, &results, key.is_some()).map_err(|problem| {
+    let results = mesh.publish_all(orders).await;
+    outcome(&channels, &results, repeatable.is_some()).map_err(|problem| {
         // The list of channels is not enough, because several events can have the same one.
         let failed = results.iter().enumerate().filter(|(_, it)| it.is_err());
         let failed: Vec<usize> = failed.map(|(at, _)| at).collect();
@@ -314,7 +328,7 @@ pub(crate) async fn publish(
             app: app.id.clone(),
             channel: channel.clone(),
         };
-        mesh.publish(Order {
+        Order {
             idempotency: repeatable.map(|(name, body)| name.in_channel(&key, body)),
             by: None,
             key,
@@ -322,9 +336,10 @@ pub(crate) async fn publish(
             data: Arc::clone(&event.data),
             exclude: event.exclude,
             accepted_at,
-        })
+        }
     });
-    let results = join_all(orders).await;
+    let orders: Vec<Order> = orders.collect();
+    let results = mesh.publish_all(orders).await;
     outcome(&event.channels, &results, repeatable.is_some())
 }
 

@@ -13,6 +13,7 @@ use proto::publication::TERMINATE;
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
 
 use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, DEADLINE, Order, Ticket};
@@ -89,15 +90,29 @@ impl Handle {
 
     /// Publishes for a backend. Returns after [`DEADLINE`] at the latest, plus a margin.
     pub(crate) async fn publish(&self, order: Order) -> Result<Accepted, ErrorCode> {
-        let input = |ticket| Input::Publish { ticket, order };
-        let answer = self.call(DEADLINE, input, Caller::Backend).await;
-        answer.unwrap_or_else(|unanswered| {
-            Err(match unanswered {
-                Unanswered::Full => ErrorCode::Overloaded,
-                Unanswered::Ended => ErrorCode::Unavailable,
-                Unanswered::Dropped | Unanswered::TimedOut => ErrorCode::UnknownOutcome,
-            })
-        })
+        self.publish_all([order]).await.remove(0)
+    }
+
+    /// Publishes in order, and waits for all results under one deadline.
+    pub(crate) async fn publish_all(
+        &self,
+        orders: impl IntoIterator<Item = Order>,
+    ) -> Vec<Result<Accepted, ErrorCode>> {
+        let send = |order| self.send(|ticket| Input::Publish { ticket, order }, Caller::Backend);
+        let sent: Vec<_> = orders.into_iter().map(send).collect();
+        let deadline = Instant::now() + DEADLINE + MARGIN;
+        let mut results = Vec::with_capacity(sent.len());
+        for answered in sent {
+            results.push(match answered {
+                Ok(answered) => match timeout_at(deadline, answered).await {
+                    Ok(Ok(result)) => result,
+                    _ => Err(ErrorCode::UnknownOutcome),
+                },
+                Err(Unanswered::Full) => Err(ErrorCode::Overloaded),
+                Err(_) => Err(ErrorCode::Unavailable),
+            });
+        }
+        results
     }
 
     /// Closes all connections of a user, at all gateways. The command is a publication in the
@@ -186,6 +201,19 @@ impl Handle {
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
     ) -> Result<T, Unanswered> {
+        let answered = self.send(input, caller)?;
+        match tokio::time::timeout(patience + MARGIN, answered).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(_)) => Err(Unanswered::Dropped),
+            Err(_) => Err(Unanswered::TimedOut),
+        }
+    }
+
+    fn send<T>(
+        &self,
+        input: impl FnOnce(Ticket) -> Input,
+        caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
+    ) -> Result<oneshot::Receiver<T>, Unanswered> {
         let (answer, answered) = oneshot::channel();
         let ticket = self.ticket();
         let mail = Mail {
@@ -196,11 +224,7 @@ impl Handle {
             mpsc::error::TrySendError::Full(_) => Unanswered::Full,
             mpsc::error::TrySendError::Closed(_) => Unanswered::Ended,
         })?;
-        match tokio::time::timeout(patience + MARGIN, answered).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(Unanswered::Dropped),
-            Err(_) => Err(Unanswered::TimedOut),
-        }
+        Ok(answered)
     }
 
     fn ticket(&self) -> Ticket {

@@ -9,10 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Instant;
 
-use axum::Router;
 use axum::http::HeaderValue;
 use axum::http::header::CONNECTION;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -24,11 +23,10 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio_tungstenite::tungstenite::handshake::server::write_response;
-use tower_service::Service;
 
 use super::http2::{self, Streams};
 use super::patience::{Counted, Patience};
-use super::{HEAD_BYTES_MAX, SHUTDOWN_PATIENCE};
+use super::{HEAD_BYTES_MAX, Routes, SHUTDOWN_PATIENCE};
 use crate::config::{Config, OutboxLimits};
 use crate::context::{HandOver, Slot};
 use crate::load::Load;
@@ -90,7 +88,7 @@ impl<T: Fn(hyper::Request<Incoming>) -> Answer + Send + 'static> Answering for T
 pub(super) struct Connection {
     pub(super) peer: IpAddr,
     pub(super) accepted_at: Instant,
-    pub(super) routes: Router,
+    pub(super) routes: Arc<Routes>,
     pub(super) workers: Arc<RoundRobin>,
     pub(super) config: Arc<Config>,
     pub(super) load: Arc<Load>,
@@ -105,10 +103,10 @@ impl Connection {
     /// HTTP/2 has its own message for that.
     fn answering(&self, hand_over: HandOver, is_http1: bool) -> impl Answering {
         let is_first = AtomicBool::new(true);
-        let (routes, load) = (self.routes.clone(), Arc::clone(&self.load));
+        let (routes, load) = (Arc::clone(&self.routes), Arc::clone(&self.load));
         let (peer, accepted_at) = (self.peer, self.accepted_at);
         let draining = self.draining.clone();
-        move |mut request: hyper::Request<Incoming>| {
+        move |request: hyper::Request<Incoming>| {
             let since = if is_first.swap(false, Ordering::Relaxed) {
                 accepted_at
             } else {
@@ -119,11 +117,10 @@ impl Connection {
                 since,
                 peer,
             };
-            request.extensions_mut().insert(slot);
-            let (mut routes, pending) = (routes.clone(), load.request());
+            let (routes, pending) = (Arc::clone(&routes), load.request());
             let draining = draining.clone();
             async move {
-                let mut response = routes.call(request).await.into_response();
+                let mut response = routes.answer(request, slot).await;
                 if is_http1 && *draining.borrow() {
                     // Otherwise the server would close it while the next request arrives.
                     let close = HeaderValue::from_static("close");

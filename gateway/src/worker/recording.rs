@@ -1,7 +1,9 @@
-//! Metrics of a worker.
+//! Metrics and logs of a worker.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 
+use proto::channel::ChannelKey;
 use proto::id::AppId;
 use proto::time::UnixTime;
 
@@ -79,6 +81,20 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             metrics.e2e_latency.observe(micros as f64 / 1e6);
         }
     }
+}
+
+pub(super) fn log_slow(address: Option<IpAddr>, channels: &[ChannelKey]) {
+    let (address, app) = (
+        address.map(tracing::field::display),
+        channels.first().map(|key| key.app.as_str()),
+    );
+    let channels: Vec<&str> = channels.iter().map(|key| key.channel.as_str()).collect();
+    tracing::warn!(
+        address,
+        app,
+        ?channels,
+        "disconnected a client that reads too slowly"
+    );
 }
 
 fn record_deliveries(metrics: &Metrics, counts: &Counts) {

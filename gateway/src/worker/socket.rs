@@ -1,6 +1,7 @@
 //! The socket of one client, and the options of client sockets.
 
 use std::io::{self, IoSlice};
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,8 +27,17 @@ pub(super) struct Socket {
     /// Waits for room, while the socket is full.
     pub(super) writer: Option<AbortHandle>,
     /// Counts the connection for as long as the socket is open.
-    pub(super) _seat: Seat,
+    pub(super) seat: Seat,
     pub(super) _pending: Option<Pending>,
+}
+
+impl Socket {
+    /// The address that limits count, or that of the other end of the socket.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.seat
+            .address()
+            .or_else(|| Some(self.stream.peer_addr().ok()?.ip()))
+    }
 }
 
 impl io::Write for Socket {
@@ -60,6 +70,9 @@ pub(crate) fn patience(limits: &OutboxLimits) -> Duration {
 
 /// Sets the options of a client's socket.
 pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
+    if sockopt::socket_domain(&stream)? == rustix::net::AddressFamily::UNIX {
+        return Ok(());
+    }
     // Frames are written whole, so waiting for more would only delay them.
     sockopt::set_tcp_nodelay(&stream, true)?;
     // By default the kernel buffers megabytes before a slow client is noticed.

@@ -16,12 +16,12 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
-use super::recording::{AppTraffic, record, update_gauges};
+use super::recording::{AppTraffic, log_slow, record, update_gauges};
 use super::socket::Socket;
 use super::{Client, RETRY, Takeover};
 use crate::config::Config;
 use crate::core::hub::{ChannelIndex, ConnectionIndex};
-use crate::core::worker::{self, Effect, Gauges, Input, NewClient, Opening};
+use crate::core::worker::{self, Effect, Gauges, Input, Lookup, NewClient, Opening};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::mesh;
 use crate::metrics::Metrics;
@@ -34,6 +34,8 @@ const TICK_SLICE: usize = 1_024;
 /// Subscribers that receive publications before other tasks run. This bounds how long a small
 /// channel waits for a large one.
 const ROUND_VISITS: usize = 32;
+/// How often slow clients are logged at most.
+const COMPLAIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Worker {
     state: RefCell<State>,
@@ -53,6 +55,8 @@ struct State {
     sweeps: HashMap<ChannelIndex, Instant>,
     reported: Gauges,
     traffic: AppTraffic,
+    /// When a slow client was last logged.
+    complained_at: Option<Instant>,
 }
 
 impl Worker {
@@ -79,6 +83,7 @@ impl Worker {
                 sweeps: HashMap::new(),
                 reported: Gauges::default(),
                 traffic: AppTraffic::default(),
+                complained_at: None,
             }),
             config,
             mesh,
@@ -112,7 +117,32 @@ impl Worker {
         let mut refused = Vec::new();
         for effect in state.effects.drain(..) {
             match effect {
-                Effect::Count(count) => record(&self.metrics, &mut state.traffic, count),
+                Effect::Count(count) => {
+                    if let Some(instance) = &self.config.mastodon {
+                        instance.metrics.record(&count);
+                    }
+                    record(&self.metrics, &mut state.traffic, count);
+                }
+                Effect::Stream(transport, change) => {
+                    if let Some(instance) = &self.config.mastodon {
+                        instance.change(transport, change);
+                    }
+                }
+                Effect::LookUp(lookup) => {
+                    drop(tokio::task::spawn_local(look_up(Rc::clone(self), lookup)))
+                }
+                Effect::TooSlow(client, channels) => {
+                    if state
+                        .complained_at
+                        .is_none_or(|at| at.elapsed() >= COMPLAIN)
+                    {
+                        state.complained_at = Some(Instant::now());
+                        log_slow(
+                            state.core.socket(client).and_then(|it| it.address()),
+                            &channels,
+                        );
+                    }
+                }
                 Effect::AwaitRoom(client) => {
                     if let Some(socket) = state.core.socket(client) {
                         let stream = Rc::clone(&socket.stream);
@@ -176,6 +206,10 @@ impl Worker {
                 let app = app.ok_or(io::ErrorKind::InvalidInput)?;
                 (NewClient::WebSocket(protocol, app), seat)
             }
+            Client::Mastodon(seat, opening) => {
+                let app = seat.app().cloned().ok_or(io::ErrorKind::InvalidInput)?;
+                (NewClient::Mastodon(app, opening), seat)
+            }
             Client::Refused(seat, protocol, close) => (NewClient::Refused(protocol, close), seat),
             Client::EventStream {
                 seat,
@@ -200,7 +234,7 @@ impl Worker {
                 stream: Rc::clone(&stream),
                 reader: None,
                 writer: None,
-                _seat: seat,
+                seat,
                 _pending: pending,
             },
             head,
@@ -416,4 +450,13 @@ async fn read(worker: Rc<Worker>, client: ConnectionIndex, stream: Rc<TcpStream>
 
 async fn write(worker: Rc<Worker>, client: ConnectionIndex, stream: Rc<TcpStream>) {
     while stream.writable().await.is_ok() && worker.on_writable(client) {}
+}
+
+async fn look_up(worker: Rc<Worker>, lookup: Lookup) {
+    if let Some(instance) = &worker.config.mastodon {
+        let answer = instance.ask(lookup.question).await;
+        worker.take(std::iter::once(Input::LookedUp(lookup, answer)));
+        worker.tell_mesh();
+        worker.flush();
+    }
 }

@@ -25,6 +25,7 @@
 pub mod busiest;
 pub mod cluster;
 pub mod disk;
+pub mod feed;
 #[cfg(test)]
 mod golden;
 pub mod serving;

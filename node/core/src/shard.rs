@@ -15,6 +15,7 @@ pub mod caches;
 pub mod channel;
 mod counting;
 pub mod effect;
+mod feeding;
 mod following;
 pub mod history;
 pub mod hooks;
@@ -37,6 +38,7 @@ use std::time::Duration;
 
 use crate::cluster::gateways::LiveGateways;
 use crate::disk::Receipt;
+use crate::feed::{Demand, Fed};
 use crate::sharing::Sharing;
 use crate::webhooks::Settlement;
 use crate::webhooks::endpoints::Endpoints;
@@ -56,7 +58,7 @@ use super::cluster::agreed::Standbys;
 use super::cluster::gone::Gone;
 use caches::Caches;
 use channel::Channel;
-use effect::{Decision, Effect};
+use effect::{Decision, Effect, ToWorker};
 use idempotency::Keys;
 use interest_check::InterestCheck;
 use publish_table::PublishTable;
@@ -134,6 +136,8 @@ pub enum Input {
     Endpoints(Arc<Endpoints>),
     /// What has become of a webhook job.
     Settle(Settlement),
+    /// A message from Redis.
+    Feed(Fed),
     /// Time has passed.
     Tick,
 }
@@ -164,6 +168,8 @@ pub struct Shard {
     presence: Presence,
     counting: Counting,
     hooks: hooks::Hooks,
+    /// They depend on no standby, so the gate does not hold them.
+    demands: Vec<Demand>,
     /// The last positions of channels that have no state any more.
     tombstones: Tombstones,
     repair: Recent<ChannelKey>,
@@ -223,6 +229,7 @@ impl Shard {
             presence: Presence::default(),
             counting: Counting::default(),
             hooks: hooks::Hooks::default(),
+            demands: Vec::new(),
             tombstones: Tombstones::default(),
             repair: Recent::new(REPAIR_BYTES_MAX, REPAIR_AGE),
             gateways: HashMap::new(),
@@ -265,6 +272,7 @@ impl Shard {
             Input::Synced(receipt) => self.synced(receipt),
             Input::DiskFull(is_full) => self.is_disk_full = is_full,
             Input::Endpoints(endpoints) => self.set_endpoints(now, endpoints, decisions),
+            Input::Feed(fed) => self.feed(now, fed, decisions),
             Input::Settle(settlement) => self.settle(now, settlement),
             Input::Tick => {
                 self.expire(now);
@@ -286,6 +294,11 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let Tenure { shard, fence, .. } = self.tenure;
+        effects.extend(
+            self.demands
+                .drain(..)
+                .map(|it| Effect::Worker(ToWorker::Demand(it))),
+        );
         self.replication
             .gate(now, (shard, fence), leases, decisions, effects);
     }

@@ -22,6 +22,8 @@ use crate::raft::{self, Consensus};
 /// How long a shard waits for a node that has only its webhook jobs on disk. Its channels are not
 /// served meanwhile.
 const JOBS_WAIT: Duration = Duration::from_secs(60);
+/// After this time without a decision, the leader searches for moves only this often.
+const QUIET: Duration = Duration::from_secs(1);
 
 /// The leader's tasks.
 pub(super) struct Leader {
@@ -35,6 +37,10 @@ pub(super) struct Leader {
     withheld_until: Option<u64>,
     /// When the loads of the nodes were last compared.
     compared_at: Option<Timestamp>,
+    /// The last applied entry, and since when it is known.
+    applied: (u64, Timestamp),
+    /// When the leader last searched for shards that should move.
+    searched_at: Timestamp,
 }
 
 impl Leader {
@@ -47,6 +53,8 @@ impl Leader {
             outages: Outages::default(),
             withheld_until: None,
             compared_at: None,
+            applied: (0, Timestamp(0)),
+            searched_at: Timestamp(0),
         }
     }
 
@@ -244,12 +252,20 @@ impl Leader {
 
     /// Completes planned moves whose next owners are ready.
     async fn move_shards(
-        &self,
+        &mut self,
         consensus: &Consensus,
         cluster: &Cluster,
         targets: &Targets,
         status: &RaftStatus,
     ) -> Result<(), raft::Error> {
+        let now = Timestamp::now();
+        if self.applied.0 != status.applied {
+            self.applied = (status.applied, now);
+        }
+        if now.since(self.applied.1) >= QUIET && now.since(self.searched_at) < QUIET {
+            return Ok(());
+        }
+        self.searched_at = now;
         let out = self.host.out(cluster, status);
         let moves = placement::moves(cluster, targets, &out);
         if moves.is_empty() {

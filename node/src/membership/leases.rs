@@ -6,16 +6,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proto::id::NodeRef;
+use proto::ticks;
 use proto::time::Timestamp;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::core::cluster::Cluster;
 use crate::core::cluster::lease::{Grant, LeaseTable};
 use crate::raft::Consensus;
 
 /// How often to check for renewals that need a quorum round.
-const TICK: Duration = Duration::from_millis(20);
+const TICK: Duration = Duration::from_millis(50);
 /// Longest duration of a quorum round.
 const ROUND: Duration = Duration::from_secs(1);
 /// Time without a successful quorum round after which this is logged, and how often.
@@ -76,8 +77,7 @@ impl Leases {
     /// Grants leases whenever this node leads.
     pub(super) async fn grant(&self, consensus: &Consensus) -> Infallible {
         let cluster = consensus.cluster();
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = ticks::every(TICK);
         let mut since: Option<Instant> = None;
         loop {
             tick.tick().await;

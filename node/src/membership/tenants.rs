@@ -94,17 +94,23 @@ impl Tenants {
                 })
             }
             Place::Here(sender, data) => {
-                let sender = sender.lock().await;
+                let sender = Arc::clone(sender).lock_owned().await;
                 let mut catalog = Catalog::clone(&sender.borrow().catalog);
                 if !catalog.apply(change) {
                     return Ok(false);
                 }
-                if let Some(data) = data {
-                    let stored = tokio::task::block_in_place(|| data.store_catalog(&catalog));
-                    stored.map_err(|error| error.to_string())?;
-                }
-                sender.send_modify(|known| Arc::make_mut(known).set_catalog(&Arc::new(catalog)));
-                Ok(true)
+                let data = data.clone();
+                // Storing and publishing both happen, even if the caller gives up.
+                let storing = tokio::task::spawn_blocking(move || {
+                    if let Some(data) = data {
+                        data.store_catalog(&catalog)
+                            .map_err(|error| error.to_string())?;
+                    }
+                    sender
+                        .send_modify(|known| Arc::make_mut(known).set_catalog(&Arc::new(catalog)));
+                    Ok(true)
+                });
+                storing.await.map_err(|error| error.to_string())?
             }
         }
     }

@@ -133,6 +133,16 @@ impl JobMetrics {
             .inc();
     }
 
+    /// The jobs that were given up, and whether the last request to any endpoint has failed.
+    pub fn failures(&self) -> (u64, bool) {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let [_, dead, ..] = &self.gauges;
+        let given_up = known
+            .keys()
+            .map(|labels| dead.with_label_values(labels).get() as u64);
+        (given_up.sum(), known.values().any(|fails| *fails))
+    }
+
     /// Sets the gauges, and logs endpoints that begin or cease to fail.
     pub(crate) fn observe(&self, endpoints: impl Iterator<Item = (EndpointInfo, Duration)>) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);

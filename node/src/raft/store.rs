@@ -53,7 +53,9 @@ pub enum Error {
         problem: String,
     },
     /// Another process is using it.
-    #[error("the data directory {0} is in use by another process; give each node its own --data")]
+    #[error(
+        "the data directory {0} is in use by another process; stop that process, or give each node its own --data"
+    )]
     InUse(String),
     /// The file cannot be read or written.
     #[error("could not use the data file {file}: {problem}")]

@@ -19,3 +19,8 @@
 {{- define "dunlin.gateway.target" -}}
 {{- mulf .Values.gateway.connectionsMax .Values.gateway.autoscaling.fill | int -}}
 {{- end }}
+
+{{/* Path for the health checks of load balancers. */}}
+{{- define "dunlin.gateway.health" -}}
+{{ if (.Values.mastodon).enabled }}/api/v1/streaming/health{{ else }}/ready{{ end }}
+{{- end }}

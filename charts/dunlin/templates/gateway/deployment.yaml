@@ -36,7 +36,10 @@ spec:
       containers:
         - name: gateway
           {{- include "dunlin.container" . | nindent 10 }}
-          args: [gateway, --config, /config/gateway.toml]
+          args: [gateway, --config, /config/gateway.toml{{ if (.Values.mastodon).enabled }}, --mastodon{{ end }}]
+          {{- with (.Values.mastodon).envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           env:
             {{- include "dunlin.env" (list . "gateway") | nindent 12 }}
             - name: DUNLIN_LISTEN

@@ -10,12 +10,14 @@ spec:
   {{- end }}
   rules:
     # WebSockets and event streams, which never end by themselves.
-    - matches: [{ path: { type: PathPrefix, value: /app } }]
+    - matches: [{ path: { type: PathPrefix, value: {{ if ($.Values.mastodon).enabled }}/api/v1/streaming{{ else }}/app{{ end }} } }]
       timeouts: { request: 0s }
       backendRefs: [{ name: {{ include "dunlin.name" $ }}-gateway, port: {{ $.Values.gateway.service.port }} }]
+    {{- if not ($.Values.mastodon).enabled }}
     # The HTTP API.
     - matches: [{ path: { type: PathPrefix, value: /apps } }]
       timeouts: { request: 30s }
       backendRefs: [{ name: {{ include "dunlin.name" $ }}-gateway, port: {{ $.Values.gateway.service.port }} }]
+    {{- end }}
 {{- end }}
 {{- end }}

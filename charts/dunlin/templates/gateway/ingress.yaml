@@ -6,7 +6,7 @@
   "haproxy" (dict "haproxy.org/timeout-tunnel" "1h" "haproxy-ingress.github.io/timeout-tunnel" "1h")
   "alb" (dict
     "alb.ingress.kubernetes.io/target-type" "ip"
-    "alb.ingress.kubernetes.io/healthcheck-path" "/ready"
+    "alb.ingress.kubernetes.io/healthcheck-path" (include "dunlin.gateway.health" $)
     "alb.ingress.kubernetes.io/load-balancer-attributes" "idle_timeout.timeout_seconds=3600"
     "alb.ingress.kubernetes.io/target-group-attributes" (printf "deregistration_delay.timeout_seconds=%s" (include "dunlin.gateway.drain" $)))
   "gce" dict
@@ -29,7 +29,7 @@ spec:
     {{- range .hosts | default (list "") }}
     - http:
         paths:
-          - path: /
+          - path: /{{ if ($.Values.mastodon).enabled }}api/v1/streaming{{ end }}
             pathType: Prefix
             backend: { service: { name: {{ include "dunlin.name" $ }}-gateway, port: { name: client } } }
       {{- with . }}

@@ -29,5 +29,5 @@ spec:
   # Google ends even busy WebSockets after this time.
   timeoutSec: 86400
   connectionDraining: { drainingTimeoutSec: {{ include "dunlin.gateway.drain" . }} }
-  healthCheck: { type: HTTP, port: 6001, requestPath: /ready }
+  healthCheck: { type: HTTP, port: 6001, requestPath: {{ include "dunlin.gateway.health" $ }} }
 {{- end }}

@@ -35,7 +35,10 @@ spec:
       containers:
         - name: node
           {{- include "dunlin.container" . | nindent 10 }}
-          args: [node, --config, /config/node.toml]
+          args: [node, --config, /config/node.toml{{ if (.Values.mastodon).enabled }}, --mastodon{{ end }}]
+          {{- with (.Values.mastodon).envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           env:
             {{- include "dunlin.env" (list . "node") | nindent 12 }}
             - name: DUNLIN_ADMIN

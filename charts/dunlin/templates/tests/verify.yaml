@@ -1,5 +1,5 @@
 {{- /* A gateway with its own certificate has another name than its Service, so it cannot be tested in this way. */}}
-{{- if not (or .Values.gateway.existingSecret .Values.gateway.tls.existingSecret) }}
+{{- if not (or (.Values.mastodon).enabled .Values.gateway.existingSecret .Values.gateway.tls.existingSecret) }}
 apiVersion: v1
 kind: Pod
 metadata:

@@ -25,6 +25,8 @@ pub(super) const HISTORY_LOST: Alert =
     alert("DunlinHistoryLost", "Channels have lost their history");
 pub(super) const REPLICATION_SLOW: Alert =
     alert("DunlinReplicationSlow", "Standbys confirm slowly");
+pub(super) const REDIS_DOWN: Alert = alert("DunlinRedisDown", "A node has no connection to Redis");
+pub(super) const POSTGRES_FAILS: Alert = alert("DunlinPostgresFails", "Queries to PostgreSQL fail");
 
 #[cfg(test)]
 mod tests {
@@ -41,6 +43,8 @@ mod tests {
             QUORUM_AT_RISK,
             HISTORY_LOST,
             REPLICATION_SLOW,
+            REDIS_DOWN,
+            POSTGRES_FAILS,
         ] {
             let rule = rules
                 .split("- alert: ")

@@ -11,6 +11,8 @@ use crate::seen::{Members, Seen};
 use crate::words::{ago, channel, counted, list, shards};
 
 const RECENT: Duration = Duration::from_secs(3_600);
+/// Losses within this time count as one.
+const TOGETHER: Duration = Duration::from_secs(30);
 
 pub(super) fn missed(seen: &Seen<'_>, members: &Members) -> Answer {
     let recent = |kind| {
@@ -22,6 +24,7 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members) -> Answer {
             "All copies of {} were lost {}. Subscribers received a gap.",
             shards(
                 recent(EventKind::StateLost)
+                    .filter(|entry| latest.at.since(entry.at) < TOGETHER)
                     .map(|entry| entry.shards())
                     .sum()
             ),

@@ -5,7 +5,7 @@ use crate::delays::{LASTING, stands_out};
 use crate::messages::Trend;
 use crate::meter::PERIOD;
 use crate::seen::{Members, Seen, is_off_bus};
-use crate::words::{are, channel, duration, list};
+use crate::words::{are, channel, counted, duration, list};
 
 /// A gateway that has been silent for longer is reported, in milliseconds.
 pub(crate) const SILENT_MS: u64 = 2_000;
@@ -116,12 +116,22 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
         .gateways
         .values()
         .filter_map(|heard| heard.fresh()?.delay_p99_us);
-    let why = match delays.max() {
+    let mut why = match delays.max() {
         Some(delay) => format!(
             "99% of the deliveries take less than {}.",
             duration(delay.into())
         ),
         None => "Nothing was delivered in the last 10 seconds.".to_owned(),
     };
+    let gateways = seen.board.gateways.values();
+    if let clients @ 1.. = gateways
+        .map(|heard| u64::from(heard.vitals.last_hour.slow_clients))
+        .sum::<u64>()
+    {
+        why += &format!(
+            " {} read too slowly in the last hour; gateways log those that they disconnect.",
+            counted(clients, "client")
+        );
+    }
     Answer::new(State::Good, "No", why)
 }

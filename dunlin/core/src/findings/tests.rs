@@ -279,3 +279,20 @@ fn numbers_and_names_are_readable() {
     );
     assert_eq!(ago(before(0), before(7_300)), "2 h ago");
 }
+
+#[test]
+fn failures_of_webhooks_and_of_mastodons_databases_need_attention() {
+    let mut world = World::new(3, 2);
+    world.node("n1").webhooks_fail = true;
+    assert_eq!(
+        world.headline(),
+        "A webhook endpoint fails. Its jobs are retried."
+    );
+    world.node("n2").jobs_failed = 2;
+    assert_eq!(world.headline(), "2 webhook jobs failed for good.");
+    world.gateway("g1").lacks_postgres = true;
+    assert_eq!(world.headline(), "Queries to PostgreSQL fail.");
+    world.node("n2").lacks_redis = true;
+    assert_eq!(world.headline(), "A node has no connection to Redis.");
+    assert_eq!(world.states(), [Bad, Good, Good, Good]);
+}

@@ -185,8 +185,8 @@ fn a_channel_is_told_with_its_followers() {
         print_channel(&channel),
         "channel  news\napp      a\nshard    9\nowner    n (incarnation 4)\nfence    11\n\
          epoch    00000000000000ab\noffset   20\nkept     10 publications, from offset 11\nack      standby\n\n\
-         gateway  incarnation  subscribers\n\
-         g                  1            3\n"
+         gateway  incarnation  subscribers last reported\n\
+         g                  1                          3\n"
     );
 }
 

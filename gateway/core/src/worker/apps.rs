@@ -52,7 +52,10 @@ impl<S: io::Write> Worker<S> {
     ) {
         self.now = now;
         let client = client.0 as usize;
-        let it = self.clients.get_mut(client);
+        let it = self
+            .clients
+            .get_mut(client)
+            .filter(|it| it.reader.is_none());
         let Some(session) = it.and_then(|it| it.session.as_mut()) else {
             return;
         };

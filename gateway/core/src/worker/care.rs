@@ -10,6 +10,7 @@ use proto::time::Timestamp;
 use super::channels::index;
 use super::client::Wire;
 use super::closing::{CLIENT_GONE, TOKEN_EXPIRED};
+use super::mastodon::ACTIVITY_TIMEOUT;
 use super::{Effect, Worker, edge};
 use crate::deliveries::Deliveries;
 use crate::leaving::{Leaving, Pace};
@@ -88,6 +89,11 @@ impl<S: io::Write> Worker<S> {
                 let code = CloseCode::Unauthorized;
                 self.end(client, Close { code, message }, TOKEN_EXPIRED);
             }
+            Wire::EventStream(_) if it.reader.is_some() => {
+                it.begin();
+                self.mark_dirty(client);
+                self.heartbeat(client);
+            }
             Wire::EventStream(_) => {
                 let late = it.is_held() && now.since(it.opened_at) >= HEAD_PATIENCE;
                 if late || now.since(it.written_at) >= KEEP_ALIVE {
@@ -97,10 +103,13 @@ impl<S: io::Write> Worker<S> {
             }
             Wire::WebSocket(_) => {
                 let mut commands = std::mem::take(&mut self.commands);
-                let (written_at, timeout) = (it.written_at, self.config.activity_timeout);
+                let timeout = it
+                    .reader
+                    .as_ref()
+                    .map_or(self.config.activity_timeout, |_| ACTIVITY_TIMEOUT);
                 session
                     .connection
-                    .tick(now, written_at, timeout, &mut commands);
+                    .tick(now, it.written_at, timeout, &mut commands);
                 for command in commands.drain(..) {
                     self.perform(client, command);
                 }
@@ -144,9 +153,15 @@ impl<S: io::Write> Worker<S> {
             // The age of what waits must be measured.
             _ if !it.outbox.is_empty() => SLOW_CHECK,
             (None, None, _) => CLOSE_PATIENCE,
-            (None, Some(_), Wire::EventStream(_)) => until(it.written_at, KEEP_ALIVE),
+            (None, Some(_), Wire::EventStream(_)) => match &it.reader {
+                Some(reader) => reader.heartbeat_at.since(now),
+                None => until(it.written_at, KEEP_ALIVE),
+            },
             (None, Some(session), Wire::WebSocket(_)) => {
-                let timeout = self.config.activity_timeout;
+                let timeout = it
+                    .reader
+                    .as_ref()
+                    .map_or(self.config.activity_timeout, |_| ACTIVITY_TIMEOUT);
                 let due = session.connection.due(now, it.written_at, timeout);
                 let pending = it.pending_since;
                 pending.map_or(due, |since| due.min(until(since, PENDING_PATIENCE)))

@@ -181,7 +181,10 @@ impl<S: std::io::Write> Worker<S> {
                 if stream.unattached == 0 {
                     let block: Bytes = sse::tail(&stream.cursor).into();
                     it.begin();
-                    self.put(client, block);
+                    match it.reader {
+                        None => self.put(client, block),
+                        Some(_) => self.mark_dirty(client),
+                    }
                 }
             }
         }

@@ -9,9 +9,10 @@ use proto::channel::ChannelName;
 use proto::position::Position;
 use proto::time::Timestamp;
 
+use super::mastodon::Reader;
 use crate::connection::Connection;
 use crate::outbox::{GATHER, Outbox};
-use crate::protocol::{Close, Protocol};
+use crate::protocol::{Close, Protocol, mastodon};
 use crate::watchlist::Watching;
 use crate::websocket::WebSocket;
 use crate::wheel::Second;
@@ -39,6 +40,8 @@ pub enum NewClient {
     WebSocket(Protocol, Arc<App>),
     /// A WebSocket that only receives the reason for its end.
     Refused(Protocol, Close),
+    /// A client of Mastodon.
+    Mastodon(Arc<App>, Box<mastodon::session::Opening>),
     /// An event stream.
     EventStream {
         /// The app.
@@ -72,6 +75,8 @@ pub(super) struct Client<S> {
     pub(super) protocol: Protocol,
     /// `None`: it was refused, or has left, and only reads the reason.
     pub(super) session: Option<Session>,
+    /// For a client of Mastodon, this replaces `protocol`.
+    pub(super) reader: Option<Box<Reader>>,
     /// Whether it is in the list of clients to be flushed.
     pub(super) dirty: bool,
     /// The socket is full, and the driver waits for room.
@@ -106,7 +111,7 @@ pub(super) enum Wire {
 }
 
 /// A stream of some channels, ordered by name.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct EventStream {
     /// The head of the response. It is sent when the stream is attached to all its
     /// channels: a client whose stream has opened misses nothing from then on.
@@ -155,6 +160,7 @@ impl<S: io::Write> Client<S> {
             wire,
             protocol,
             session: None,
+            reader: None,
             dirty: false,
             is_blocked: false,
             closing_since: None,

@@ -8,6 +8,7 @@ use super::channels::index;
 use super::client::Wire;
 use super::{Count, Effect, Worker};
 use crate::hub::ConnectionIndex;
+use crate::protocol::mastodon::session::close_frame;
 use crate::protocol::{Close, CloseCode, Frame};
 use crate::websocket::text_frame;
 
@@ -52,7 +53,15 @@ impl<S: io::Write> Worker<S> {
             return;
         }
         let mut output = Vec::new();
-        if let Wire::WebSocket(websocket) = &mut it.wire {
+        if let Some(reader) = &it.reader {
+            match &mut it.wire {
+                Wire::WebSocket(it) if it.has_invalid_text => {
+                    it.close_with(Some((1007, "")), &mut output)
+                }
+                Wire::WebSocket(it) => it.close_with(close_frame(&close), &mut output),
+                Wire::EventStream(_) => output.extend(reader.session.format.encode("")),
+            }
+        } else if let Wire::WebSocket(websocket) = &mut it.wire {
             let code = Some(close.code.number());
             let error = Frame::Error {
                 code,
@@ -105,6 +114,7 @@ impl<S: io::Write> Worker<S> {
     /// Ends the subscriptions and the session of a client.
     fn leave(&mut self, client: usize, reason: &'static str) {
         self.exit_all(client);
+        self.close_reader(client);
         self.recount_channels_of(client);
         let before = self.hub.subscriptions();
         for unfollowed in self.hub.remove(index(client)) {

@@ -96,6 +96,10 @@ impl<S: io::Write> Worker<S> {
             counts.closing += 1;
             return;
         }
+        let direct = why == Why::Published { direct: true };
+        if client.reader.is_some() {
+            return self.deliver_to_reader(index, broadcasts, direct, counts);
+        }
         if recipient.watches {
             return self.deliver_news(index, broadcasts);
         }
@@ -103,7 +107,6 @@ impl<S: io::Write> Worker<S> {
             return;
         };
         let id = session.connection.id();
-        let direct = why == Why::Published { direct: true };
         let room = self.config.outbox_bytes_max / 2;
         for (at, broadcast) in broadcasts.iter().enumerate() {
             if broadcast.is_end {

@@ -17,6 +17,7 @@ use super::{Count, Effect, Publisher, Worker};
 use crate::connection::Connection;
 use crate::hub::ConnectionIndex;
 use crate::limits::Limiter;
+use crate::protocol::mastodon::message::Format;
 use crate::protocol::session::{Effect as Decided, Held, Publish};
 use crate::protocol::{Close, CloseCode, Command, Frame, Protocol, Recover};
 use crate::uplink::Order;
@@ -39,12 +40,27 @@ impl<S: io::Write> Worker<S> {
             client,
         } = opening;
         let websocket = || Wire::WebSocket(Box::default());
-        let mut spoken = Protocol::PUSHER;
+        let (mut spoken, mut reader) = (Protocol::PUSHER, None);
         let (wire, app, refusal, head) = match client {
             NewClient::WebSocket(protocol, app) => {
                 spoken = protocol;
                 (websocket(), Some(app), None, head)
             }
+            NewClient::Mastodon(app, opening) => match reader.insert(opening).format {
+                Format::WebSocket => (websocket(), Some(app), None, head),
+                Format::Chunks | Format::Lines => {
+                    let stream = EventStream {
+                        head: Some(head),
+                        ..EventStream::default()
+                    };
+                    (
+                        Wire::EventStream(Box::new(stream)),
+                        Some(app),
+                        None,
+                        Bytes::new(),
+                    )
+                }
+            },
             NewClient::Refused(protocol, close) => {
                 spoken = protocol;
                 (websocket(), None, Some(close), head)
@@ -75,14 +91,18 @@ impl<S: io::Write> Worker<S> {
         if let Some(close) = refusal {
             self.refuse(client, close);
         } else if let Some(app) = app {
-            self.admit(client, app);
+            let id = self.admit(client, app);
+            match reader {
+                Some(opening) => self.open_reader(client, *opening),
+                None => self.greet(client, id),
+            }
         }
         self.schedule(client);
         effects.append(&mut self.effects);
         index(client)
     }
 
-    fn admit(&mut self, client: usize, app: Arc<App>) {
+    fn admit(&mut self, client: usize, app: Arc<App>) -> ConnectionId {
         self.admitted += 1;
         // Unique among the workers of the gateway.
         let number = self.admitted * WORKERS_MAX as u64 + u64::from(self.id.0);
@@ -98,14 +118,18 @@ impl<S: io::Write> Worker<S> {
             connection,
             watching: None,
         });
-        let wanted: Option<Vec<_>> = match &it.wire {
+        self.count(Count::Connected(app.id.clone(), transport));
+        id
+    }
+
+    fn greet(&mut self, client: usize, id: ConnectionId) {
+        let wanted: Option<Vec<_>> = match &self.clients[client].wire {
             Wire::WebSocket(_) => None,
             Wire::EventStream(stream) => {
                 let channels = stream.channels.iter().cloned();
                 Some(channels.zip(stream.cursor.iter().copied()).collect())
             }
         };
-        self.count(Count::Connected(app.id.clone(), transport));
         let Some(wanted) = wanted else {
             let activity_timeout_secs = self.config.activity_timeout.as_secs();
             let frame = Frame::Established {
@@ -115,9 +139,8 @@ impl<S: io::Write> Worker<S> {
             return self.send(client, &frame);
         };
         for (channel, cursor) in wanted {
-            let app = app.id.clone();
             let recover = cursor.map_or(Recover::No, Recover::From);
-            self.subscribe(client, ChannelKey { app, channel }, recover);
+            self.perform(client, Decided::Subscribe(channel, recover));
         }
     }
 
@@ -184,11 +207,15 @@ impl<S: io::Write> Worker<S> {
     fn text(&mut self, client: usize, text: &str) {
         let limits = self.config.limits;
         let it = self.clients.get_mut(client);
+        let is_reader = it.as_ref().is_some_and(|it| it.reader.is_some());
         let Some(session) = it.and_then(|it| it.session.as_mut()) else {
             return;
         };
         let mut commands = std::mem::take(&mut self.commands);
-        if session.connection.admit(self.now, &limits, &mut commands) {
+        let is_admitted = session.connection.admit(self.now, &limits, &mut commands);
+        if is_admitted && is_reader {
+            self.text_of_reader(client, text);
+        } else if is_admitted {
             let command = session.connection.protocol().decode(text);
             self.effects.push(Effect::Count(match &command {
                 Ok(command) => Count::Received(label(command)),

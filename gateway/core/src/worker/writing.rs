@@ -10,8 +10,12 @@ use super::closing::CLIENT_GONE;
 use super::{Count, Effect, Worker};
 use crate::broadcast::Broadcast;
 use crate::hub::ConnectionIndex;
+use crate::protocol::mastodon::Refusal;
 use crate::protocol::{Close, CloseCode, Frame};
 use crate::websocket::text_frame;
+
+/// Most channels of a slow client that the log names.
+const LOGGED_CHANNELS: usize = 8;
 
 impl<S: io::Write> Worker<S> {
     /// Writes all that has been queued.
@@ -43,7 +47,12 @@ impl<S: io::Write> Worker<S> {
     /// Sends a frame to a WebSocket client.
     pub(super) fn send(&mut self, client: usize, frame: &Frame) {
         if let Some(it) = self.clients.get(client) {
-            let text = it.protocol.encode(frame);
+            let text = match (&it.reader, frame) {
+                (None, _) => it.protocol.encode(frame),
+                (Some(_), Frame::Rejected { .. }) => Refusal::TOO_MANY.message(),
+                // Mastodon acknowledges nothing.
+                (Some(_), _) => return,
+            };
             self.put(client, text_frame(&text));
         }
     }
@@ -169,6 +178,13 @@ impl<S: io::Write> Worker<S> {
         };
         it.outbox.drop_unsent();
         self.count(Count::CutOff);
+        let channels = self
+            .hub
+            .channels_of(index(client))
+            .take(LOGGED_CHANNELS)
+            .map(|(key, _)| key.clone())
+            .collect();
+        self.effects.push(Effect::TooSlow(index(client), channels));
         let code = CloseCode::OverCapacity;
         self.refuse(client, Close { code, message });
         self.count_waiting(client);

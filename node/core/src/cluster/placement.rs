@@ -112,6 +112,10 @@ pub fn plan(cluster: &Cluster, seen: &LeaderView<'_>) -> Plan {
     let Some(founding) = cluster.founding() else {
         return Plan::default();
     };
+    // The usual case, in which the loads need not be counted.
+    if shards(cluster).all(|(_, row)| row.is_some_and(|row| !is_out(cluster, seen, &row.owner))) {
+        return Plan::default();
+    }
     let complete = cluster.members().len() >= usize::from(founding.expect);
     let mut load = Load::new(cluster, seen);
     let mut plan = Plan::default();

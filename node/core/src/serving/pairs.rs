@@ -11,6 +11,7 @@
 //! connection, everything unconfirmed of all shards is queued at once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId};
@@ -23,6 +24,9 @@ use crate::shard::record::Changes;
 /// The approximate limit for the records of a batch, in bytes, unless a single part is
 /// larger. The limit of a frame is many times higher.
 const BATCH_BYTES: usize = 1_024 * 1_024;
+/// A beat may leave this much too early. Otherwise a late tick would delay the next beat by a
+/// whole tick.
+const JITTER: Duration = Duration::from_millis(5);
 
 /// What an owner's node sends to a standby's.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -128,7 +132,10 @@ impl Pairs {
 
     /// Time has passed: standbys that were sent nothing recently get an empty batch.
     pub fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        let is_due = |pair: &Pair| pair.sent_at.is_none_or(|at| now.since(at) >= PAIR_BEAT);
+        let is_due = |pair: &Pair| {
+            pair.sent_at
+                .is_none_or(|at| now.since(at) + JITTER >= PAIR_BEAT)
+        };
         self.send(now, |pair| !pair.parts.is_empty() || is_due(pair), effects);
     }
 

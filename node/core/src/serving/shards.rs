@@ -9,6 +9,7 @@
 //! the request waits until the shard has started here or the later map arrives.
 
 mod describing;
+mod leases;
 mod writing;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ use crate::cluster::gateways::LiveGateways;
 use crate::cluster::gone::Gone;
 use crate::cluster::placement::Targets;
 use crate::disk::Receipt;
+use crate::feed::Fed;
 use crate::shard::effect::{Count, Decision, Effect, ToEgress, ToWorker};
 use crate::shard::replication::Leases;
 use crate::shard::{self, Shard, Tenure};
@@ -103,6 +105,8 @@ pub enum Input {
     Endpoints(Arc<Endpoints>),
     /// What has become of webhook jobs.
     Settle(Vec<Settlement>),
+    /// A message from Redis.
+    Feed(Fed),
     /// Time has passed.
     Tick,
 }
@@ -172,6 +176,7 @@ pub struct Shards {
     /// The latest such message of each gateway, for shards that start here later.
     without_members: BTreeMap<GatewayId, Arc<GatewaysWithoutMembers>>,
     served: BTreeMap<ShardId, Shard>,
+    unsettled: leases::Unsettled,
     /// Shards that this node served, until their next owner has begun.
     leaving: BTreeMap<ShardId, Handoff>,
     /// Requests for shards that are to start here, in order.
@@ -212,6 +217,7 @@ impl Shards {
             live_gateways: Arc::default(),
             without_members: BTreeMap::new(),
             served: BTreeMap::new(),
+            unsettled: leases::Unsettled::default(),
             leaving: BTreeMap::new(),
             waiting: BTreeMap::new(),
             followers_min: FOLLOWERS_MIN,
@@ -297,6 +303,15 @@ impl Shards {
             Input::Settle(settlements) => {
                 for it in settlements {
                     self.one(now, it.shard, shard::Input::Settle(it), effects);
+                }
+            }
+            Input::Feed(fed) => {
+                if self
+                    .served
+                    .get(&fed.shard)
+                    .is_some_and(|it| it.replication().held() < HELD_MAX)
+                {
+                    self.one(now, fed.shard, shard::Input::Feed(fed), effects);
                 }
             }
             Input::UseDisk => self.use_disk(now, effects),
@@ -424,9 +439,10 @@ impl Shards {
     }
 
     fn all(&mut self, now: Timestamp, input: impl Fn() -> shard::Input, effects: &mut Vec<Effect>) {
-        for shard in self.served.values_mut() {
+        for (id, shard) in &mut self.served {
             shard.handle(now, input(), &mut self.decisions);
             shard.gate(now, &self.leases, &mut self.decisions, effects);
+            self.unsettled.update(*id, shard);
         }
     }
 
@@ -434,24 +450,7 @@ impl Shards {
         if let Some(shard) = self.served.get_mut(&id) {
             shard.handle(now, input, &mut self.decisions);
             shard.gate(now, &self.leases, &mut self.decisions, effects);
-        }
-    }
-
-    fn set_leases(&mut self, now: Timestamp, leases: Arc<Leases>, effects: &mut Vec<Effect>) {
-        self.leases = leases;
-        let is_any_silent = self.leases.is_any_silent(now);
-        let waits = |shard: &&mut Shard| is_any_silent || !shard.replication().is_settled();
-        for shard in self.served.values_mut().filter(waits) {
-            shard.gate(now, &self.leases, &mut self.decisions, effects);
-        }
-        // Leases come more often than ticks, so members of dead gateways are removed
-        // without delay.
-        for shard in self.served.values_mut() {
-            effects.extend(shard.converge(now).map(Effect::Count));
-            if shard.has_leaving(now) {
-                shard.handle(now, shard::Input::Tick, &mut self.decisions);
-                shard.gate(now, &self.leases, &mut self.decisions, effects);
-            }
+            self.unsettled.update(id, shard);
         }
     }
 
@@ -578,6 +577,7 @@ impl Shards {
         if !self.decisions.is_empty() {
             shard.gate(now, &self.leases, &mut self.decisions, effects);
         }
+        self.unsettled.update(id, shard);
         let known = self.without_members.values();
         let concerned = known.filter(|it| it.concerns(shard, id));
         let concerned: Vec<GatewayRef> = concerned.map(|it| it.gateway.clone()).collect();
@@ -654,6 +654,7 @@ impl Shards {
                 let input = shard::Input::Request { from, request };
                 shard.handle(now, input, &mut self.decisions);
                 shard.gate(now, &self.leases, &mut self.decisions, effects);
+                self.unsettled.update(id, shard);
             }
         } else if self.agreed.fence_of(id, &self.me).is_some() || self.is_ahead(id, &request) {
             // The shard is to start here, or this node does not know the new owner yet.

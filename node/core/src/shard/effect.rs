@@ -20,6 +20,7 @@ use proto::shard::{Fence, ShardId};
 use super::interest::Recipients;
 use super::record::Changes;
 use crate::disk;
+use crate::feed::Demand;
 use crate::webhooks::Offer;
 
 /// What a shard wants to be done, in this order.
@@ -140,6 +141,8 @@ pub enum ToReplicator {
 /// What the worker of a shard has to note.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ToWorker {
+    /// Begin or end to listen to a channel of Redis.
+    Demand(Demand),
     /// Give a job to the dispatcher of webhooks.
     Offer(Offer),
     /// Append an entry to the log, and return the receipt when it is on disk.

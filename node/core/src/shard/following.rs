@@ -158,6 +158,7 @@ impl Shard {
         for key in &ended {
             self.uncount(now, key, gateway);
             self.doubt(now, key);
+            self.demand(key);
         }
         for key in unwanted {
             self.set_check(now, &key);
@@ -238,11 +239,13 @@ impl Shard {
             Change::Began => {
                 self.interest += 1;
                 self.occupy(now, key, decisions);
+                self.demand(key);
                 self.gateway(from).check.insert(key)
             }
             Change::Ended => {
                 self.interest -= 1;
                 self.vacate_if_empty(now, key, decisions);
+                self.demand(key);
                 self.gateway(from).check.remove(key)
             }
             Change::Same | Change::Stale => Verdict::Nothing,

@@ -102,6 +102,11 @@ impl Shard {
         }
     }
 
+    /// Whether all members are known, and none waits for its removal.
+    pub fn is_presence_settled(&self) -> bool {
+        self.presence.has_converged && self.presence.leaving.is_empty()
+    }
+
     /// Whether members of a dead gateway are to be removed now.
     pub fn has_leaving(&self, now: Timestamp) -> bool {
         let first = self.presence.leaving.first();

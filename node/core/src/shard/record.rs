@@ -100,8 +100,8 @@ pub enum Record {
         /// The channel.
         key: ChannelKey,
     },
-    /// The owner itself has added a publication to a channel: it has removed a member whose
-    /// gateway is dead.
+    /// The owner itself has added a publication to a channel: a message from Redis, or the
+    /// removal of a member whose gateway is dead.
     Append {
         /// The channel.
         key: ChannelKey,

@@ -124,7 +124,7 @@ impl Reporter {
         if is_for_dashboards(subject) {
             tracing::warn!(
                 refusal,
-                "the bus refuses a permission for the dashboard: without it, the dashboard shows no loads and delays. docs/operating/bus.md has the permissions of both roles"
+                "the bus refuses a permission for the dashboard: without it, the dashboard shows no loads and delays, and stored apps and webhooks do not work. docs/operating/bus.md has the permissions of both roles"
             );
             return;
         }

@@ -1,6 +1,8 @@
 //! Signatures of the Pusher protocol, for subscriptions, sign-ins and API requests. All
 //! comparisons of secrets take constant time.
 
+use std::borrow::Cow;
+
 use hmac::Mac;
 use md5::{Digest, Md5};
 use proto::channel::ChannelName;
@@ -189,7 +191,7 @@ pub fn verify_request(app: &App, request: Request<'_>, now: UnixTime) -> Result<
         parameters
             .iter()
             .find(|(key, _)| key == name)
-            .map(|(_, value)| value.as_str())
+            .map(|(_, value)| &**value)
     };
     let get = |name: &'static str| find(name).ok_or(Error::Missing(name));
     if get("auth_key")? != &*app.key {
@@ -234,22 +236,34 @@ pub fn sign_request(
     format!("{query}&auth_signature={signature}")
 }
 
+type Parameter<'a> = (Cow<'a, str>, Cow<'a, str>);
+
 /// The decoded parameters, sorted, with names in lower case.
-fn parameters(query: &str) -> Vec<(String, String)> {
-    let mut parameters: Vec<(String, String)> = form_urlencoded::parse(query.as_bytes())
-        .map(|(key, value)| (key.to_ascii_lowercase(), value.into_owned()))
-        .collect();
-    parameters.sort();
+fn parameters(query: &str) -> Vec<Parameter<'_>> {
+    let mut parameters = Vec::with_capacity(8);
+    for (mut key, value) in form_urlencoded::parse(query.as_bytes()) {
+        if key.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            key.to_mut().make_ascii_lowercase();
+        }
+        parameters.push((key, value));
+    }
+    parameters.sort_unstable();
     parameters
 }
 
-fn request_text(request: Request<'_>, parameters: &[(String, String)]) -> String {
+fn request_text(request: Request<'_>, parameters: &[Parameter<'_>]) -> String {
+    let Request {
+        method,
+        path,
+        query,
+    } = request;
+    let mut text = String::with_capacity(path.len() + query.len());
+    text.extend([method, "\n", path, "\n"]);
     let signed = parameters.iter().filter(|(key, _)| key != "auth_signature");
-    let query: Vec<String> = signed
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
-    let Request { method, path, .. } = request;
-    format!("{method}\n{path}\n{}", query.join("&"))
+    for (at, (key, value)) in signed.enumerate() {
+        text.extend([if at == 0 { "" } else { "&" }, key, "=", value]);
+    }
+    text
 }
 
 fn sign(secret: &Secret, text: &str) -> String {

@@ -31,6 +31,7 @@ impl Replication {
     ) {
         if self.is_open(leases) {
             effects.extend(decisions.drain(..).map(|it| it.confirmed_by(1)));
+            self.is_settled = true;
             return;
         }
         self.leave_out_silent(now, leases);

@@ -1,0 +1,136 @@
+//! What ends or stalls Mastodon's own streaming server.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_tests::client::{get, metric};
+use cluster_tests::eventually;
+use cluster_tests::process::Dev;
+use cluster_tests::verify::times;
+use redis::AsyncCommands;
+
+use super::{DELETE, Instance, STATUS, follow, listened, passes};
+
+async fn headline(server: &Dev, expected: &str) {
+    eventually(expected, async || {
+        let findings = get(&server.admin, "/admin/findings").await.ok()?;
+        findings.body.contains(expected).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Result<()> {
+    let mut it = Instance::start().await?;
+    let mut server = it.serve(&[]).await?;
+    let (mut home, mut public) = (
+        follow(&server, 1, "user").await?,
+        follow(&server, 2, "public").await?,
+    );
+    assert_eq!(
+        passes(&it.redis, "public", &[STATUS], &mut public).await?,
+        "update"
+    );
+
+    it.database.kill();
+    assert_eq!(
+        passes(&it.redis, "1", &[STATUS], &mut home).await?,
+        "update"
+    );
+    assert_eq!(
+        passes(&it.redis, "public", &[STATUS, DELETE], &mut public).await?,
+        "delete"
+    );
+    assert_eq!(
+        get(
+            &server.clients,
+            "/api/v1/streaming/user?access_token=bench-3"
+        )
+        .await?
+        .status,
+        500
+    );
+    assert_eq!(
+        metric(&server, "dunlin_mastodon_withheld_total", &["database"]).await?,
+        1.0
+    );
+    headline(&server, "Queries to PostgreSQL fail.").await;
+    it.database.restart().await?;
+    headline(&server, "Nothing needs attention.").await;
+    assert_eq!(
+        passes(&it.redis, "public", &[STATUS], &mut public).await?,
+        "update"
+    );
+
+    it.redis.kill();
+    let mut late = follow(&server, 3, "user").await?;
+    tokio::time::sleep(Duration::from_secs(times(1, 30) as u64)).await;
+    assert_eq!(metric(&server, "dunlin_redis_connected", &[]).await?, 0.0);
+    headline(&server, "A node has no connection to Redis.").await;
+    assert_eq!(get(&server.clients, "/ready").await?.status, 200);
+    it.redis.restart().await?;
+    assert_eq!(
+        passes(&it.redis, "1", &[STATUS], &mut home).await?,
+        "update"
+    );
+    assert_eq!(
+        passes(&it.redis, "3", &[STATUS], &mut late).await?,
+        "update"
+    );
+    let log = server.log();
+    assert!(
+        log.contains("no connection to Redis")
+            && log.contains("PostgreSQL answers again")
+            && !log.contains("bench-"),
+        "{log}"
+    );
+
+    assert!(server.terminate().await?.success());
+    assert_eq!(home.closed().await?, 1001);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_burst_for_a_reader_that_has_stopped_ends_only_that_reader() -> Result<()> {
+    let it = Instance::start().await?;
+    let server = it.serve(&[]).await?;
+    let (_stopped, mut other) = (
+        follow(&server, 1, "user").await?,
+        follow(&server, 2, "user").await?,
+    );
+    listened(&it.redis, "1").await;
+    let mut rails = redis::Client::open(&*it.redis.url)?
+        .get_multiplexed_async_connection()
+        .await?;
+    rails.set_response_timeout(cluster_tests::PATIENCE);
+    let large = format!(
+        r#"{{"event":"update","payload":"{}"}}"#,
+        "x".repeat(100_000)
+    );
+    let memory = async || metric(&server, "process_resident_memory_bytes", &[]).await;
+    let before = memory().await?;
+    for _ in 0..2_000 {
+        let () = rails.publish("timeline:1", &large).await?;
+    }
+    let is_alone = async || {
+        (metric(&server, "connected_clients", &["websocket"])
+            .await
+            .ok()?
+            == 1.0)
+            .then_some(())
+    };
+    eventually("the end of the reader", is_alone).await;
+    assert_eq!(
+        passes(&it.redis, "2", &[DELETE], &mut other).await?,
+        "delete"
+    );
+    println!(
+        "200 MB have added {:.0} MB",
+        (memory().await? - before) / 1e6
+    );
+    eventually("bounded memory", async || {
+        (memory().await.ok()? - before < 150e6).then_some(())
+    })
+    .await;
+    Ok(())
+}

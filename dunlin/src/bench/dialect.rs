@@ -1,0 +1,148 @@
+//! The protocols that the benchmark speaks.
+
+use anyhow::{Context, bail};
+use clap::ValueEnum;
+use hyper::StatusCode;
+use redis::AsyncCommands;
+use redis::aio::MultiplexedConnection;
+use serde_json::{Value, json};
+
+use super::setup::Setup;
+use crate::client::{Connection, Event, Failed};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Dialect {
+    Pusher,
+    /// Centrifugo with `--client.insecure` and `--http_api.insecure`.
+    Centrifugo,
+    /// Events that Mastodon does not filter, like those of a home timeline.
+    Mastodon,
+    /// Statuses that Mastodon filters for each reader.
+    MastodonFiltered,
+}
+
+impl Dialect {
+    pub(super) fn name(self) -> String {
+        self.to_possible_value()
+            .map(|it| it.get_name().to_owned())
+            .unwrap_or_default()
+    }
+
+    /// The path at which a subscriber connects, and its first message if it needs one.
+    pub(super) fn opening(
+        self,
+        key: &str,
+        channel: &str,
+        number: usize,
+    ) -> (String, Option<String>) {
+        match self {
+            Self::Pusher => {
+                let subscribe =
+                    json!({ "event": "pusher:subscribe", "data": { "channel": channel } });
+                (
+                    format!("/app/{key}?protocol=7&client=dunlin-bench"),
+                    Some(subscribe.to_string()),
+                )
+            }
+            Self::Centrifugo => {
+                let (connect, subscribe) = (
+                    json!({ "id": 1, "connect": {} }),
+                    json!({ "id": 2, "subscribe": { "channel": channel } }),
+                );
+                (
+                    "/connection/websocket".into(),
+                    Some(format!("{connect}\n{subscribe}")),
+                )
+            }
+            Self::Mastodon | Self::MastodonFiltered => (
+                format!(
+                    "/api/v1/streaming?access_token=bench-{number}&stream=hashtag&tag={channel}"
+                ),
+                None,
+            ),
+        }
+    }
+}
+
+/// Whether a message confirms the subscription.
+pub(super) fn confirms(text: &str) -> anyhow::Result<bool> {
+    let last: Value = serde_json::from_str(text.lines().last().unwrap_or_default())?;
+    if last["event"] == "pusher_internal:subscription_succeeded" || last["subscribe"].is_object() {
+        return Ok(true);
+    }
+    if last["event"] != "pusher:connection_established" && !last["connect"].is_object() {
+        bail!("the server refused a subscription: {last}");
+    }
+    Ok(false)
+}
+
+/// A connection for publishing.
+pub(super) enum Publisher {
+    Http(Connection),
+    Redis(MultiplexedConnection),
+}
+
+impl Publisher {
+    pub(super) async fn connect(setup: &Setup) -> anyhow::Result<Self> {
+        if matches!(setup.dialect, Dialect::Pusher | Dialect::Centrifugo) {
+            return setup.server.connect().await.map(Self::Http);
+        }
+        let client =
+            redis::Client::open(setup.redis.as_deref().context("Mastodon needs --redis")?)?;
+        let mut connection = client.get_multiplexed_async_connection().await?;
+        connection.set_response_timeout(crate::client::ANSWER_TIMEOUT);
+        Ok(Self::Redis(connection))
+    }
+
+    pub(super) async fn publish(
+        &mut self,
+        setup: &Setup,
+        channel: &str,
+        data: &str,
+    ) -> anyhow::Result<(StatusCode, String)> {
+        match self {
+            Self::Redis(connection) => {
+                let event = if setup.dialect == Dialect::Mastodon {
+                    "b"
+                } else {
+                    "update"
+                };
+                let account = json!({ "id": "1", "username": "a", "acct": "a@b.example" });
+                let status = json!({ "account": account, "mentions": [], "media_attachments": [], "content": "<p>Hello</p>", "data": data });
+                let message = json!({ "event": event, "payload": status }).to_string();
+                let () = connection
+                    .publish(
+                        format!("timeline:hashtag:{}", channel.replace('-', "")),
+                        message,
+                    )
+                    .await?;
+                Ok(Default::default())
+            }
+            Self::Http(connection) if setup.dialect == Dialect::Centrifugo => {
+                connection
+                    .post_with_token(
+                        "/api/publish",
+                        None,
+                        json!({ "channel": channel, "data": data }).to_string(),
+                    )
+                    .await
+            }
+            Self::Http(connection) => {
+                let event = Event {
+                    channel,
+                    name: "b",
+                    data,
+                    idempotency_key: None,
+                };
+                match connection.publish(&setup.app, &event).await {
+                    // Some servers close the connection after each response.
+                    Err(Failed::NotSent(_)) => {
+                        *connection = setup.server.connect().await?;
+                        Ok(connection.publish(&setup.app, &event).await?)
+                    }
+                    published => Ok(published?),
+                }
+            }
+        }
+    }
+}

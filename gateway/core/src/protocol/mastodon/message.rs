@@ -1,0 +1,155 @@
+//! What clients receive for a publication. Each frame is encoded once.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use proto::channel::ChannelName;
+use proto::mastodon::{is_shared, is_system};
+use proto::publication::Publication;
+use serde_json::json;
+
+use super::stream::Hidden;
+use super::{AccountId, Viewer};
+use crate::websocket::text_frame;
+
+/// Frames that an event keeps. Further spellings of a hashtag are encoded for each client.
+const FRAMES_MAX: usize = 8;
+
+/// How a client receives events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    WebSocket,
+    /// An event stream over HTTP/1.1.
+    Chunks,
+    /// An event stream over another version of HTTP.
+    Lines,
+}
+
+impl Format {
+    /// Text as it is written. An empty text ends an event stream.
+    pub fn encode(self, text: &str) -> Bytes {
+        match self {
+            Self::WebSocket => text_frame(text),
+            Self::Chunks => format!("{:x}\r\n{text}\r\n", text.len()).into(),
+            Self::Lines => text.to_owned().into(),
+        }
+    }
+}
+
+/// What a publication means.
+#[derive(Debug)]
+pub enum Message {
+    Nothing,
+    /// The token or the account is no longer valid.
+    Kill,
+    /// The custom filters of an account have changed.
+    FiltersChanged(AccountId),
+    /// An event for all subscribers.
+    Event(Arc<Event>),
+    /// A status that no client receives before an [`Audience`](super::audience::Audience) has
+    /// filtered it.
+    Unfiltered,
+    /// A status, as each account receives it.
+    Status {
+        is_local: bool,
+        language: Option<String>,
+        events: HashMap<AccountId, Arc<Event>>,
+    },
+}
+
+/// An event with its frames.
+#[derive(Debug)]
+pub struct Event {
+    name: Arc<str>,
+    /// JSON.
+    payload: Arc<str>,
+    frames: [OnceLock<(Format, Box<str>, Bytes)>; FRAMES_MAX],
+}
+
+impl Message {
+    pub fn of(channel: &ChannelName, Publication { event, data, .. }: &Publication) -> Self {
+        let account = || channel.base().strip_prefix("system.")?.parse().ok();
+        match (&**event, is_system(channel)) {
+            ("kill", true) => Self::Kill,
+            ("filters_changed", true) => account().map_or(Self::Nothing, Self::FiltersChanged),
+            (_, true) => Self::Nothing,
+            _ if ["", "null", "false", "0", "\"\""].contains(&&**data) => Self::Nothing,
+            ("update" | "status.update", _) if is_shared(channel) => Self::Unfiltered,
+            _ => Self::Event(Event::new(event, Arc::clone(data))),
+        }
+    }
+
+    pub(super) fn event(&self, viewer: &Viewer, hidden: Hidden) -> Option<&Event> {
+        match self {
+            Self::Event(event) => Some(event),
+            Self::Status {
+                is_local,
+                language,
+                events,
+            } => {
+                let is_hidden = if *is_local {
+                    hidden.local
+                } else {
+                    hidden.remote
+                };
+                let is_read = viewer
+                    .languages
+                    .as_ref()
+                    .is_none_or(|it| it.contains(language));
+                Some(
+                    events
+                        .get(&viewer.account)
+                        .filter(|_| is_read && !is_hidden)?,
+                )
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Event {
+    pub(super) fn new(name: &Arc<str>, payload: Arc<str>) -> Arc<Self> {
+        Arc::new(Self {
+            name: Arc::clone(name),
+            payload,
+            frames: Default::default(),
+        })
+    }
+
+    pub(super) fn frame(&self, format: Format, label: &str) -> Cow<'_, Bytes> {
+        let label = if format == Format::WebSocket {
+            label
+        } else {
+            ""
+        };
+        let mut known = self
+            .frames
+            .iter()
+            .map(|it| it.get_or_init(|| (format, label.into(), self.encode(format, label))));
+        match known.find(|it| (it.0, &*it.1) == (format, label)) {
+            Some((.., frame)) => Cow::Borrowed(frame),
+            None => Cow::Owned(self.encode(format, label)),
+        }
+    }
+
+    fn encode(&self, format: Format, label: &str) -> Bytes {
+        let Self { name, payload, .. } = self;
+        if format == Format::WebSocket {
+            let quoted = payload
+                .starts_with(['{', '['])
+                .then(|| json!(payload).to_string());
+            let (name, payload) = (json!(name), quoted.as_deref().unwrap_or(payload));
+            return format.encode(&format!(
+                r#"{{"stream":{label},"event":{name},"payload":{payload}}}"#
+            ));
+        }
+        let text = serde_json::from_str::<String>(payload);
+        let lines = [
+            format!("event: {name}\n"),
+            format!("data: {}\n\n", text.as_deref().unwrap_or(payload)),
+        ];
+        lines.map(|line| format.encode(&line)).concat().into()
+    }
+}

@@ -1,0 +1,73 @@
+//! What a client asks for, in a URL or in a message.
+
+use serde_json::{Map, Value};
+
+use super::Refusal;
+use super::stream::NAMES;
+
+/// Parameters by name. One that is repeated in a query is an array.
+#[derive(Debug, Default)]
+pub struct Parameters(pub(super) Map<String, Value>);
+
+impl Parameters {
+    pub fn of_query(query: &str) -> Self {
+        let mut all = Map::new();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            match all.entry(name).or_insert(Value::Null) {
+                known @ Value::Null => *known = value.into(),
+                Value::Array(_) => {}
+                known => *known = Value::Array(vec![known.take(), value.into()]),
+            }
+        }
+        Self(all)
+    }
+
+    /// A parameter, unless JavaScript takes it for false.
+    pub(super) fn get(&self, name: &str) -> Option<&Value> {
+        self.0
+            .get(name)
+            .filter(|it| !(it.is_null() || *it == false || *it == "" || *it == 0.0))
+    }
+
+    /// The name of the stream; empty if there is none.
+    pub(super) fn stream(&self) -> &str {
+        self.get("stream")
+            .and_then(|it| it.get(0).unwrap_or(it).as_str())
+            .unwrap_or_default()
+    }
+
+    /// The access token, from the first place that has one.
+    ///
+    /// # Errors
+    /// There is none, or there are several.
+    pub fn token<'a>(
+        &'a self,
+        authorization: &'a str,
+        subprotocol: &'a str,
+    ) -> Result<&'a str, Refusal> {
+        match self.get("access_token") {
+            _ if !authorization.is_empty() => Ok(authorization
+                .strip_prefix("Bearer ")
+                .unwrap_or(authorization)),
+            Some(token) => token.as_str().ok_or(Refusal::INVALID_TOKEN),
+            None if subprotocol.is_empty() => Err(Refusal::MISSING_TOKEN),
+            None => Ok(subprotocol),
+        }
+    }
+
+    /// The name of the event stream at a path.
+    pub fn stream_at(&self, path: &str) -> Option<&'static str> {
+        let path = path
+            .strip_prefix("/api/v1/streaming/")
+            .filter(|it| !it.contains(':') && !it.ends_with("media"))?;
+        let is_off = |value: &Value| {
+            ["0", "f", "F", "false", "FALSE", "off", "OFF"]
+                .iter()
+                .any(|it| value == it)
+        };
+        let has_media =
+            path.starts_with("public") && self.get("only_media").is_some_and(|it| !is_off(it));
+        let name = path.replace('/', ":") + if has_media { ":media" } else { "" };
+        NAMES.into_iter().find(|it| *it == name)
+    }
+}

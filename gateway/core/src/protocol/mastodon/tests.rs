@@ -1,0 +1,109 @@
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::keywords::Filter;
+use super::message::{Event, Format};
+use super::request::Parameters;
+use super::session::{Effect, Opening, Session};
+use super::stream::{Hidden, Question};
+use super::*;
+
+fn session(query: &str, effects: &mut Vec<Effect>) -> Session {
+    let viewer = Viewer {
+        id: 1,
+        account: 2,
+        scopes: "read".into(),
+        languages: None,
+        views_feeds: false,
+    };
+    Session::open(
+        Opening::websocket(Arc::new(viewer), &Parameters::of_query(query)),
+        effects,
+    )
+}
+
+#[test]
+fn tags_have_the_form_of_rails_and_that_of_the_streaming_server() {
+    for (given, both) in [
+        ("#Ça-Vä", "cava"),
+        ("Ｒｕｓｔ", "rust"),
+        ("Straße", "straße"),
+        ("İstanbul", "istanbul"),
+        ("ﬁŁØæ", "filoæ"),
+        ("Việt", "việt"),
+        ("🦀", ""),
+    ] {
+        assert_eq!(tag::forms(given), [both; 2]);
+    }
+    assert_eq!(tag::forms("हिन्दी"), ["हिनदी", "हनद"]);
+    assert_eq!(tag::forms("เบอร์"), ["เบอร์", "เบอร"]);
+    assert_eq!(tag::forms("தமிழ்"), ["தமிழ", "தமழ"]);
+    assert_eq!(tag::forms("عَرَبِيّ"), ["عَرَبِيّ", "عربي"]);
+}
+
+#[test]
+fn keywords_match_as_in_javascript() {
+    for (keyword, html, expected) in [
+        ("cat", "<p>concat, C<b>a</b>t</p>", Some("Cat")),
+        (
+            "cat",
+            "cats ca&shy;t ca<br>t <!-- cat --><a title=cat><template>cat</template>",
+            None,
+        ),
+        ("cat", "<p>a</p><p>cat</p>", Some("cat")),
+        ("cat", "<script><cat></script>", Some("cat")),
+        ("a a", "ba a a", Some("a a")),
+        ("c++ &", "ɐß C++ &amp;x", Some("C++ &")),
+        ("été", "RÉPÉTÉES", Some("ÉTÉ")),
+        ("s", "ſ", None),
+    ] {
+        let filter = json!({ "id": "1", "title": "", "context": [], "account": 1, "keywords": [[keyword, true]] });
+        let result = serde_json::from_value::<Filter>(filter)
+            .unwrap()
+            .result(&status::text(html).into());
+        let result: serde_json::Value = result.map(|it| it.parse().unwrap()).unwrap_or_default();
+        assert_eq!(result["keyword_matches"][0].as_str(), expected, "{html}");
+    }
+}
+
+#[test]
+fn a_stream_that_is_left_before_the_database_answers_never_begins() {
+    let (mut session, mut effects) = (session("stream=list&list=7", &mut Vec::new()), Vec::new());
+    session.receive(
+        r#"{"type":"unsubscribe","stream":"list","list":7}"#,
+        9,
+        &mut effects,
+    );
+    session.answer(Question::List(2, 7), Ok(Hidden::default()), &mut effects);
+    assert_eq!(effects, []);
+}
+
+#[test]
+fn each_of_many_spellings_gets_its_own_frame() {
+    let event = Event::new(&"e".into(), "1".into());
+    for label in (0..20).chain(0..20) {
+        let text = format!(r#"{{"stream":{label},"event":"e","payload":1}}"#);
+        assert!(
+            event
+                .frame(Format::WebSocket, &label.to_string())
+                .ends_with(text.as_bytes())
+        );
+    }
+}
+
+proptest::proptest! {
+    #[test]
+    fn every_stream_that_begins_ends(query: String, commands in proptest::collection::vec(("(un)?subscribe", 0..12_usize, "[1a\\PC]?"), 0..40)) {
+        let mut effects = Vec::new();
+        let mut session = session(&query, &mut effects);
+        for (command, name, value) in commands {
+            let text = json!({ "type": command, "stream": stream::NAMES[name], "tag": value, "list": value });
+            session.receive(&text.to_string(), 5, &mut effects);
+            session.answer(Question::Feeds("topic"), Ok(Hidden::default()), &mut effects);
+        }
+        session.close(&mut effects);
+        let count = |begins| effects.iter().filter(|it| matches!(it, Effect::Change(it) if it.begins == begins)).count();
+        assert_eq!(count(true), count(false));
+    }
+}

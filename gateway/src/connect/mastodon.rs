@@ -1,0 +1,304 @@
+//! All requests to a gateway that serves a Mastodon instance, with the statuses and headers of
+//! Mastodon's streaming server.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
+use axum::response::{IntoResponse, Response};
+use hyper::upgrade::OnUpgrade;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+
+use super::{count_refused, enter, knock};
+use crate::context::{Context, Handover, Slot};
+use crate::mastodon::Mastodon;
+use crate::metrics::TYPES;
+use crate::protocol::mastodon::message::Format;
+use crate::protocol::mastodon::request::Parameters;
+use crate::protocol::mastodon::session::Opening;
+use crate::protocol::mastodon::stream::{Stream, check_scope};
+use crate::protocol::mastodon::{Refusal, Viewer};
+use crate::request::is_websocket_stream;
+use crate::worker::Client;
+
+const TYPE: &str = "content-type";
+const SUBPROTOCOL: &str = "sec-websocket-protocol";
+const NOT_STORED: (&str, &str) = ("cache-control", "private, no-store");
+const COMMON: [(&str, &str); 2] = [
+    ("x-powered-by", "Express"),
+    ("access-control-allow-origin", "*"),
+];
+
+struct Call {
+    context: Context,
+    instance: Arc<Mastodon>,
+    request: Parts,
+    query: Parameters,
+}
+
+pub(crate) async fn answer(
+    context: Context,
+    instance: Arc<Mastodon>,
+    request: Request,
+) -> Response {
+    let (request, _) = request.into_parts();
+    let query = Parameters::of_query(request.uri.query().unwrap_or_default());
+    let call = Call {
+        context,
+        instance,
+        request,
+        query,
+    };
+    let upgrades = !call.header("upgrade").is_empty()
+        && call
+            .header("connection")
+            .to_ascii_lowercase()
+            .contains("upgrade");
+    if upgrades || is_websocket_stream(&call.request.extensions) {
+        return call.websocket().await.unwrap_or_else(|refusal| {
+            call.count(TYPES[0], refusal);
+            respond(
+                refusal.0,
+                &[
+                    ("connection", "close"),
+                    (TYPE, "text/plain"),
+                    ("x-error-message", refusal.1),
+                ],
+                "",
+            )
+        });
+    }
+    let mut response = match call.fixed() {
+        Some(response) => response,
+        None => call.event_stream().await.unwrap_or_else(|refusal| {
+            call.count(TYPES[1], refusal);
+            respond(refusal.0, &[(TYPE, "application/json")], refusal.body())
+        }),
+    };
+    add(response.headers_mut(), &COMMON);
+    response
+}
+
+impl Call {
+    fn header(&self, name: &str) -> &str {
+        self.request
+            .headers
+            .get(name)
+            .map_or("", |it| it.to_str().unwrap_or("invalid"))
+    }
+
+    fn reads(&self) -> bool {
+        matches!(self.request.method, Method::GET | Method::HEAD)
+    }
+
+    /// The responses that need no token.
+    fn fixed(&self) -> Option<Response> {
+        if self.request.method == Method::OPTIONS {
+            let headers = [
+                (
+                    "access-control-allow-methods",
+                    "GET,HEAD,PUT,PATCH,POST,DELETE",
+                ),
+                ("vary", "Access-Control-Request-Headers"),
+                (
+                    "access-control-allow-headers",
+                    self.header("access-control-request-headers"),
+                ),
+            ];
+            return Some(respond(204, &headers, ""));
+        }
+        let path = self.request.uri.path().to_ascii_lowercase();
+        match path.strip_suffix('/').unwrap_or(&path) {
+            _ if !self.reads() => None,
+            "/ready" if *self.context.draining.borrow() => Some(respond(503, &[NOT_STORED], "")),
+            "/api/v1/streaming/health" | "/ready" => {
+                Some(respond(200, &[(TYPE, "text/plain"), NOT_STORED], "OK"))
+            }
+            "/metrics" => Some(respond(
+                200,
+                &[
+                    (TYPE, "text/plain; version=0.0.4; charset=utf-8"),
+                    NOT_STORED,
+                ],
+                self.instance.exporter.get()?(),
+            )),
+            "/favicon.ico" => Some(respond(404, &[], "")),
+            _ => None,
+        }
+    }
+
+    async fn viewer(&self) -> Result<Arc<Viewer>, Refusal> {
+        knock(&self.context, &self.request).map_err(|_| Refusal::TOO_MANY)?;
+        let token = self
+            .query
+            .token(self.header("authorization"), self.header(SUBPROTOCOL))?;
+        self.instance.tokens.viewer(token).await
+    }
+
+    async fn event_stream(&self) -> Result<Response, Refusal> {
+        let Parts {
+            method,
+            uri,
+            version,
+            ..
+        } = &self.request;
+        let name = self
+            .query
+            .stream_at(uri.path())
+            .ok_or(Refusal::UNKNOWN_CHANNEL)?;
+        let viewer = self.viewer().await?;
+        check_scope(&viewer, name)?;
+        if !self.reads() {
+            // The path is one of ours, and no method has angle brackets.
+            return Ok(respond(
+                404,
+                &[(TYPE, "text/html; charset=utf-8")],
+                format!("<pre>Cannot {method} {}</pre>\n", uri.path()),
+            ));
+        }
+        let mut stream = Stream::new(&viewer, name, &self.query)?;
+        if let Some(question) = stream.question {
+            stream.allow(self.instance.ask(question).await?);
+        }
+        let mut head = respond(
+            200,
+            &[
+                (TYPE, "text/event-stream"),
+                NOT_STORED,
+                COMMON[0],
+                COMMON[1],
+            ],
+            "",
+        );
+        let format = match *version {
+            _ if method == Method::HEAD => return Ok(head),
+            Version::HTTP_11 => {
+                add(head.headers_mut(), &[("transfer-encoding", "chunked")]);
+                Format::Chunks
+            }
+            _ => Format::Lines,
+        };
+        self.hand_over(
+            head,
+            Opening {
+                viewer,
+                format,
+                stream: Some(Ok(stream)),
+            },
+        )
+        .await
+    }
+
+    async fn websocket(&self) -> Result<Response, Refusal> {
+        let opening = Opening::websocket(self.viewer().await?, &self.query);
+        let key = self.header("sec-websocket-key");
+        let is_key = key.strip_suffix("==").is_some_and(|it| {
+            it.len() == 22
+                && it
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "+/".contains(c))
+        });
+        let invalid = |status, message: &str, versions| {
+            Ok(respond(
+                status,
+                &[
+                    ("connection", "close"),
+                    (TYPE, "text/html"),
+                    ("sec-websocket-version", versions),
+                ],
+                message,
+            ))
+        };
+        if !is_websocket_stream(&self.request.extensions) {
+            if self.request.method != Method::GET {
+                return invalid(405, "Invalid HTTP method", "");
+            } else if !self.header("upgrade").eq_ignore_ascii_case("websocket") {
+                return invalid(400, "Invalid Upgrade header", "");
+            } else if !is_key {
+                return invalid(400, "Missing or invalid Sec-WebSocket-Key header", "");
+            }
+        }
+        if !["13", "8"].contains(&self.header("sec-websocket-version")) {
+            return invalid(
+                400,
+                "Missing or invalid Sec-WebSocket-Version header",
+                "13, 8",
+            );
+        }
+        let chosen = (
+            SUBPROTOCOL,
+            self.header(SUBPROTOCOL)
+                .split(',')
+                .next()
+                .unwrap_or_default()
+                .trim(),
+        );
+        let head = respond(
+            101,
+            &[
+                ("upgrade", "websocket"),
+                ("connection", "Upgrade"),
+                ("sec-websocket-accept", &derive_accept_key(key.as_bytes())),
+                chosen,
+            ],
+            "",
+        );
+        // Only a stream of HTTP/2 returns from this.
+        let mut response = self.hand_over(head, opening).await?;
+        add(response.headers_mut(), &[chosen]);
+        Ok(response)
+    }
+
+    async fn hand_over(&self, head: Response, opening: Opening) -> Result<Response, Refusal> {
+        let seat =
+            enter(&self.context, &self.instance.app, &self.request).map_err(|_| Refusal::FULL)?;
+        let extensions = &self.request.extensions;
+        let upgrade = extensions
+            .get::<OnUpgrade>()
+            .filter(|_| is_websocket_stream(extensions))
+            .cloned();
+        let handover = Handover {
+            head: head.map(drop),
+            client: Client::Mastodon(seat, Box::new(opening)),
+            upgrade,
+        };
+        Ok(extensions
+            .get::<Slot>()
+            .ok_or(Refusal::UNEXPECTED)?
+            .hand_over(handover)
+            .await)
+    }
+
+    fn count(&self, transport: &str, refusal: Refusal) {
+        let result = match refusal {
+            Refusal::TOO_MANY => "rate_limited",
+            Refusal::FULL => "overload",
+            _ => "refused",
+        };
+        count_refused(&self.context, transport, result);
+    }
+}
+
+fn respond(status: u16, headers: &[(&'static str, &str)], body: impl Into<String>) -> Response {
+    let mut response = (
+        StatusCode::from_u16(status).unwrap_or_default(),
+        axum::body::Body::from(body.into()),
+    )
+        .into_response();
+    add(response.headers_mut(), headers);
+    add(
+        response.headers_mut(),
+        &[("x-request-id", &uuid::Uuid::new_v4().to_string())],
+    );
+    response
+}
+
+/// Leaves out empty values.
+fn add(all: &mut HeaderMap, headers: &[(&'static str, &str)]) {
+    for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
+        if let Ok(value) = HeaderValue::from_str(value) {
+            all.insert(*name, value);
+        }
+    }
+}

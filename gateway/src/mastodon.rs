@@ -1,0 +1,155 @@
+//! Shell: what a gateway needs to serve a Mastodon instance. The rules are in
+//! [`protocol::mastodon`](crate::protocol::mastodon).
+
+mod database;
+mod filtering;
+mod metrics;
+mod tokens;
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use moka::future::Cache;
+use proto::app::App;
+use sqlx::postgres::PgConnectOptions;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::core::broadcast::{Broadcast, Content};
+use crate::core::worker::{Input, Transport};
+use crate::protocol::mastodon::Refusal;
+use crate::protocol::mastodon::message::Message;
+use crate::protocol::mastodon::session::Change;
+use crate::protocol::mastodon::stream::{Answer, Question};
+use database::Database;
+use filtering::Filtering;
+pub use metrics::Metrics;
+use tokens::Tokens;
+
+/// How long the owner of a list is cached. It never changes.
+const LIST_AGE: Duration = Duration::from_secs(60);
+/// How long settings are cached. Mastodon announces no change, so this only spares the database
+/// during a storm of connections.
+const SETTINGS_AGE: Duration = Duration::from_millis(100);
+/// Most entries of a cache.
+const CACHED_MAX: u64 = 100_000;
+
+/// The settings of an instance.
+#[derive(Clone)]
+pub struct Config {
+    pub database: PgConnectOptions,
+    /// Most connections to the database.
+    pub pool: u32,
+    /// Where clients connect instead of the gateway's address.
+    pub socket: Option<PathBuf>,
+}
+
+/// See the [module](self).
+pub struct Mastodon {
+    /// Returns the body of `/metrics`.
+    pub exporter: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
+    pub(crate) socket: Option<PathBuf>,
+    pub(crate) app: Arc<App>,
+    pub(crate) tokens: Tokens,
+    pub(crate) metrics: Metrics,
+    database: Database,
+    filtering: Filtering,
+    lists: Cache<Question, Answer>,
+    settings: Cache<Question, Answer>,
+    /// Owns the connections to the database.
+    runtime: Handle,
+}
+
+impl Mastodon {
+    /// Connects to the database when it is needed. The tasks end with the last reference.
+    pub fn start(config: Config, metrics: Metrics) -> Arc<Self> {
+        let database = Database::new(config.database, config.pool, metrics.clone());
+        let cache = |age| {
+            Cache::builder()
+                .max_capacity(CACHED_MAX)
+                .time_to_live(age)
+                .build()
+        };
+        Arc::new(Self {
+            exporter: OnceLock::new(),
+            socket: config.socket,
+            app: Arc::new(App::new(proto::mastodon::app(), "", "")),
+            tokens: Tokens::start(database.clone()),
+            filtering: Filtering::start(database.clone(), metrics.clone()),
+            lists: cache(LIST_AGE),
+            settings: cache(SETTINGS_AGE),
+            runtime: Handle::current(),
+            database,
+            metrics,
+        })
+    }
+
+    /// Whether the last query has failed.
+    pub fn lacks_database(&self) -> bool {
+        self.database.is_away()
+    }
+
+    /// Asks the database about a stream, from any thread.
+    pub(crate) async fn ask(&self, question: Question) -> Answer {
+        let cache = if matches!(question, Question::List(..)) {
+            &self.lists
+        } else {
+            &self.settings
+        };
+        let (cache, database) = (cache.clone(), self.database.clone());
+        let asking = async move {
+            let answer =
+                cache.try_get_with(question, async { database.answer(question).await.map(Ok) });
+            answer.await.unwrap_or_else(|refusal| Err(*refusal))
+        };
+        self.runtime
+            .spawn(asking)
+            .await
+            .unwrap_or(Err(Refusal::UNEXPECTED))
+    }
+
+    pub(crate) fn change(&self, transport: Transport, change: Change) {
+        self.metrics.count_stream(transport, &change);
+        if !change.shared.is_empty() {
+            self.filtering.send(filtering::Mail::Change(change));
+        }
+    }
+
+    /// Sees each broadcast before the workers. `true`: they get it later, after filtering.
+    pub(crate) fn takes(
+        &self,
+        broadcast: &Arc<Broadcast>,
+        workers: impl Iterator<Item = mpsc::Sender<Input>>,
+    ) -> bool {
+        if proto::mastodon::is_shared(&broadcast.key.channel)
+            && matches!(broadcast.content, Content::Publication(_))
+        {
+            self.filtering
+                .push(Arc::clone(broadcast), workers.collect());
+            return true;
+        }
+        match broadcast.mastodon() {
+            Message::Kill => self.tokens.forget(),
+            Message::FiltersChanged(account) => self
+                .filtering
+                .send(filtering::Mail::FiltersChanged(*account)),
+            _ => {}
+        }
+        false
+    }
+}
+
+// The options of the database would show its password.
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Mastodon {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mastodon").finish_non_exhaustive()
+    }
+}

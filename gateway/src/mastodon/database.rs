@@ -1,0 +1,230 @@
+//! The queries. All of them only read, and work behind PgBouncer in transaction mode. A query with
+//! parameters needs a transaction there, so only tokens are parameters. Other values are numbers,
+//! or are written in hexadecimal.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgRow};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgConnection, PgPool, Row};
+use tokio::time::timeout;
+
+use super::Metrics;
+use crate::protocol::mastodon::audience::Relation;
+use crate::protocol::mastodon::keywords::Filter;
+use crate::protocol::mastodon::status::Status;
+use crate::protocol::mastodon::stream::{Answer, Hidden, Question};
+use crate::protocol::mastodon::{AccountId, Refusal};
+
+/// Longest wait for a connection.
+const CONNECT: Duration = Duration::from_secs(2);
+/// Longest wait for an answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+const TOKENS: &str = "
+    SELECT json_build_array(t.token, json_build_object(
+        'id', t.id, 'account', u.account_id, 'scopes', t.scopes, 'languages', u.chosen_languages,
+        'views_feeds', coalesce(r.permissions, 0) & (1 << 20) <> 0))::text
+    FROM oauth_access_tokens t
+    JOIN users u ON u.id = t.resource_owner_id AND u.disabled IS FALSE
+    JOIN accounts a ON a.id = u.account_id AND a.suspended_at IS NULL
+    LEFT JOIN user_roles r ON r.id = u.role_id
+    WHERE t.token = ANY($1) AND t.revoked_at IS NULL";
+
+#[derive(Clone)]
+pub(super) struct Database {
+    pool: PgPool,
+    metrics: Metrics,
+    is_away: Arc<AtomicBool>,
+}
+
+/// Each row is one JSON text.
+enum Query<'a> {
+    Tokens(&'a [&'a str]),
+    Text(String),
+}
+
+fn any(ids: impl IntoIterator<Item = impl std::borrow::Borrow<i64>>) -> String {
+    let ids: Vec<String> = ids.into_iter().map(|it| it.borrow().to_string()).collect();
+    format!("ANY('{{{}}}'::bigint[])", ids.join(","))
+}
+
+impl Database {
+    pub(super) fn new(options: PgConnectOptions, size: u32, metrics: Metrics) -> Self {
+        let options = options.extra_float_digits(None).disable_statement_logging();
+        let pool = PgPoolOptions::new()
+            .max_connections(size)
+            .acquire_timeout(CONNECT)
+            .idle_timeout(Duration::from_secs(10));
+        Self {
+            pool: pool.connect_lazy_with(options),
+            metrics,
+            is_away: Arc::default(),
+        }
+    }
+
+    /// The users of those tokens that are valid.
+    pub(super) async fn viewers(
+        &self,
+        tokens: &[&str],
+    ) -> Result<HashMap<String, serde_json::Value>, Refusal> {
+        Ok(self
+            .rows(Query::Tokens(tokens))
+            .await?
+            .into_iter()
+            .collect())
+    }
+
+    pub(super) async fn answer(&self, question: Question) -> Answer {
+        match question {
+            Question::List(account, id) => {
+                let owned = self.rows::<i64>(Query::Text(format!(
+                    "SELECT id::text FROM lists WHERE id = {id} AND account_id = {account}"
+                )));
+                owned
+                    .await
+                    .is_ok_and(|it| !it.is_empty())
+                    .then(Hidden::default)
+                    .ok_or(Refusal::FOREIGN_LIST)
+            }
+            Question::Feeds(kind) => {
+                let query = format!(
+                    r"SELECT (var LIKE 'local%')::text FROM settings
+                    WHERE var IN ('local_{kind}_feed_access', 'remote_{kind}_feed_access') AND value = E'--- disabled\n'"
+                );
+                let are_local: Vec<bool> = self.rows(Query::Text(query)).await?;
+                Ok(Hidden {
+                    local: are_local.contains(&true),
+                    remote: are_local.contains(&false),
+                })
+            }
+        }
+    }
+
+    /// All reasons to keep any of the statuses from any of the readers.
+    pub(super) async fn relations(
+        &self,
+        readers: &[AccountId],
+        statuses: &[&Status],
+    ) -> Result<Vec<Relation>, Refusal> {
+        let (readers, authors) = (any(readers), any(statuses.iter().map(|it| it.author)));
+        let involved = any(statuses.iter().flat_map(|it| &it.involved));
+        let domains = statuses
+            .iter()
+            .filter_map(|it| it.domain.as_ref())
+            .filter(|it| !it.contains('\0'));
+        let domains: String = domains
+            .map(|it| {
+                format!(
+                    ", convert_from(decode('{}', 'hex'), 'UTF8')",
+                    hex::encode(it)
+                )
+            })
+            .collect();
+        let query = format!(
+            "
+            SELECT json_build_object(kind, json_build_array(reader, other))::text FROM (
+                SELECT 'avoids' AS kind, account_id AS reader, to_json(target_account_id) AS other
+                    FROM blocks WHERE target_account_id = {involved}
+                UNION ALL SELECT 'avoids', account_id, to_json(target_account_id)
+                    FROM mutes WHERE target_account_id = {involved}
+                UNION ALL SELECT 'blocked_by', target_account_id, to_json(account_id)
+                    FROM blocks WHERE account_id = {authors}
+                UNION ALL SELECT 'blocks_domain', account_id, to_json(domain)
+                    FROM account_domain_blocks WHERE domain IN (NULL{domains})
+            ) AS relations WHERE reader = {readers}"
+        );
+        self.rows(Query::Text(query)).await
+    }
+
+    /// The custom filters of these accounts.
+    pub(super) async fn filters(&self, accounts: &[AccountId]) -> Result<Vec<Filter>, Refusal> {
+        let query = format!(
+            r#"
+            SELECT json_build_object(
+                'id', f.id::text, 'account', f.account_id, 'title', f.phrase, 'context', array_remove(f.context, NULL),
+                'filter_action', (ARRAY['warn', 'hide', 'blur'])[f.action + 1],
+                'expires_at', to_char(f.expires_at, 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"'),
+                'expires', (extract(epoch FROM least(f.expires_at, '9999-01-01')) * 1000000)::bigint,
+                'keywords', json_agg(json_build_array(k.keyword, k.whole_word) ORDER BY k.id))::text
+            FROM custom_filters f JOIN custom_filter_keywords k ON k.custom_filter_id = f.id
+            WHERE f.account_id = {} AND (f.expires_at IS NULL OR f.expires_at > now() AT TIME ZONE 'UTC')
+            GROUP BY f.id ORDER BY f.id"#,
+            any(accounts)
+        );
+        self.rows(Query::Text(query)).await
+    }
+
+    pub(super) fn measure(&self) {
+        self.metrics.connections.set(self.pool.size().into());
+        self.metrics.idle.set(self.pool.num_idle() as i64);
+    }
+
+    pub(super) fn is_away(&self) -> bool {
+        self.is_away.load(Ordering::Relaxed)
+    }
+
+    async fn rows<T: DeserializeOwned>(&self, query: Query<'_>) -> Result<Vec<T>, Refusal> {
+        let parse =
+            |row: &PgRow| serde_json::from_str(row.try_get(0)?).map_err(sqlx::Error::decode);
+        let result: sqlx::Result<Vec<T>> = self
+            .fetch(query)
+            .await
+            .and_then(|rows| rows.iter().map(parse).collect());
+        self.metrics
+            .queries
+            .with_label_values(&[if result.is_ok() { "ok" } else { "failed" }])
+            .inc();
+        match (
+            &result,
+            self.is_away.swap(result.is_err(), Ordering::Relaxed),
+        ) {
+            (Err(error), false) => {
+                let at = self.pool.connect_options();
+                // The whole error names a line in the sources of PostgreSQL.
+                let error = error
+                    .as_database_error()
+                    .map_or_else(|| error.to_string(), |it| it.message().into());
+                tracing::warn!(host = at.get_host(), port = at.get_port(), %error, "a query to PostgreSQL has failed; new clients get 500, and public statuses are withheld");
+            }
+            (Ok(_), true) => tracing::info!("PostgreSQL answers again"),
+            _ => {}
+        }
+        result.map_err(|_| Refusal::UNEXPECTED)
+    }
+
+    async fn fetch(&self, query: Query<'_>) -> sqlx::Result<Vec<PgRow>> {
+        self.metrics.waiting.inc();
+        let connection = self.pool.acquire().await;
+        self.metrics.waiting.dec();
+        self.measure();
+        let mut connection = connection?;
+        let result = timeout(PATIENCE, run(&mut connection, query)).await;
+        result.unwrap_or_else(|late| {
+            drop(connection.detach());
+            Err(sqlx::Error::Io(late.into()))
+        })
+    }
+}
+
+async fn run(connection: &mut PgConnection, query: Query<'_>) -> sqlx::Result<Vec<PgRow>> {
+    match query {
+        Query::Text(text) => {
+            sqlx::raw_sql(AssertSqlSafe(text))
+                .fetch_all(connection)
+                .await
+        }
+        Query::Tokens(tokens) => {
+            let mut transaction = connection.begin().await?;
+            let rows = sqlx::query(TOKENS)
+                .bind(tokens)
+                .persistent(false)
+                .fetch_all(&mut *transaction)
+                .await?;
+            transaction.commit().await.map(|()| rows)
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Drives the [`Audience`]. All publications of shared channels pass one queue, so a delete cannot
+//! overtake its status. Statuses that arrive during a query share the next one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::pace::Pace;
+use proto::publication::Publication;
+use proto::time::{Timestamp, UnixTime};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
+
+use super::Metrics;
+use super::database::Database;
+use crate::core::broadcast::{Broadcast, Content};
+use crate::core::worker::Input;
+use crate::protocol::mastodon::audience::{Audience, Relation};
+use crate::protocol::mastodon::message::Message;
+use crate::protocol::mastodon::session::Change;
+use crate::protocol::mastodon::status::Status;
+use crate::protocol::mastodon::{AccountId, Refusal};
+
+/// Most bytes that wait for the database. Further publications are withheld.
+const BYTES_MAX: usize = 64 * 1_024 * 1_024;
+/// Most mail of one round.
+const ROUND: usize = 256;
+/// How long filters are kept. The news of a change is lost while Redis is away.
+const FILTER_AGE: Duration = Duration::from_secs(300);
+
+pub(super) enum Mail {
+    Change(Change),
+    FiltersChanged(AccountId),
+    Publication(Waiting),
+}
+
+pub(super) struct Waiting {
+    broadcast: Arc<Broadcast>,
+    publication: Arc<Publication>,
+    workers: Vec<mpsc::Sender<Input>>,
+    since: Timestamp,
+    _room: OwnedSemaphorePermit,
+}
+
+/// See the [module](self).
+pub(super) struct Filtering {
+    mailbox: mpsc::UnboundedSender<Mail>,
+    room: Arc<Semaphore>,
+    metrics: Metrics,
+}
+
+struct Task {
+    audience: Audience,
+    database: Database,
+    metrics: Metrics,
+    failed_at: Timestamp,
+}
+
+impl Filtering {
+    pub(super) fn start(database: Database, metrics: Metrics) -> Self {
+        let (mailbox, mail) = mpsc::unbounded_channel();
+        let task = Task {
+            audience: Audience::default(),
+            database,
+            metrics: metrics.clone(),
+            failed_at: Timestamp(0),
+        };
+        tokio::spawn(task.run(mail));
+        Self {
+            mailbox,
+            room: Arc::new(Semaphore::new(BYTES_MAX)),
+            metrics,
+        }
+    }
+
+    pub(super) fn send(&self, mail: Mail) {
+        // The task has ended if the gateway stops.
+        let _ = self.mailbox.send(mail);
+    }
+
+    pub(super) fn push(&self, broadcast: Arc<Broadcast>, workers: Vec<mpsc::Sender<Input>>) {
+        let Content::Publication(publication) = &broadcast.content else {
+            return;
+        };
+        let publication = Arc::clone(publication);
+        let bytes = publication.bytes() + size_of::<Broadcast>();
+        match Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) {
+            Ok(_room) => self.send(Mail::Publication(Waiting {
+                broadcast,
+                publication,
+                workers,
+                since: Timestamp::now(),
+                _room,
+            })),
+            Err(_) => self.metrics.withhold("overflow"),
+        }
+    }
+}
+
+impl Task {
+    async fn run(mut self, mut mailbox: mpsc::UnboundedReceiver<Mail>) {
+        let (mut mail, mut refresh) = (Vec::new(), Pace::new(FILTER_AGE));
+        while timeout(Duration::from_secs(1), mailbox.recv_many(&mut mail, ROUND)).await != Ok(0) {
+            self.database.measure();
+            if refresh.allows(Timestamp::now()) {
+                self.audience.forget_filters(None);
+            }
+            let mut round = Vec::new();
+            for mail in mail.drain(..) {
+                match mail {
+                    Mail::Change(change) => self.audience.change(change),
+                    Mail::FiltersChanged(account) => self.audience.forget_filters(Some(account)),
+                    Mail::Publication(waiting) => round.push((self.status(&waiting), waiting)),
+                }
+            }
+            self.deliver(round).await;
+        }
+    }
+
+    fn status(&self, waiting: &Waiting) -> Option<Status> {
+        if !matches!(
+            Message::of(&waiting.broadcast.key.channel, &waiting.publication),
+            Message::Unfiltered
+        ) {
+            return None;
+        }
+        match Status::parse(&waiting.publication.data) {
+            None => self.metrics.withhold("malformed"),
+            // Otherwise the queue would grow by a timeout in each round.
+            Some(_) if waiting.since < self.failed_at => self.metrics.withhold("database"),
+            status => return status,
+        }
+        None
+    }
+
+    async fn deliver(&mut self, round: Vec<(Option<Status>, Waiting)>) {
+        let relations = self
+            .ask(&round)
+            .await
+            .inspect_err(|_| self.failed_at = Timestamp::now());
+        for (
+            status,
+            Waiting {
+                broadcast,
+                publication,
+                workers,
+                ..
+            },
+        ) in round
+        {
+            match (status, &relations) {
+                (Some(status), Ok(relations)) => {
+                    broadcast.set_mastodon(self.audience.filter(
+                        UnixTime::now(),
+                        &broadcast.key.channel,
+                        (&publication, status),
+                        relations,
+                    ));
+                    tokio::task::yield_now().await;
+                }
+                (Some(_), Err(_)) => self.metrics.withhold("database"),
+                (None, _) => {}
+            }
+            for worker in workers {
+                // The worker has ended if the gateway stops.
+                let _ = worker.send(Input::Broadcast(Arc::clone(&broadcast))).await;
+            }
+        }
+    }
+
+    /// One query, and a second one if the filters of some reader are not known.
+    async fn ask(&mut self, round: &[(Option<Status>, Waiting)]) -> Result<Vec<Relation>, Refusal> {
+        let (statuses, channels): (Vec<_>, _) = round
+            .iter()
+            .filter_map(|(status, it)| Some((status.as_ref()?, &it.broadcast.key.channel)))
+            .unzip();
+        let (readers, unknown) = self.audience.readers(channels);
+        if readers.is_empty() {
+            return Ok(Vec::new());
+        }
+        if !unknown.is_empty() {
+            self.audience
+                .learn(&unknown, self.database.filters(&unknown).await?);
+        }
+        self.database.relations(&readers, &statuses).await
+    }
+}

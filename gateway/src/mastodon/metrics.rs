@@ -1,0 +1,115 @@
+//! Names without a prefix are those of Mastodon's streaming server.
+
+use prometheus::core::Collector;
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+
+use crate::core::worker::{Count, Transport};
+use crate::protocol::mastodon::session::{Change, SYSTEM};
+use crate::protocol::mastodon::stream::NAMES;
+
+/// By [`Transport`].
+const TYPES: [&str; 2] = ["websocket", "eventsource"];
+
+/// The metrics of a gateway that serves a Mastodon instance.
+#[derive(Debug, Clone)]
+pub struct Metrics {
+    clients: [IntGauge; 2],
+    streams: IntGaugeVec,
+    sent: [IntCounter; 2],
+    withheld: IntCounterVec,
+    pub(super) queries: IntCounterVec,
+    pub(super) connections: IntGauge,
+    pub(super) idle: IntGauge,
+    pub(super) waiting: IntGauge,
+}
+
+impl Metrics {
+    /// # Errors
+    /// The registry has them already.
+    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
+        let gauges = |name: &str, help: &str, labels: &[&str]| {
+            add(registry, IntGaugeVec::new(Opts::new(name, help), labels)?)
+        };
+        let counters = |name: &str, help: &str, label: &str, values: &[&str]| {
+            let counters = IntCounterVec::new(Opts::new(name, help), &[label])?;
+            values
+                .iter()
+                .for_each(|it| drop(counters.with_label_values(&[it])));
+            add(registry, counters)
+        };
+        let clients = gauges("connected_clients", "Connected clients.", &["type"])?;
+        let sent = counters(
+            "messages_sent_total",
+            "Events sent to clients.",
+            "type",
+            &[],
+        )?;
+        let streams = gauges(
+            "connected_channels",
+            "Streams of clients. Each client also has two of `system`.",
+            &["type", "channel"],
+        )?;
+        for labels in NAMES
+            .into_iter()
+            .chain([SYSTEM])
+            .flat_map(|name| TYPES.map(|it| [it, name]))
+        {
+            streams.with_label_values(&labels);
+        }
+        Ok(Self {
+            clients: TYPES.map(|it| clients.with_label_values(&[it])),
+            sent: TYPES.map(|it| sent.with_label_values(&[it])),
+            streams,
+            withheld: counters(
+                "dunlin_mastodon_withheld_total",
+                "Events of public and hashtag streams that could not be filtered, so that no client received them.",
+                "reason",
+                &["database", "malformed", "overflow"],
+            )?,
+            queries: counters(
+                "dunlin_mastodon_queries_total",
+                "Queries to PostgreSQL.",
+                "result",
+                &["ok", "failed"],
+            )?,
+            connections: gauge("pg_pool_total_connections", "Connections to PostgreSQL.")?,
+            idle: gauge(
+                "pg_pool_idle_connections",
+                "Connections to PostgreSQL without a query.",
+            )?,
+            waiting: gauge(
+                "pg_pool_waiting_queries",
+                "Queries that wait for a connection.",
+            )?,
+        })
+    }
+
+    pub(crate) fn record(&self, count: &Count) {
+        match count {
+            Count::Connected(_, transport) => self.clients[*transport as usize].inc(),
+            Count::Disconnected { transport, .. } => self.clients[*transport as usize].dec(),
+            Count::Delivered(_, counts) => self
+                .sent
+                .iter()
+                .zip(counts.sent)
+                .for_each(|(all, more)| all.inc_by(more.messages)),
+            _ => {}
+        }
+    }
+
+    pub(super) fn count_stream(&self, transport: Transport, change: &Change) {
+        let streams = self
+            .streams
+            .with_label_values(&[TYPES[transport as usize], change.name]);
+        streams.add(if change.begins { 1 } else { -1 });
+    }
+
+    pub(super) fn withhold(&self, reason: &str) {
+        self.withheld.with_label_values(&[reason]).inc();
+    }
+}
+
+fn add<C: Collector + Clone + 'static>(registry: &Registry, metric: C) -> prometheus::Result<C> {
+    registry.register(Box::new(metric.clone())).map(|()| metric)
+}

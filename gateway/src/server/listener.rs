@@ -1,0 +1,107 @@
+//! The socket at which clients connect.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::Path;
+
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
+
+use crate::error::Error;
+
+/// Connections that can wait in the kernel to be accepted.
+const BACKLOG: u32 = 4_096;
+
+/// A bound address. Until [`listen`](Self::listen), the kernel refuses TCP connections, so that
+/// clients can try another gateway at once.
+pub(crate) enum Bound {
+    Tcp(TcpSocket, SocketAddr),
+    Unix(UnixListener),
+}
+
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Bound {
+    pub(crate) fn tcp(address: SocketAddr) -> Result<Self, Error> {
+        let bind = || -> io::Result<Self> {
+            let socket = match address {
+                SocketAddr::V4(_) => TcpSocket::new_v4()?,
+                SocketAddr::V6(_) => TcpSocket::new_v6()?,
+            };
+            // Otherwise a restarted server could not bind its address for a minute.
+            socket.set_reuseaddr(true)?;
+            socket.bind(address)?;
+            let address = socket.local_addr()?;
+            Ok(Self::Tcp(socket, address))
+        };
+        bind().map_err(|error| Error::Listen { address, error })
+    }
+
+    /// Replaces the socket of a process that has ended.
+    pub(crate) fn unix(path: &Path) -> Result<Self, Error> {
+        let bind = || -> io::Result<Self> {
+            let is_dead = std::os::unix::net::UnixStream::connect(path)
+                .is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+            if is_dead && fs::metadata(path)?.file_type().is_socket() {
+                fs::remove_file(path)?;
+            }
+            let listener = UnixListener::bind(path)?;
+            // The proxy runs as another user.
+            fs::set_permissions(path, Permissions::from_mode(0o666))?;
+            Ok(Self::Unix(listener))
+        };
+        bind().map_err(|error| Error::Socket(path.into(), error))
+    }
+
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Tcp(_, address) => Some(*address),
+            Self::Unix(_) => None,
+        }
+    }
+
+    /// Makes connections wait in the kernel until [`listen`](Self::listen).
+    pub(crate) fn queue_connections(&self) -> Result<(), Error> {
+        let Self::Tcp(socket, address) = self else {
+            return Ok(());
+        };
+        rustix::net::listen(socket, BACKLOG as i32).map_err(|error| Error::Listen {
+            address: *address,
+            error: error.into(),
+        })
+    }
+
+    pub(crate) fn listen(self) -> Result<Listener, Error> {
+        match self {
+            Self::Tcp(socket, address) => socket
+                .listen(BACKLOG)
+                .map(Listener::Tcp)
+                .map_err(|error| Error::Listen { address, error }),
+            Self::Unix(listener) => Ok(Listener::Unix(listener)),
+        }
+    }
+}
+
+impl Listener {
+    pub(super) async fn accept(&self) -> io::Result<(TcpStream, IpAddr)> {
+        match self {
+            Self::Tcp(listener) => listener
+                .accept()
+                .await
+                .map(|(stream, peer)| (stream, peer.ip())),
+            Self::Unix(listener) => {
+                // The standard library does not check the type of a socket.
+                let socket = OwnedFd::from(listener.accept().await?.0.into_std()?);
+                Ok((
+                    TcpStream::from_std(socket.into())?,
+                    Ipv4Addr::LOCALHOST.into(),
+                ))
+            }
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! The channels of Mastodon's Redis that a node listens to: those that gateways follow in its
+//! shards.
+//!
+//! Redis keeps nothing, so during a move both owners listen. All subscribers receive the messages
+//! of Redis in one order. A *claim* that passes through Redis therefore divides them exactly:
+//!
+//! ```text
+//!   old owner ─ publishes ─┤ stops, holds a b ──────┤ answers with a b, unsubscribes
+//!   Redis     ───────────────── a ────── b ── claim ── c ── answer ──▶
+//!   new owner                subscribes ├ b, dropped ┤ holds c ┤ publishes a b c
+//! ```
+//!
+//! Every node answers a claim, and Redis reports how many have received it. So no time is spent
+//! waiting for a dead owner.
+
+pub mod envelope;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::time::Duration;
+
+use proto::channel::ChannelKey;
+use proto::mastodon::{is_system, redis_name};
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use envelope::Message;
+
+/// How long an old owner waits for a claim. A new owner makes claims for twice as long.
+const HOLD: Duration = Duration::from_secs(5);
+/// How long a new owner waits for answers.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Most bytes that all channels hold. Redis disconnects a subscriber for which 32 MiB wait.
+const HELD_BYTES_MAX: usize = 16 * 1_024 * 1_024;
+/// How often the keys `subscribed:…` are set.
+pub const REFRESH: Duration = Duration::from_secs(360);
+
+/// Whether any gateway follows a channel.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Demand {
+    pub shard: ShardId,
+    pub key: ChannelKey,
+    pub is_followed: bool,
+}
+
+/// A message for a shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fed {
+    pub shard: ShardId,
+    pub key: ChannelKey,
+    pub message: Message,
+}
+
+/// What nodes send each other through Redis.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Notice {
+    /// For all nodes.
+    Claim {
+        from: u64,
+        number: u64,
+        channels: Vec<String>,
+    },
+    /// For one node: what arrived before its claim, in those channels that the sender held.
+    Answer {
+        to: u64,
+        number: u64,
+        held: Vec<(String, Vec<Message>)>,
+    },
+}
+
+/// What happens to a feed.
+#[derive(Debug)]
+pub enum Input {
+    /// The node serves a shard that another node may have served.
+    Started(ShardId),
+    Stopped(ShardId),
+    Demand(Demand),
+    /// A message in a channel of Redis.
+    Message(String, Message),
+    /// Messages that came too late for their shards. Must precede all later inputs.
+    Returned(Vec<Fed>),
+    Notice(Notice),
+    /// This many nodes have received the last claim.
+    Claimed(usize),
+    /// There is a new connection to Redis, without subscriptions.
+    Connected,
+    Tick,
+}
+
+/// What is to be done at Redis, in this order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Work {
+    pub subscribe: Vec<String>,
+    pub notices: Vec<Notice>,
+    pub unsubscribe: Vec<String>,
+    /// Channels whose key `subscribed:…` is set. Rails publishes only while it exists.
+    pub keys: BTreeSet<String>,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub struct Feed {
+    /// Random, so that it differs between processes.
+    me: u64,
+    channels: BTreeMap<String, Channel>,
+    of_shards: BTreeSet<(ShardId, String)>,
+    started: BTreeMap<ShardId, Timestamp>,
+    /// The channels of stopped shards, and since when.
+    leaving: BTreeMap<String, Timestamp>,
+    claims: BTreeMap<u64, Claim>,
+    claimed: u64,
+    /// Channels that Redis has not been told about.
+    changed: BTreeSet<String>,
+    work: Work,
+    refreshed_at: Option<Timestamp>,
+    held_bytes: usize,
+    /// Messages for which there was no room, until the driver counts them.
+    pub dropped: u64,
+}
+
+#[derive(Debug)]
+struct Channel {
+    shard: ShardId,
+    key: ChannelKey,
+    /// While the channel is claimed: how many held messages have arrived before the claim.
+    before_claim: Option<usize>,
+    held: Vec<Message>,
+}
+
+#[derive(Debug)]
+struct Claim {
+    channels: Vec<String>,
+    since: Timestamp,
+    receivers: usize,
+    answers: usize,
+}
+
+impl Feed {
+    pub fn new(me: u64) -> Self {
+        Self {
+            me,
+            ..Self::default()
+        }
+    }
+
+    /// Applies one input. `fed` receives what is to be published. That has to be done before the
+    /// next notice.
+    pub fn handle(&mut self, now: Timestamp, input: Input, fed: &mut Vec<Fed>) {
+        match input {
+            Input::Started(shard) => drop(self.started.insert(shard, now)),
+            Input::Stopped(shard) => self.stop(now, shard),
+            Input::Demand(demand) => self.demand(now, demand, fed),
+            Input::Message(name, message) => return self.receive(&name, message, fed),
+            Input::Returned(returned) => {
+                for Fed {
+                    shard,
+                    key,
+                    message,
+                } in returned
+                {
+                    self.stop(now, shard);
+                    self.receive(&redis_name(&key).unwrap_or_default(), message, fed);
+                }
+            }
+            Input::Notice(notice) => self.notice(notice, fed),
+            Input::Claimed(receivers) => {
+                self.claims
+                    .entry(self.claimed)
+                    .and_modify(|it| it.receivers = receivers);
+            }
+            Input::Connected => {
+                self.changed = self.channels.keys().cloned().collect();
+                self.refresh(now);
+            }
+            Input::Tick => self.tick(now),
+        }
+        let is_over = |it: &Claim| it.answers >= it.receivers || now.since(it.since) >= PATIENCE;
+        let over = self.claims.extract_if(.., |_, it| is_over(it));
+        for name in over.flat_map(|(_, it)| it.channels).collect::<Vec<_>>() {
+            self.release(&name, None, fed);
+        }
+    }
+
+    /// The next work. To be called when the previous work is done.
+    pub fn work(&mut self, now: Timestamp) -> Work {
+        let mut work = take(&mut self.work);
+        (work.subscribe, work.unsubscribe) = take(&mut self.changed)
+            .into_iter()
+            .partition(|it| self.channels.contains_key(it));
+        let claimed = work
+            .subscribe
+            .iter()
+            .filter(|it| self.channels[*it].before_claim.is_some());
+        let channels: Vec<String> = claimed.cloned().collect();
+        if !channels.is_empty() {
+            self.claimed += 1;
+            let claim = Claim {
+                channels: channels.clone(),
+                since: now,
+                receivers: usize::MAX,
+                answers: 0,
+            };
+            self.claims.insert(self.claimed, claim);
+            work.notices.push(Notice::Claim {
+                from: self.me,
+                number: self.claimed,
+                channels,
+            });
+        }
+        work
+    }
+
+    /// The number of channels.
+    pub fn channels(&self) -> usize {
+        self.channels.len()
+    }
+
+    /// Whether a next owner may still need this node.
+    pub fn is_handing_over(&self) -> bool {
+        !self.leaving.is_empty()
+    }
+
+    fn demand(
+        &mut self,
+        now: Timestamp,
+        Demand {
+            shard,
+            key,
+            is_followed,
+        }: Demand,
+        fed: &mut Vec<Fed>,
+    ) {
+        let Some(name) = redis_name(&key) else { return };
+        if !is_followed {
+            return drop(self.remove(&name));
+        }
+        self.work
+            .keys
+            .extend((!is_system(&key.channel)).then(|| name.clone()));
+        if self.leaving.remove(&name).is_some() {
+            self.release(&name, None, fed);
+        } else if self.of_shards.insert((shard, name.clone())) {
+            let is_new = self
+                .started
+                .get(&shard)
+                .is_some_and(|at| now.since(*at) < 2 * HOLD);
+            let channel = Channel {
+                shard,
+                key,
+                before_claim: is_new.then_some(0),
+                held: Vec::new(),
+            };
+            self.channels.insert(name.clone(), channel);
+            self.changed.insert(name);
+        }
+    }
+
+    fn stop(&mut self, now: Timestamp, shard: ShardId) {
+        let channels = self
+            .of_shards
+            .range((shard, String::new())..)
+            .take_while(|(of, _)| *of == shard);
+        self.leaving
+            .extend(channels.map(|(_, name)| (name.clone(), now)));
+    }
+
+    fn receive(&mut self, name: &str, message: Message, fed: &mut Vec<Fed>) {
+        let Some(channel) = self.channels.get_mut(name) else {
+            return;
+        };
+        if channel.before_claim.is_none() && !self.leaving.contains_key(name) {
+            fed.push(Fed {
+                shard: channel.shard,
+                key: channel.key.clone(),
+                message,
+            });
+        } else if self.held_bytes < HELD_BYTES_MAX {
+            self.held_bytes += message.bytes();
+            channel.held.push(message);
+        } else {
+            self.dropped += 1;
+        }
+    }
+
+    fn notice(&mut self, notice: Notice, fed: &mut Vec<Fed>) {
+        match notice {
+            Notice::Claim {
+                from,
+                number,
+                channels,
+            } if from == self.me => {
+                self.claims.entry(number).and_modify(|it| it.answers += 1);
+                for name in channels {
+                    self.channels
+                        .entry(name)
+                        .and_modify(|it| it.before_claim = it.before_claim.map(|_| it.held.len()));
+                }
+            }
+            Notice::Claim {
+                from,
+                number,
+                mut channels,
+            } => {
+                channels.retain(|name| self.leaving.contains_key(name));
+                let held = channels
+                    .into_iter()
+                    .map(|name| (name.clone(), self.remove(&name)))
+                    .collect();
+                self.work.notices.push(Notice::Answer {
+                    to: from,
+                    number,
+                    held,
+                });
+            }
+            Notice::Answer { number, held, .. } => {
+                let Some(claim) = self.claims.get_mut(&number) else {
+                    return;
+                };
+                claim.answers += 1;
+                for (name, earlier) in held {
+                    self.release(&name, Some(earlier), fed);
+                }
+            }
+        }
+    }
+
+    /// Ends the claim of a channel. `earlier` replaces what has arrived before the claim.
+    fn release(&mut self, name: &str, earlier: Option<Vec<Message>>, fed: &mut Vec<Fed>) {
+        let Some(channel) = self.channels.get_mut(name) else {
+            return;
+        };
+        let mut held = take(&mut channel.held);
+        self.held_bytes -= held.iter().map(Message::bytes).sum::<usize>();
+        if let Some((count, earlier)) = channel.before_claim.take().zip(earlier) {
+            held.splice(..count, earlier);
+        }
+        held.into_iter()
+            .for_each(|message| self.receive(name, message, fed));
+    }
+
+    /// Returns what the channel held.
+    fn remove(&mut self, name: &str) -> Vec<Message> {
+        let Some((name, channel)) = self.channels.remove_entry(name) else {
+            return Vec::new();
+        };
+        self.leaving.remove(&name);
+        self.work.keys.remove(&name);
+        self.changed.insert(name.clone());
+        self.of_shards.remove(&(channel.shard, name));
+        self.held_bytes -= channel.held.iter().map(Message::bytes).sum::<usize>();
+        channel.held
+    }
+
+    fn tick(&mut self, now: Timestamp) {
+        let unclaimed: Vec<_> = self
+            .leaving
+            .extract_if(.., |_, since| now.since(*since) >= HOLD)
+            .collect();
+        for (name, _) in unclaimed {
+            self.remove(&name);
+        }
+        if self.refreshed_at.is_some_and(|at| now.since(at) >= REFRESH) {
+            self.refresh(now);
+        }
+    }
+
+    fn refresh(&mut self, now: Timestamp) {
+        self.refreshed_at = Some(now);
+        let read = self
+            .channels
+            .iter()
+            .filter(|(_, it)| !is_system(&it.key.channel));
+        self.work.keys = read.map(|(name, _)| name.clone()).collect();
+    }
+}

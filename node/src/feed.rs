@@ -1,0 +1,240 @@
+//! Shell: drives the [`Feed`] between Mastodon's Redis and the shards.
+
+mod connection;
+mod metrics;
+
+use std::time::Duration;
+
+use futures_util::{FutureExt, StreamExt};
+use proto::pace::Pace;
+use proto::time::{Timestamp, UnixTime};
+use redis::aio::PubSubStream;
+use redis::{Msg, RedisResult};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::core::feed::envelope::Message;
+use crate::core::feed::{Fed, Feed, Input, Work};
+use crate::worker;
+pub use connection::Address;
+use connection::{Connection, Notices};
+pub use metrics::Metrics;
+
+/// Most messages that go to the shards together.
+const ROUND: usize = 64;
+/// How often Redis is pinged.
+const TICK: Duration = Duration::from_secs(1);
+const RECONNECT: Duration = Duration::from_millis(200);
+/// How long a stopping node waits for the claims of the next owners.
+const LAST_CLAIMS: Duration = Duration::from_secs(2);
+
+/// The Redis of a Mastodon instance.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub address: Address,
+    pub metrics: Metrics,
+}
+
+/// The mailbox has no limit, because the task waits for workers and they must not wait for it.
+pub(crate) type Mailbox = mpsc::UnboundedSender<Input>;
+
+/// The end of what the task does at Redis.
+enum Done {
+    Connected(Box<Connection>, PubSubStream),
+    Worked(Box<Connection>, Option<usize>),
+}
+
+pub(crate) struct Driver {
+    config: Config,
+    feed: Feed,
+    /// `None`: the node has no cluster.
+    notices: Option<Notices>,
+    mail: mpsc::UnboundedReceiver<Input>,
+    workers: Vec<mpsc::Sender<worker::Mail>>,
+    fed: Vec<Fed>,
+    stream: Option<PubSubStream>,
+    /// The connection, unless `busy` has it.
+    idle: Option<Box<Connection>>,
+    busy: JoinSet<RedisResult<Done>>,
+    /// For warnings about the connection, and about messages.
+    paces: [Pace; 2],
+}
+
+impl Driver {
+    pub(crate) fn new(
+        config: Config,
+        cluster: Option<String>,
+        mail: mpsc::UnboundedReceiver<Input>,
+        workers: Vec<mpsc::Sender<worker::Mail>>,
+    ) -> Self {
+        let me = proto::random::number();
+        Self {
+            config,
+            feed: Feed::new(me),
+            notices: cluster.map(|cluster| Notices::of(&cluster, me)),
+            mail,
+            workers,
+            fed: Vec::new(),
+            stream: None,
+            idle: None,
+            busy: JoinSet::new(),
+            paces: [(); 2].map(|()| Pace::new(Duration::from_secs(10))),
+        }
+    }
+
+    /// Runs until shutdown.
+    pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
+        let (mut tick, mut ends_at) = (interval(TICK), None);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.connect(Duration::ZERO);
+        while ends_at.is_none_or(|at| Timestamp::now() < at && self.is_needed()) {
+            let (mut first, mut checks) = (None, false);
+            let stream = self.stream.as_mut();
+            tokio::select! {
+                _ = shutdown.wait_for(|stop| *stop), if ends_at.is_none() => ends_at = Some(Timestamp::now() + LAST_CLAIMS),
+                Some(input) = self.mail.recv() => self.handle(input),
+                Some(Ok(done)) = self.busy.join_next() => self.finish(done),
+                Some(next) = async { Some(stream?.next().await) } => match next {
+                    None => self.reconnect("the connection was closed"),
+                    message => first = message,
+                },
+                _ = tick.tick() => {
+                    checks = true;
+                    self.handle(Input::Tick);
+                }
+            }
+            self.read(first).await;
+            self.work(checks);
+            self.config
+                .metrics
+                .observe(self.stream.is_some(), &mut self.feed);
+        }
+    }
+
+    fn is_needed(&self) -> bool {
+        self.stream.is_some()
+            && self.notices.is_some()
+            && (self.feed.is_handing_over() || self.idle.is_none())
+    }
+
+    fn handle(&mut self, input: Input) {
+        if self.notices.is_some() || !matches!(input, Input::Started(_)) {
+            self.feed.handle(Timestamp::now(), input, &mut self.fed);
+        }
+    }
+
+    /// Takes a message and those that are queued behind it.
+    async fn read(&mut self, mut first: Option<Msg>) {
+        for _ in 0..ROUND {
+            let Some(message) = first
+                .take()
+                .or_else(|| self.stream.as_mut()?.next().now_or_never()?)
+            else {
+                break;
+            };
+            if let Some(notice) = self.notices.as_ref().and_then(|it| it.decode(&message)) {
+                self.publish().await;
+                self.handle(Input::Notice(notice));
+                continue;
+            }
+            self.config.metrics.received.inc();
+            let channel = message.get_channel_name();
+            match Message::parse(message.get_payload_bytes(), UnixTime::now()) {
+                Ok(message) => self.handle(Input::Message(channel.into(), message)),
+                Err(reason) => {
+                    self.config
+                        .metrics
+                        .dropped
+                        .with_label_values(&[reason])
+                        .inc();
+                    if self.paces[1].allows(Timestamp::now()) {
+                        tracing::warn!(channel, reason, "dropped a message from Redis");
+                    }
+                }
+            }
+        }
+        self.publish().await;
+    }
+
+    /// Returns when the shards have taken or returned all messages, and their news is applied.
+    async fn publish(&mut self) {
+        loop {
+            let mut answers = Vec::new();
+            for (index, worker) in self.workers.iter().enumerate() {
+                let own: Vec<Fed> = self
+                    .fed
+                    .extract_if(.., |it| {
+                        usize::from(it.shard.0) % self.workers.len() == index
+                    })
+                    .collect();
+                if !own.is_empty() {
+                    let (answer, answered) = oneshot::channel();
+                    // The worker has ended if the node stops.
+                    let _ = worker.send(worker::Mail::Feed(own, answer)).await;
+                    answers.push(answered);
+                }
+            }
+            for answered in answers {
+                let returned = answered.await.unwrap_or_default();
+                self.handle(Input::Returned(returned));
+            }
+            let Ok(input) = self.mail.try_recv() else {
+                return;
+            };
+            self.handle(input);
+        }
+    }
+
+    fn work(&mut self, checks: bool) {
+        let Some(mut connection) = self.idle.take() else {
+            return;
+        };
+        let work = self.feed.work(Timestamp::now());
+        if !checks && work == Work::default() {
+            self.idle = Some(connection);
+            return;
+        }
+        self.busy.spawn(async move {
+            let receivers = connection.perform(work, checks).await?;
+            Ok(Done::Worked(connection, receivers))
+        });
+    }
+
+    fn finish(&mut self, done: RedisResult<Done>) {
+        match done {
+            Ok(Done::Connected(connection, stream)) => {
+                tracing::info!(redis = ?self.config.address, channels = self.feed.channels(), "connected to Redis");
+                self.config.metrics.connects.inc();
+                (self.idle, self.stream) = (Some(connection), Some(stream));
+                self.handle(Input::Connected);
+            }
+            Ok(Done::Worked(connection, receivers)) => {
+                self.idle = Some(connection);
+                receivers
+                    .into_iter()
+                    .for_each(|it| self.handle(Input::Claimed(it)));
+            }
+            Err(error) => self.reconnect(&error.to_string()),
+        }
+    }
+
+    fn reconnect(&mut self, why: &str) {
+        if self.paces[0].allows(Timestamp::now()) {
+            tracing::warn!(redis = ?self.config.address, why, "no connection to Redis; what Mastodon publishes is lost until there is one");
+        }
+        // This empties the list of changes, which would grow during an outage.
+        self.handle(Input::Connected);
+        self.connect(RECONNECT);
+    }
+
+    fn connect(&mut self, after: Duration) {
+        (self.idle, self.stream, self.busy) = (None, None, JoinSet::new());
+        let (address, notices) = (self.config.address.clone(), self.notices.clone());
+        self.busy.spawn(async move {
+            sleep(after).await;
+            let (connection, stream) = Connection::open(address, notices).await?;
+            Ok(Done::Connected(Box::new(connection), stream))
+        });
+    }
+}

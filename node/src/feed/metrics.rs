@@ -1,0 +1,71 @@
+//! The metrics of the connection to Redis. Names without a prefix are those of Mastodon.
+
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+
+use crate::core::feed::Feed;
+use crate::metrics::add;
+
+/// The metrics of the connection to Redis.
+#[derive(Debug, Clone)]
+pub struct Metrics {
+    pub(super) received: IntCounter,
+    pub(super) dropped: IntCounterVec,
+    pub(super) connects: IntCounter,
+    connected: IntGauge,
+    subscriptions: IntGauge,
+}
+
+impl Metrics {
+    /// # Errors
+    /// The registry has them already.
+    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let dropped = Opts::new(
+            "dunlin_redis_dropped_total",
+            "Messages from Redis that were not published, by reason: malformed, too_large, or overflow during a move.",
+        );
+        let dropped = add(registry, IntCounterVec::new(dropped, &["reason"])?)?;
+        for reason in ["malformed", "too_large", "overflow"] {
+            dropped.with_label_values(&[reason]);
+        }
+        let counter = |name: &str, help: &str| add(registry, IntCounter::new(name, help)?);
+        let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
+        Ok(Self {
+            dropped,
+            received: counter(
+                "redis_messages_received_total",
+                "Messages that this node has received from Redis.",
+            )?,
+            connects: counter(
+                "dunlin_redis_connects_total",
+                "Connections to Redis. Messages may have been lost before each one.",
+            )?,
+            connected: gauge(
+                "dunlin_redis_connected",
+                "Whether this node is connected to Redis: 1 or 0.",
+            )?,
+            subscriptions: gauge(
+                "redis_subscriptions",
+                "Channels of Redis that this node listens to.",
+            )?,
+        })
+    }
+
+    /// Whether the node is connected to Redis.
+    pub fn is_connected(&self) -> bool {
+        self.connected.get() > 0
+    }
+
+    pub(super) fn observe(&self, is_connected: bool, feed: &mut Feed) {
+        self.connected.set(is_connected.into());
+        self.subscriptions.set(if is_connected {
+            feed.channels() as i64
+        } else {
+            0
+        });
+        if feed.dropped > 0 {
+            self.dropped
+                .with_label_values(&["overflow"])
+                .inc_by(std::mem::take(&mut feed.dropped));
+        }
+    }
+}
