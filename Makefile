@@ -7,7 +7,7 @@ export RUST_LIB_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify lint suites fix sim reproduce soak bars compare bench packages packages-test image kubernetes screenshots
+.PHONY: help dev cluster test verify lint suites fix sim reproduce soak day fuzz bars compare bench packages packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
@@ -19,6 +19,8 @@ help:
 	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
 	@echo 'make reproduce SEED=n   run the simulation with one seed and print all its events'
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
+	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults'
+	@echo 'make fuzz    fuzz each parser for ten minutes'
 	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
 	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
@@ -60,8 +62,9 @@ lint:
 
 suites:
 	$(tester) $(plain) --lib
-	$(tester) --bins --test '*' -- --skip alone:: --test-threads=2
-	$(tester) --test all -- alone:: --test-threads=1
+	$(tester) --bins --test '*' -- --skip alone:: --test-threads=4
+	$(tester) --test all -- alone:: --skip alone::sim:: --test-threads=2
+	$(tester) --test all -- alone::sim:: --test-threads=1
 
 fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
@@ -78,18 +81,14 @@ sim:
 reproduce:
 	cargo run --release -p simulation --example sim -- --reproduce $(SEED) $(world)
 
-soak_test = cargo test --release --workspace --test all --
-
 soak:
-	for n in 1 2 3 4 5 6 7 8 9 10; do $(soak_test) delivery:: || exit 1; done
-	for n in 1 2 3; do $(soak_test) cluster:: cluster_growth:: cluster_restarts:: cluster_bus:: cluster_refusals:: || exit 1; done
-	SOAK=1 $(soak_test) faults:: faults_interest:: faults_nodes:: faults_voters:: moves:: clean_stops:: durable:: alone::presence:: alone::dashboard:: webhook --test-threads=1 --nocapture
-	older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older $(soak_test) moves::nodes_are_restarted --nocapture
-	$(soak_test) cluster_bars:: pusher_bars:: --test-threads=1 --nocapture
-	SEEDS=300 $(soak_test) frames:: --nocapture
-	ulimit -Sn 4096 && CHANNELS=100000 $(soak_test) cluster_scale:: --nocapture
-	$(MAKE) -C charts/monitoring live
-	$(MAKE) bars
+	ulimit -Sn "$$(ulimit -Hn)" && OLDER=$(OLDER) scripts/soak $(PARTS)
+
+day:
+	ulimit -Sn "$$(ulimit -Hn)" && older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example day -- $(MINUTES)
+
+fuzz:
+	scripts/fuzz
 
 # Measures one process first, then the same load through a cluster.
 bars:
@@ -117,6 +116,6 @@ kubernetes:
 
 # Pictures of all screens stay in target/screenshots.
 screenshots:
-	SCREENSHOTS='$(CURDIR)/target/screenshots' $(soak_test) alone::dashboard:: --nocapture
+	SCREENSHOTS='$(CURDIR)/target/screenshots' cargo test --release --workspace --test all -- alone::dashboard:: --nocapture
 	cp target/screenshots/failover.png docs/images/dashboard-overview.png
 	cp target/screenshots/channels-app-id-match-ticker-dark-1440.png docs/images/dashboard-channel.png

@@ -39,6 +39,7 @@ mod monitoring;
 mod moving;
 mod one_server;
 mod operations;
+mod parsers;
 mod publishing;
 mod recovery;
 mod reloading;

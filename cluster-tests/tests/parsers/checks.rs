@@ -1,0 +1,200 @@
+//! What each parser must do with any bytes. Property tests and `scripts/fuzz` share these checks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin_core::import::{Server, variables};
+use admin_core::values;
+use gateway_core::protocol::mastodon::Viewer;
+use gateway_core::protocol::mastodon::request::Parameters;
+use gateway_core::protocol::mastodon::session::{Opening, Session};
+use gateway_core::protocol::mastodon::status::Status;
+use gateway_core::protocol::pusher::{self, auth, event, member, surrogates};
+use gateway_core::protocol::sse;
+use gateway_core::token;
+use node_core::feed::envelope::Message;
+use proto::app::App;
+use proto::codec;
+use proto::time::UnixTime;
+use serde_json::Value;
+
+const NOW: UnixTime = UnixTime(1_000_000);
+
+pub(crate) struct Parser {
+    pub(crate) check: fn(&[u8]),
+    /// Valid inputs, and inputs that have shown a fault.
+    pub(crate) samples: Vec<Vec<u8>>,
+}
+
+pub(crate) fn all() -> BTreeMap<&'static str, Parser> {
+    let parser = |check, samples: &[&str]| Parser {
+        check,
+        samples: samples.iter().map(|it| it.as_bytes().into()).collect(),
+    };
+    let golden = include_str!("../../../proto/src/codec/tests.rs").split('"');
+    let samples = golden.filter_map(|it| hex::decode(it).ok()).collect();
+    BTreeMap::from([
+        (
+            "codec",
+            Parser {
+                check: wire,
+                samples,
+            },
+        ),
+        ("pusher", parser(frames, FRAMES)),
+        ("cursors", parser(cursors, CURSORS)),
+        ("signatures", parser(signatures, QUERIES)),
+        ("mastodon", parser(envelopes, ENVELOPES)),
+        ("values", parser(settings, SETTINGS)),
+    ])
+}
+
+fn app() -> App {
+    App::new("1".parse().unwrap(), "key", "secret")
+}
+
+fn wire(bytes: &[u8]) {
+    if let Ok(message) = codec::decode(bytes) {
+        let encoded = codec::encode(&message);
+        assert_eq!(codec::encode(&codec::decode(&encoded).unwrap()), encoded);
+    }
+    if let Ok(entry) = codec::decode_entry(bytes) {
+        assert_eq!(
+            codec::decode_entry(&codec::encode_entry(&entry)).unwrap(),
+            entry
+        );
+    }
+}
+
+const FRAMES: &[&str] = &[
+    r#"{"event":"pusher:subscribe","data":{"channel":"presence-a","auth":"k:00","channel_data":"{}"}}"#,
+    r#"{"event":"pusher:signin","data":"{\"auth\":\"k:00\",\"user_data\":\"{}\"}"}"#,
+    r#"{"event":"client-a","channel":"private-a","data":[1,"\ud83d"]}"#,
+    r#"{"name":"e","channels":["a","b"],"data":"x","socket_id":"1.2","info":"user_count"}"#,
+    r#"{"batch":[{"name":"e","channel":"a","data":"\ud83d\ude00"}]}"#,
+    r#"{"user_id":1.5,"user_info":{"a":null}}"#,
+    r#""a\ud83d\ude00\udc00é""#,
+];
+
+fn frames(bytes: &[u8]) {
+    let (text, app) = (String::from_utf8_lossy(bytes), app());
+    let _ = (pusher::decode(&text), member::parse(&text, 64));
+    let batch = event::parse_batch(bytes, &app).unwrap_or_default();
+    for event in batch
+        .into_iter()
+        .map(|it| it.event)
+        .chain(event::parse(bytes, &app))
+    {
+        assert!(!event.channels.is_empty() && !event.name.is_empty());
+    }
+    let read = surrogates::read(&text);
+    if let Ok(expected) = serde_json::from_str::<String>(&text) {
+        assert_eq!(surrogates::replaced(&read.unwrap()), expected);
+    }
+}
+
+const CURSORS: &[&str] = &[
+    "00000000000000ab-20",
+    "-,ffffffffffffffff-0,-",
+    "a\r\nid: 1\r\rb\n",
+];
+
+fn cursors(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let channels = text.split(',').count().min(sse::CHANNELS_MAX);
+    if let Ok(cursor) = sse::cursor(&text, channels) {
+        assert_eq!(
+            sse::cursor(&sse::tail(&cursor)["id: ".len()..], channels),
+            Ok(cursor)
+        );
+    }
+    // No text can end its block, or set a cursor.
+    for line in sse::body(&text, &text).split_terminator(['\r', '\n']) {
+        assert!(
+            line.starts_with("event") || line.starts_with("data"),
+            "{line:?}"
+        );
+    }
+}
+
+const QUERIES: &[&str] = &[
+    "auth_key=key&auth_timestamp=1&auth_version=1.0&body_md5=00&auth_signature=00",
+    "Info=user_count%2C+x&filter_by_prefix=%ff&&=",
+    "eyJhbGciOiJIUzI1NiJ9.eyJleHAiOjl9.AAAA",
+    "key:00",
+];
+
+fn signatures(bytes: &[u8]) {
+    let (text, app) = (String::from_utf8_lossy(bytes), app());
+    let request = |path, query| auth::Request {
+        method: "POST",
+        path,
+        query,
+    };
+    assert!(auth::verify_request(&app, request("/a", &text), NOW).is_err());
+    assert!(token::verify(&app, &text, NOW).is_err());
+    let (connection, channel) = ("1.2".parse().unwrap(), "private-a".parse().unwrap());
+    assert!(auth::verify_channel(&app, connection, &channel, None, Some(&text)).is_err());
+
+    let query = auth::sign_request("key", &app.secret, request("/a", &text), b"body", NOW);
+    assert!(auth::verify_request(&app, request("/b", &query), NOW).is_err());
+    let is_reserved = |name: String| name.starts_with("auth_") || name == "body_md5";
+    if !form_urlencoded::parse(bytes).any(|(name, _)| is_reserved(name.to_lowercase())) {
+        let signed = auth::verify_request(&app, request("/a", &query), NOW).unwrap();
+        assert!(signed.check_body(b"body").is_ok() && signed.check_body(b"other").is_err());
+    }
+}
+
+const ENVELOPES: &[&str] = &[
+    r#"{"event":"update","payload":{"content":"\u003cp>é","account":{"id":"1","acct":"a@b"},"mentions":[{"id":2}]}}"#,
+    r#"{"event":"delete", "payload": [1.50, -0, 1e30, true, "\ud83d"]}"#,
+    r#"{"type":"subscribe","stream":"hashtag","tag":"Ça"}"#,
+    "stream=list&list=7&list=8",
+];
+
+fn envelopes(bytes: &[u8]) {
+    if let Ok(message) = Message::parse(bytes, NOW) {
+        let _ = Status::parse(&message.payload);
+        assert!(!message.payload.contains(['\r', '\n']));
+        let again = format!(r#"{{"event":"e","payload":{}}}"#, message.payload);
+        assert_eq!(
+            Message::parse(again.as_bytes(), NOW).unwrap().payload,
+            message.payload
+        );
+    }
+    let viewer = Viewer {
+        id: 1,
+        account: 2,
+        scopes: "read".into(),
+        languages: None,
+        views_feeds: true,
+    };
+    let (text, mut effects) = (String::from_utf8_lossy(bytes), Vec::new());
+    let opening = Opening::websocket(Arc::new(viewer), &Parameters::of_query(&text));
+    Session::open(opening, &mut effects).receive(&text, 4, &mut effects);
+}
+
+const SETTINGS: &[&str] = &[
+    "1m 30s",
+    "\u{feff}'1_000.5 KiB'\r\n",
+    "1.5_0m",
+    "export SOKETI_PORT=\"${A:-6001}\" # port\n  - REVERB_APP_ID=1\nENV SOKETI_DEFAULT_APP_KEY k",
+    r#"{"port":6001,"appManager.array.apps":[{"id":1,"key":"k","secret":"s","webhooks":[{"url":"http://a"}]}]}"#,
+];
+
+fn settings(bytes: &[u8]) {
+    let _ = proto::text::decode(bytes);
+    let text = String::from_utf8_lossy(bytes);
+    let value = values::clean(&text);
+    for parse in [values::count::<u64>, values::seconds, values::bytes] {
+        if let Ok(number) = parse(value) {
+            assert_eq!(parse(&value.replace('_', "")), Ok(number));
+            assert_eq!(parse(&number.to_string()), Ok(number));
+        }
+    }
+    let variables = variables::read(&text, &BTreeMap::new());
+    let file: Value = serde_json::from_str(&text).unwrap_or_default();
+    for server in [Server::Soketi, Server::Sockudo, Server::Reverb] {
+        let _ = server.import(&file, &variables);
+    }
+}
