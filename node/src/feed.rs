@@ -26,6 +26,8 @@ const ROUND: usize = 64;
 /// How often Redis is pinged.
 const TICK: Duration = Duration::from_secs(1);
 const RECONNECT: Duration = Duration::from_millis(200);
+/// How often a warning is repeated.
+const WARN: Duration = Duration::from_secs(10);
 /// How long a stopping node waits for the claims of the next owners.
 const LAST_CLAIMS: Duration = Duration::from_secs(2);
 
@@ -57,8 +59,8 @@ pub(crate) struct Driver {
     /// The connection, unless `busy` has it.
     idle: Option<Box<Connection>>,
     busy: JoinSet<RedisResult<Done>>,
-    /// For warnings about the connection, and about messages.
-    paces: [Pace; 2],
+    connection_warnings: Pace,
+    message_warnings: Pace,
 }
 
 impl Driver {
@@ -79,7 +81,8 @@ impl Driver {
             stream: None,
             idle: None,
             busy: JoinSet::new(),
-            paces: [(); 2].map(|()| Pace::new(Duration::from_secs(10))),
+            connection_warnings: Pace::new(WARN),
+            message_warnings: Pace::new(WARN),
         }
     }
 
@@ -148,7 +151,7 @@ impl Driver {
                         .dropped
                         .with_label_values(&[reason])
                         .inc();
-                    if self.paces[1].allows(Timestamp::now()) {
+                    if self.message_warnings.allows(Timestamp::now()) {
                         tracing::warn!(channel, reason, "dropped a message from Redis");
                     }
                 }
@@ -220,7 +223,7 @@ impl Driver {
     }
 
     fn reconnect(&mut self, why: &str) {
-        if self.paces[0].allows(Timestamp::now()) {
+        if self.connection_warnings.allows(Timestamp::now()) {
             tracing::warn!(redis = ?self.config.address, why, "no connection to Redis; what Mastodon publishes is lost until there is one");
         }
         // This empties the list of changes, which would grow during an outage.

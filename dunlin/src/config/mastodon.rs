@@ -81,59 +81,59 @@ impl Variables {
     }
 
     fn database(&self) -> Result<PgConnectOptions, String> {
-        let (mut password, mut tls) = (
-            self.get("DB_PASS"),
-            self.get("DB_SSLMODE").map(String::from),
-        );
-        let mut options = if let Some(url) = self.get("DATABASE_URL") {
-            let expected = "DATABASE_URL: expected postgres://USER:PASSWORD@HOST/NAME, with special characters as %XX";
-            let mut url = Url::parse(&url.replace("@/", "@localhost/"))
-                .ok()
-                .filter(|it| it.scheme().starts_with("postg"))
-                .ok_or(expected)?;
-            let mut query: BTreeMap<String, String> = url.query_pairs().into_owned().collect();
-            tls = query.remove("sslmode").or(query.remove("ssl"));
-            password =
-                password.filter(|_| url.password().is_none() && !query.contains_key("password"));
-            url.query_pairs_mut().clear().extend_pairs(query);
-            PgConnectOptions::from_url(&url).map_err(|_| expected)?
-        } else {
-            let usual = match self.is_development() {
-                true => PgConnectOptions::new().database("mastodon_development"),
-                false => PgConnectOptions::new()
-                    .host("localhost")
-                    .username("mastodon")
-                    .database("mastodon_production"),
-            };
-            let usual = self
-                .number("DB_PORT")?
-                .into_iter()
-                .fold(usual, PgConnectOptions::port);
-            let usual = self
-                .get("DB_HOST")
-                .into_iter()
-                .fold(usual, PgConnectOptions::host);
-            let usual = self
-                .get("DB_USER")
-                .into_iter()
-                .fold(usual, PgConnectOptions::username);
-            self.get("DB_NAME")
-                .into_iter()
-                .fold(usual, PgConnectOptions::database)
+        let mut options = match self.get("DATABASE_URL") {
+            Some(url) => self.database_of_url(url)?,
+            None => self.database_of_parts()?,
         };
-        options = password
-            .into_iter()
-            .fold(options, PgConnectOptions::password);
-        options = self
-            .get("NODE_EXTRA_CA_CERTS")
-            .into_iter()
-            .fold(options, PgConnectOptions::ssl_root_cert);
-        // As in Mastodon, and unlike libpq, `require` verifies the certificate.
-        Ok(options.ssl_mode(match tls.as_deref() {
-            None | Some("disable" | "0" | "false") => PgSslMode::Disable,
-            Some("no-verify") => PgSslMode::Require,
-            Some(_) => PgSslMode::VerifyFull,
-        }))
+        if let Some(file) = self.get("NODE_EXTRA_CA_CERTS") {
+            options = options.ssl_root_cert(file);
+        }
+        Ok(options)
+    }
+
+    /// Of the variables `DB_…`, only the password applies, if the URL has none.
+    fn database_of_url(&self, url: &str) -> Result<PgConnectOptions, String> {
+        let expected = "DATABASE_URL: expected postgres://USER:PASSWORD@HOST/NAME, with special characters as %XX";
+        let mut url = Url::parse(&url.replace("@/", "@localhost/"))
+            .ok()
+            .filter(|it| it.scheme().starts_with("postg"))
+            .ok_or(expected)?;
+        let mut query: BTreeMap<String, String> = url.query_pairs().into_owned().collect();
+        let tls = query.remove("sslmode").or(query.remove("ssl"));
+        let has_password = url.password().is_some() || query.contains_key("password");
+        url.query_pairs_mut().clear().extend_pairs(query);
+        let mut options = PgConnectOptions::from_url(&url).map_err(|_| expected)?;
+        if let Some(password) = self.get("DB_PASS").filter(|_| !has_password) {
+            options = options.password(password);
+        }
+        Ok(options.ssl_mode(ssl_mode(tls.as_deref())))
+    }
+
+    fn database_of_parts(&self) -> Result<PgConnectOptions, String> {
+        let mut options = if self.is_development() {
+            PgConnectOptions::new().database("mastodon_development")
+        } else {
+            PgConnectOptions::new()
+                .host("localhost")
+                .username("mastodon")
+                .database("mastodon_production")
+        };
+        if let Some(host) = self.get("DB_HOST") {
+            options = options.host(host);
+        }
+        if let Some(port) = self.number("DB_PORT")? {
+            options = options.port(port);
+        }
+        if let Some(user) = self.get("DB_USER") {
+            options = options.username(user);
+        }
+        if let Some(password) = self.get("DB_PASS") {
+            options = options.password(password);
+        }
+        if let Some(name) = self.get("DB_NAME") {
+            options = options.database(name);
+        }
+        Ok(options.ssl_mode(ssl_mode(self.get("DB_SSLMODE"))))
     }
 
     fn redis(&self) -> Result<Address, String> {
@@ -183,6 +183,15 @@ impl Variables {
                     .map_err(|_| format!("{name}: not a valid number"))
             })
             .transpose()
+    }
+}
+
+/// As in Mastodon, and unlike libpq, `require` verifies the certificate.
+fn ssl_mode(name: Option<&str>) -> PgSslMode {
+    match name {
+        None | Some("disable" | "0" | "false") => PgSslMode::Disable,
+        Some("no-verify") => PgSslMode::Require,
+        Some(_) => PgSslMode::VerifyFull,
     }
 }
 

@@ -59,11 +59,11 @@ pub(crate) async fn answer(
         return call.websocket().await.unwrap_or_else(|refusal| {
             call.count(TYPES[0], refusal);
             respond(
-                refusal.0,
+                refusal.status,
                 &[
                     ("connection", "close"),
                     (TYPE, "text/plain"),
-                    ("x-error-message", refusal.1),
+                    ("x-error-message", refusal.text),
                 ],
                 "",
             )
@@ -73,7 +73,11 @@ pub(crate) async fn answer(
         Some(response) => response,
         None => call.event_stream().await.unwrap_or_else(|refusal| {
             call.count(TYPES[1], refusal);
-            respond(refusal.0, &[(TYPE, "application/json")], refusal.body())
+            respond(
+                refusal.status,
+                &[(TYPE, "application/json")],
+                refusal.body(),
+            )
         }),
     };
     add(response.headers_mut(), &COMMON);

@@ -45,26 +45,34 @@ impl Viewer {
     }
 }
 
-/// An error for a client: the status and the message.
+/// An error for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refusal(pub u16, pub &'static str);
+pub struct Refusal {
+    /// A status of HTTP, also on a WebSocket.
+    pub status: u16,
+    pub text: &'static str,
+}
 
 impl Refusal {
-    pub const UNKNOWN_CHANNEL: Self = Self(400, "Unknown channel requested");
-    pub const MISSING_TOKEN: Self = Self(401, "Missing access token");
-    pub const INVALID_TOKEN: Self = Self(401, "Invalid access token");
-    pub const FOREIGN_LIST: Self = Self(401, "Not authorized to stream this list");
-    pub const TOO_MANY: Self = Self(429, "Too many requests");
-    pub const UNEXPECTED: Self = Self(500, "An unexpected error occurred");
-    pub const FULL: Self = Self(503, "Too many connections");
+    pub const UNKNOWN_CHANNEL: Self = Self::new(400, "Unknown channel requested");
+    pub const MISSING_TOKEN: Self = Self::new(401, "Missing access token");
+    pub const INVALID_TOKEN: Self = Self::new(401, "Invalid access token");
+    pub const FOREIGN_LIST: Self = Self::new(401, "Not authorized to stream this list");
+    pub const TOO_MANY: Self = Self::new(429, "Too many requests");
+    pub const UNEXPECTED: Self = Self::new(500, "An unexpected error occurred");
+    pub const FULL: Self = Self::new(503, "Too many connections");
+
+    const fn new(status: u16, text: &'static str) -> Self {
+        Self { status, text }
+    }
 
     /// As the body of a response.
     pub fn body(self) -> String {
-        format!(r#"{{"error":"{}"}}"#, self.1)
+        format!(r#"{{"error":"{}"}}"#, self.text)
     }
 
     /// As a message on a WebSocket.
     pub fn message(self) -> String {
-        format!(r#"{{"error":"{}","status":{}}}"#, self.1, self.0)
+        format!(r#"{{"error":"{}","status":{}}}"#, self.text, self.status)
     }
 }

@@ -113,7 +113,7 @@ impl Session {
                 match Stream::new(&self.viewer, parameters.stream(), &parameters) {
                     Ok(stream) => self.unsubscribe(&stream, effects),
                     Err(_) => effects.push(Effect::Send(
-                        Refusal(400, "Error unsubscribing from channel").body(),
+                        Refusal::new(400, "Error unsubscribing from channel").body(),
                     )),
                 }
                 Some("unsubscribe")

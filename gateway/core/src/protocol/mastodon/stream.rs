@@ -67,7 +67,7 @@ pub fn check_scope(viewer: &Viewer, name: &str) -> Result<(), Refusal> {
     } else {
         "read:statuses"
     };
-    viewer.may(scope).then_some(()).ok_or(Refusal(
+    viewer.may(scope).then_some(()).ok_or(Refusal::new(
         401,
         "Access token does not have the required scopes",
     ))
@@ -80,7 +80,7 @@ impl Stream {
         let name = NAMES
             .into_iter()
             .find(|it| *it == name)
-            .ok_or(Refusal(400, "Unknown stream type"))?;
+            .ok_or(Refusal::new(400, "Unknown stream type"))?;
         let (account, mut label) = (viewer.account, json!([name]));
         let notifications = format!("{account}:notifications");
         let feeds = |kind| (!viewer.views_feeds).then_some(Question::Feeds(kind));
@@ -95,7 +95,7 @@ impl Stream {
             "list" => {
                 let given = parameters
                     .get("list")
-                    .ok_or(Refusal(400, "Missing list name parameter"))?;
+                    .ok_or(Refusal::new(400, "Missing list name parameter"))?;
                 let text = given
                     .as_str()
                     .map_or_else(|| given.to_string(), String::from);
@@ -110,7 +110,7 @@ impl Stream {
             "hashtag" | "hashtag:local" => {
                 let given: &Value = parameters
                     .get("tag")
-                    .ok_or(Refusal(400, "Missing tag name parameter"))?;
+                    .ok_or(Refusal::new(400, "Missing tag name parameter"))?;
                 let forms = tag::forms(given.as_str().ok_or(Refusal::UNEXPECTED)?);
                 let [first, second] =
                     forms.map(|tag| name.replace("hashtag", &format!("hashtag:{tag}")));
@@ -123,7 +123,7 @@ impl Stream {
         let label: Box<str> = label.to_string().into();
         let first = channel(&first)
             .filter(|_| label.len() <= LABEL_BYTES_MAX)
-            .ok_or(Refusal(400, "Parameter is too long"))?;
+            .ok_or(Refusal::new(400, "Parameter is too long"))?;
         let channels = (first, second.and_then(|it| channel(&it)));
         Ok(Self {
             name,
