@@ -186,6 +186,7 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
         "fanout --protocol mastodon-filtered --subscribers 1000 --rate 2 --size 2000",
         "fanout --protocol mastodon --subscribers 10000 --rate 5 --size 2000",
         "victim --protocol mastodon --seconds 10",
+        "idle --protocol mastodon --channels 1 --wait 1",
         "storm --protocol mastodon --times 1",
         "fanout --protocol mastodon --subscribers 2000 --rate 500 --seconds 8 --no-floor",
     ];

@@ -337,8 +337,9 @@ struct Shard {
     /// owner.
     floor: Fence,
     uplink: Uplink,
-    /// Channels that are followed, or were until recently.
-    channels: HashMap<ChannelKey, Attachment>,
+    /// Channels that are followed, or were until recently. Boxed, because up to half of the
+    /// places in a map are empty.
+    channels: HashMap<ChannelKey, Box<Attachment>>,
     /// The digest of `channels`.
     digest: InterestDigest,
     /// The members at this gateway.

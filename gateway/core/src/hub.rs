@@ -500,7 +500,8 @@ impl Hub {
             follow: FollowId(self.follows),
             position: None,
             kept: None,
-            subscribers: Vec::new(),
+            // Most channels have one subscriber.
+            subscribers: Vec::with_capacity(1),
             sweeping: false,
             holes: 0,
             resuming: Vec::new(),

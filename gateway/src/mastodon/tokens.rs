@@ -16,6 +16,8 @@ use crate::protocol::mastodon::{Refusal, Viewer};
 
 /// Mastodon does not announce changes of languages and roles.
 const AGE: Duration = Duration::from_secs(5);
+/// How often expired entries are freed.
+const EVICT: Duration = Duration::from_secs(1);
 /// How often a database that has failed is queried without a client, to notice its return.
 const PROBE: Duration = Duration::from_secs(2);
 /// Most tokens of one query.
@@ -33,14 +35,13 @@ pub(crate) struct Tokens {
 impl Tokens {
     pub(super) fn start(database: Database) -> Self {
         let (asked, queue) = mpsc::channel(16 * TOGETHER);
+        let cache = Cache::builder()
+            .max_capacity(CACHED_MAX)
+            .time_to_live(AGE)
+            .build();
         tokio::spawn(look_up(database, queue));
-        Self {
-            cache: Cache::builder()
-                .max_capacity(CACHED_MAX)
-                .time_to_live(AGE)
-                .build(),
-            asked,
-        }
+        tokio::spawn(evict(cache.clone(), asked.downgrade()));
+        Self { cache, asked }
     }
 
     pub(crate) async fn viewer(&self, token: &str) -> Found {
@@ -65,6 +66,15 @@ impl Tokens {
     /// Some token is revoked.
     pub(super) fn forget(&self) {
         self.cache.invalidate_all();
+    }
+}
+
+/// A cache that is not used keeps its expired entries, such as those of a storm of connections.
+async fn evict(cache: Cache<String, Weak<Viewer>>, asked: mpsc::WeakSender<Asked>) {
+    let mut tick = proto::ticks::every(EVICT);
+    while asked.strong_count() > 0 {
+        tick.tick().await;
+        cache.run_pending_tasks().await;
     }
 }
 

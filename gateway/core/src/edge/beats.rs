@@ -11,7 +11,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::{Edge, Effect, Shard};
-use crate::attachment::{Ask, Attachment};
+use crate::attachment::Ask;
 use crate::deliveries::{Deliveries, Totals};
 use crate::workers::{WorkerId, Workers};
 
@@ -76,7 +76,7 @@ impl Edge {
         }
         for (id, key) in std::mem::take(&mut self.recount) {
             let attachment = self.shard(id).channels.get(&key);
-            if attachment.is_some_and(Attachment::owes_count) {
+            if attachment.is_some_and(|it| it.owes_count()) {
                 self.refresh_later(id, key);
             }
         }
@@ -130,7 +130,7 @@ impl Shard {
         let (fence, totals) = &self.spread;
         let following = |channel: &ChannelKey| {
             let attachment = self.channels.get(channel);
-            attachment.map_or_else(Workers::default, Attachment::workers)
+            attachment.map_or_else(Workers::default, |it| it.workers())
         };
         let counts = ShardCounts {
             shard: self.id,

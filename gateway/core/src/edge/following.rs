@@ -28,7 +28,7 @@ impl Edge {
             shard.digest.insert(key);
             shard
                 .channels
-                .insert(key.clone(), Attachment::new(&key.channel));
+                .insert(key.clone(), Box::new(Attachment::new(&key.channel)));
         }
         self.change(now, id, key, effects, |attachment, steps| {
             attachment.follow(worker, follow, cursor, steps)
@@ -91,8 +91,8 @@ impl Edge {
                     return;
                 };
                 self.heard_from_owner(now, id, from, fence, Some(&key), effects);
-                let mine = |a: &Attachment| a.asked() == Some(version);
-                if !self.shard(id).channels.get(&key).is_some_and(mine) {
+                let attachment = self.shard(id).channels.get(&key);
+                if attachment.and_then(|it| it.asked()) != Some(version) {
                     return;
                 }
                 self.change(now, id, &key, effects, |a, steps| {
@@ -203,7 +203,7 @@ impl Edge {
     ) {
         let shard = self.shard(id);
         let due = |a: &Attachment| !a.is_followed() && a.leave_at.is_some_and(|at| at <= now);
-        if !shard.channels.get(&key).is_some_and(due) {
+        if !shard.channels.get(&key).is_some_and(|it| due(it)) {
             return;
         }
         shard.channels.remove(&key);

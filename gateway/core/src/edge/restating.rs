@@ -14,7 +14,6 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::{Edge, Effect};
-use crate::attachment::Attachment;
 
 /// A new owner asks for a restatement at once, and all channels were joined at once. Joins
 /// within this time count as the restatement.
@@ -67,9 +66,8 @@ impl Edge {
         let next = self.version + 1;
         let shard = self.shard(id);
         shard.rejoined = None;
-        let unanswered =
-            |(_, a): &(&ChannelKey, &Attachment)| fresh.is_none() || a.asked().is_some();
-        let channels = shard.channels.iter().filter(unanswered);
+        let channels = shard.channels.iter();
+        let channels = channels.filter(|(_, it)| fresh.is_none() || it.asked().is_some());
         let left: BTreeSet<ChannelKey> = channels.map(|(key, _)| key.clone()).collect();
         if fresh.is_none() {
             for key in &left {
