@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use cluster_tests::client::{EventStream, Pusher, post_event, publish};
+use cluster_tests::client::{EventStream, Pusher, metric, post_event, publish};
 use cluster_tests::process::{Dev, Tool, command, run_command};
+use cluster_tests::traffic::Publisher;
 use futures_util::future::try_join_all;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
@@ -54,6 +55,29 @@ async fn ten_thousand_lines_through_pub_and_sub() -> Result<()> {
     writing.await??;
     let ended = publisher.end().await?;
     assert!(ended.status.success(), "{ended:?}");
+    Ok(())
+}
+
+/// A single publication may take the shortcut, while the batch before it waits for the worker.
+#[tokio::test]
+async fn the_shortcut_around_a_worker_keeps_the_order() -> Result<()> {
+    let server = Dev::start().await?;
+    let mut client = Pusher::connect(&server).await?;
+    client.subscribe("mixed").await?;
+    let mut publisher = Publisher::connect(&server.clients).await?;
+    let all: Vec<String> = (0..11 * ROUNDS).map(|it| it.to_string()).collect();
+    for round in all.chunks(11) {
+        publisher.publish("mixed", &round[0]).await?;
+        publisher.publish_batch("mixed", &round[1..]).await?;
+    }
+    for data in &all {
+        assert_eq!(client.frame().await?["data"], *data);
+    }
+    let shortcuts = metric(&server, "dunlin_fanout_shortcuts_total", &[]).await?;
+    assert!(
+        0.0 < shortcuts && shortcuts < all.len() as f64,
+        "{shortcuts}"
+    );
     Ok(())
 }
 

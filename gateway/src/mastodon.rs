@@ -15,14 +15,14 @@ use moka::future::Cache;
 use proto::app::App;
 use sqlx::postgres::PgConnectOptions;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 
 use crate::core::broadcast::{Broadcast, Content};
-use crate::core::worker::{Input, Transport};
+use crate::core::worker::Transport;
 use crate::protocol::mastodon::Refusal;
 use crate::protocol::mastodon::message::Message;
 use crate::protocol::mastodon::session::Change;
 use crate::protocol::mastodon::stream::{Answer, Question};
+use crate::worker::Mailbox;
 use database::Database;
 use filtering::Filtering;
 pub use metrics::Metrics;
@@ -121,7 +121,7 @@ impl Mastodon {
     pub(crate) fn takes(
         &self,
         broadcast: &Arc<Broadcast>,
-        workers: impl Iterator<Item = mpsc::Sender<Input>>,
+        workers: impl Iterator<Item = Mailbox>,
     ) -> bool {
         if proto::mastodon::is_shared(&broadcast.key.channel)
             && matches!(broadcast.content, Content::Publication(_))

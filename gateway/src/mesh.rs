@@ -23,11 +23,13 @@ use crate::config::Config;
 use crate::core::attachment::Step;
 use crate::core::edge::{Edge, Effect, Input};
 use crate::core::requests::batches;
+use crate::core::shortcut::Shortcut;
 use crate::core::uplink::Ticket;
 use crate::core::worker::{self, Publisher};
 use crate::door::Door;
 use crate::error::Error;
 use crate::metrics::Metrics;
+use crate::worker::Mailbox;
 use handle::{Caller, Mail};
 
 mod handle;
@@ -40,9 +42,6 @@ pub(crate) use seeker::Seeker;
 const ROUND: usize = 256;
 /// How often time passes for the edge.
 const TICK: Duration = ticks::STEP;
-
-/// The mailbox of a worker.
-type Mailbox = mpsc::Sender<worker::Input>;
 
 /// All sources of messages and inputs.
 struct Inboxes {
@@ -70,6 +69,7 @@ pub(crate) struct Mesh {
     handle: Handle,
     edge: Edge,
     callers: HashMap<Ticket, Caller>,
+    shortcut: Shortcut,
 }
 
 impl Mesh {
@@ -88,6 +88,7 @@ impl Mesh {
             handle: handle.with_shards(edge.shards()),
             edge,
             callers: HashMap::new(),
+            shortcut: Shortcut::default(),
         }
     }
 
@@ -192,6 +193,7 @@ impl Mesh {
         workers: &[Mailbox],
     ) -> Result<(), Error> {
         let mut requests: BTreeMap<NodeId, Vec<Request>> = BTreeMap::new();
+        self.shortcut.begin_round(Timestamp::now(), effects.len());
         for effect in effects.drain(..) {
             match effect {
                 Effect::Request { node, request } => {
@@ -277,7 +279,7 @@ impl Mesh {
 
     /// Waits while the mailbox of a worker is full. The queue of the bus then fills and
     /// drops messages, which the link notices and repairs.
-    async fn tell_workers(&self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
+    async fn tell_workers(&mut self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
         let metrics = &self.output.metrics;
         match &step {
             Step::Gap { gap, .. } => metrics.count_live_gap(&key, gap.reason),
@@ -299,8 +301,9 @@ impl Mesh {
             return;
         }
         for mailbox in mailboxes() {
-            // The gateway notices by other means that a worker has ended.
-            let _ = mailbox.send(input.clone()).await;
+            if !mailbox.bypass(&input, &mut self.shortcut) {
+                mailbox.send(input.clone()).await;
+            }
         }
     }
 
@@ -367,6 +370,6 @@ enum Source {
 fn reject(publisher: Publisher, code: ErrorCode, workers: &[Mailbox]) {
     tracing::debug!(connection = %publisher.connection, event = %publisher.event, code = code.as_str(), "an event of a client was not published");
     if let Some(worker) = workers.get(usize::from(publisher.worker.0)) {
-        let _ = worker.try_send(worker::Input::NotPublished(publisher, code));
+        worker.offer(worker::Input::NotPublished(publisher, code));
     }
 }

@@ -84,6 +84,7 @@ pub struct Metrics {
     pub(crate) fanout_share: Histogram,
     pub(crate) fanout_batches: IntCounter,
     pub(crate) fanout_yields: IntCounter,
+    pub(crate) fanout_shortcuts: IntCounter,
     pub(crate) e2e_latency: Histogram,
     pub(crate) http_requests: IntCounterVec,
     pub(crate) http_duration: HistogramVec,
@@ -303,6 +304,7 @@ impl Metrics {
             )?,
             fanout_batches: r.counter("dunlin_fanout_batches_total", "Slices into which workers divide deliveries.")?,
             fanout_yields: r.counter("dunlin_fanout_yields_total", "Times that a worker interrupted a delivery for other tasks.")?,
+            fanout_shortcuts: r.counter("dunlin_fanout_shortcuts_total", "Times that a publication was delivered in place of an idle worker, without waking it.")?,
             e2e_latency: r.histogram(
                 "dunlin_e2e_latency_seconds",
                 "Time from accepting a publication until a worker has written it to the last of its clients.",

@@ -1,17 +1,17 @@
 //! Shell: one thread per core, which owns its connections. The decisions are those of
-//! [`core::worker`](crate::core::worker). No delivery takes a lock or wakes a task: a
+//! [`core::worker`](crate::core::worker). No recipient costs a lock or a wake-up: a
 //! publication is encoded once, and the bytes are written directly to the sockets. If a
 //! socket is full, or if several publications wait, pointers are queued and written together.
 //!
-//! Each connection has a small local task that waits for input. All of them share one read
+//! Each connection has a small task that waits for input. All of them share one read
 //! buffer. While a socket is full, a second task waits for room.
 
+mod mailbox;
 mod recording;
 mod socket;
 mod tasks;
 
 use std::net::TcpStream;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,11 +19,9 @@ use bytes::Bytes;
 use proto::channel::ChannelName;
 use proto::position::Position;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::LocalSet;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::Config;
-use crate::core::worker::Input;
 use crate::core::workers::WorkerId;
 use crate::door::Seat;
 use crate::load::Pending;
@@ -31,15 +29,13 @@ use crate::mesh;
 use crate::metrics::Metrics;
 use crate::protocol::mastodon::session::Opening;
 use crate::protocol::{Close, CloseCode, Protocol};
+use mailbox::Inbox;
+pub(crate) use mailbox::Mailbox;
 pub(crate) use socket::{patience, tune};
 use tasks::Worker;
 
-/// Inputs that may wait for a worker. When the mailbox is full, the mesh waits.
-const MAILBOX: usize = 4_096;
 /// Connections that may wait for a worker.
 const ACCEPTS: usize = 1_024;
-/// Inputs taken in one round at most.
-const ROUND: usize = 64;
 /// How often the worker looks after its connections.
 const TICK: Duration = Duration::from_secs(1);
 /// How soon a worker tries again after the mailbox of the mesh was full.
@@ -111,7 +107,7 @@ impl Client {
 /// Sends inputs and connections to a worker.
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
-    mailbox: mpsc::Sender<Input>,
+    mailbox: Mailbox,
     accepts: mpsc::Sender<Takeover>,
     runtime: tokio::runtime::Handle,
     restart: watch::Sender<Option<CloseCode>>,
@@ -123,7 +119,7 @@ impl Handle {
         self.runtime.clone()
     }
 
-    pub(crate) fn mailbox(&self) -> mpsc::Sender<Input> {
+    pub(crate) fn mailbox(&self) -> Mailbox {
         self.mailbox.clone()
     }
 
@@ -147,12 +143,14 @@ pub(crate) fn spawn(
     metrics: Arc<Metrics>,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(Handle, oneshot::Receiver<()>), std::io::Error> {
-    let (mailbox, mail) = mpsc::channel(MAILBOX);
     let (accepts, takeovers) = mpsc::channel(ACCEPTS);
     let (ended, has_ended) = oneshot::channel();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let worker = Worker::new(id, runtime.handle().clone(), config, mesh, metrics);
+    let worker = Arc::new(worker);
+    let (mailbox, inbox) = mailbox::new(Arc::downgrade(&worker));
     let (restart, restarts) = watch::channel(None);
     let handle = Handle {
         mailbox,
@@ -163,17 +161,15 @@ pub(crate) fn spawn(
     std::thread::Builder::new()
         .name(format!("worker-{}", id.0))
         .spawn(move || {
-            let local = LocalSet::new();
-            let worker = Rc::new(Worker::new(id, config, mesh, metrics));
-            local.block_on(&runtime, run(worker, mail, takeovers, restarts, shutdown));
+            runtime.block_on(run(worker, inbox, takeovers, restarts, shutdown));
             let _ = ended.send(());
         })?;
     Ok((handle, has_ended))
 }
 
 async fn run(
-    worker: Rc<Worker>,
-    mut mailbox: mpsc::Receiver<Input>,
+    worker: Arc<Worker>,
+    mut inbox: Inbox,
     mut takeovers: mpsc::Receiver<Takeover>,
     mut restarts: watch::Receiver<Option<CloseCode>>,
     mut shutdown: watch::Receiver<bool>,
@@ -184,7 +180,6 @@ async fn run(
     send_away.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leaving = false;
     let mut apps = worker.apps();
-    let mut mail = Vec::with_capacity(ROUND);
     loop {
         let wants_mail = !worker.is_full();
         let busy = worker.has_work();
@@ -210,18 +205,17 @@ async fn run(
             }
             _ = tick.tick() => worker.tick().await,
             Ok(()) = apps.changed() => worker.replace_apps(),
-            count = mailbox.recv_many(&mut mail, ROUND), if wants_mail => {
-                if count == 0 {
+            is_open = inbox.receive(|inputs| worker.take(inputs)), if wants_mail => {
+                if !is_open {
                     break;
                 }
-                worker.take(mail.drain(..));
             }
             () = tokio::time::sleep(RETRY), if worker.has_news() && !busy => {}
             () = worker.mesh_was_full() => {}
             () = std::future::ready(()), if busy => {}
         }
         worker.tell_mesh();
-        if worker.fan_out() && (worker.has_work() || !mailbox.is_empty()) {
+        if worker.fan_out() && (worker.has_work() || !inbox.is_empty()) {
             // Other tasks read and write between the slices. An idle worker lets them run by
             // waiting.
             tokio::task::yield_now().await;

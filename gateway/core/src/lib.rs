@@ -34,6 +34,7 @@ pub mod limits;
 pub mod outbox;
 pub mod protocol;
 pub mod requests;
+pub mod shortcut;
 pub mod token;
 pub mod uplink;
 pub mod watchlist;

@@ -351,6 +351,11 @@ impl<S: io::Write> Worker<S> {
         !self.fanout.is_idle()
     }
 
+    /// The number of subscribers that a sweep of this channel would visit.
+    pub fn audience(&self, key: &ChannelKey) -> usize {
+        self.hub.live(key).map_or(0, |it| self.hub.audience(it))
+    }
+
     /// The current gauges.
     pub fn gauges(&self) -> Gauges {
         Gauges {

@@ -19,6 +19,7 @@ use crate::protocol::mastodon::message::Message;
 use crate::protocol::mastodon::session::Change;
 use crate::protocol::mastodon::status::Status;
 use crate::protocol::mastodon::{AccountId, Refusal};
+use crate::worker::Mailbox;
 
 /// Most bytes that wait for the database. Further publications are withheld.
 const BYTES_MAX: usize = 64 * 1_024 * 1_024;
@@ -36,7 +37,7 @@ pub(super) enum Mail {
 pub(super) struct Waiting {
     broadcast: Arc<Broadcast>,
     publication: Arc<Publication>,
-    workers: Vec<mpsc::Sender<Input>>,
+    workers: Vec<Mailbox>,
     since: Timestamp,
     _room: OwnedSemaphorePermit,
 }
@@ -77,7 +78,7 @@ impl Filtering {
         let _ = self.mailbox.send(mail);
     }
 
-    pub(super) fn push(&self, broadcast: Arc<Broadcast>, workers: Vec<mpsc::Sender<Input>>) {
+    pub(super) fn push(&self, broadcast: Arc<Broadcast>, workers: Vec<Mailbox>) {
         let Content::Publication(publication) = &broadcast.content else {
             return;
         };
@@ -161,8 +162,7 @@ impl Task {
                 (None, _) => {}
             }
             for worker in workers {
-                // The worker has ended if the gateway stops.
-                let _ = worker.send(Input::Broadcast(Arc::clone(&broadcast))).await;
+                worker.send(Input::Broadcast(Arc::clone(&broadcast))).await;
             }
         }
     }

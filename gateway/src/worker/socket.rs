@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::os::fd::AsFd;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::sockopt;
@@ -21,7 +21,7 @@ const USER_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 /// A socket that never blocks, with the tasks that wait for it. Dropping it ends them.
 #[derive(Debug)]
 pub(super) struct Socket {
-    pub(super) stream: Rc<TcpStream>,
+    pub(super) stream: Arc<TcpStream>,
     /// Waits for input.
     pub(super) reader: Option<AbortHandle>,
     /// Waits for room, while the socket is full.

@@ -1,27 +1,32 @@
 //! The tasks of a worker: one that reads for each connection, and one that waits for room
 //! for each full socket. They share the worker's core and never hold it across a wait.
+//!
+//! The core is behind a lock only for the [`Shortcut`]. The mesh never waits for that lock, and
+//! holds it for at most one slice.
 
-use std::cell::RefCell;
+mod accepting;
+
 use std::collections::HashMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use proto::app::Apps;
 use proto::error::ErrorCode;
 use proto::time::{Timestamp, UnixTime};
-use rustix::net::sockopt;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
+use super::RETRY;
 use super::recording::{AppTraffic, log_slow, record, update_gauges};
 use super::socket::Socket;
-use super::{Client, RETRY, Takeover};
 use crate::config::Config;
+use crate::core::broadcast::Broadcast;
 use crate::core::hub::{ChannelIndex, ConnectionIndex};
-use crate::core::worker::{self, Effect, Gauges, Input, Lookup, NewClient, Opening};
+use crate::core::shortcut::Shortcut;
+use crate::core::worker::{self, Effect, Gauges, Input, Lookup};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::mesh;
 use crate::metrics::Metrics;
@@ -38,11 +43,13 @@ const ROUND_VISITS: usize = 32;
 const COMPLAIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Worker {
-    state: RefCell<State>,
+    state: Mutex<State>,
+    /// Runs the tasks, on the worker's thread.
+    runtime: Handle,
     config: Arc<Config>,
     mesh: mesh::Handle,
     metrics: Arc<Metrics>,
-    read_buffer: RefCell<Box<[u8]>>,
+    read_buffer: Mutex<Box<[u8]>>,
     /// Notified when the mesh had no room.
     mesh_is_full: Notify,
 }
@@ -62,6 +69,7 @@ struct State {
 impl Worker {
     pub(super) fn new(
         id: WorkerId,
+        runtime: Handle,
         config: Arc<Config>,
         mesh: mesh::Handle,
         metrics: Arc<Metrics>,
@@ -77,7 +85,7 @@ impl Worker {
             namespaces: config.namespaces.clone(),
         };
         Self {
-            state: RefCell::new(State {
+            state: Mutex::new(State {
                 core: worker::Worker::new(id, of_core, Timestamp::now()),
                 effects: Vec::new(),
                 sweeps: HashMap::new(),
@@ -85,35 +93,40 @@ impl Worker {
                 traffic: AppTraffic::default(),
                 complained_at: None,
             }),
+            runtime,
             config,
             mesh,
             metrics,
-            read_buffer: RefCell::new(vec![0; READ_BYTES].into()),
+            read_buffer: Mutex::new(vec![0; READ_BYTES].into()),
             mesh_is_full: Notify::new(),
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.state.borrow().core.is_full()
+        self.state().core.is_full()
     }
 
     pub(super) fn has_work(&self) -> bool {
-        self.state.borrow().core.has_work()
+        self.state().core.has_work()
     }
 
     pub(super) fn has_news(&self) -> bool {
-        self.state.borrow().core.has_news()
+        self.state().core.has_news()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
     }
 
     /// Calls the core and performs its effects.
-    fn call<R>(self: &Rc<Self>, act: impl FnOnce(&mut State) -> R) -> R {
-        let mut state = self.state.borrow_mut();
+    fn call<R>(self: &Arc<Self>, act: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.state();
         let result = act(&mut state);
         self.perform(&mut state);
         result
     }
 
-    fn perform(self: &Rc<Self>, state: &mut State) {
+    fn perform(self: &Arc<Self>, state: &mut State) {
         let mut refused = Vec::new();
         for effect in state.effects.drain(..) {
             match effect {
@@ -129,7 +142,7 @@ impl Worker {
                     }
                 }
                 Effect::LookUp(lookup) => {
-                    drop(tokio::task::spawn_local(look_up(Rc::clone(self), lookup)))
+                    drop(self.runtime.spawn(look_up(Arc::clone(self), lookup)))
                 }
                 Effect::TooSlow(client, channels) => {
                     if state
@@ -145,9 +158,8 @@ impl Worker {
                 }
                 Effect::AwaitRoom(client) => {
                     if let Some(socket) = state.core.socket(client) {
-                        let stream = Rc::clone(&socket.stream);
-                        let writer =
-                            tokio::task::spawn_local(write(Rc::clone(self), client, stream));
+                        let stream = Arc::clone(&socket.stream);
+                        let writer = self.runtime.spawn(write(Arc::clone(self), client, stream));
                         socket.writer = Some(writer.abort_handle());
                     }
                 }
@@ -166,99 +178,13 @@ impl Worker {
         }
     }
 
-    /// Takes a connection over and begins to read it.
-    pub(super) fn accept(self: &Rc<Self>, takeover: Takeover) {
-        let (client, stream, leftover) = match self.open(takeover) {
-            Ok(opened) => opened,
-            Err(error) => {
-                return tracing::warn!(%error, "could not take a connection over");
-            }
-        };
-        let reader = tokio::task::spawn_local(read(Rc::clone(self), client, stream));
-        if let Some(socket) = self.state.borrow_mut().core.socket(client) {
-            socket.reader = Some(reader.abort_handle());
-        }
-        if !leftover.is_empty() {
-            self.guarded(client, || self.receive(client, &leftover));
-        }
-        self.flush();
-    }
-
-    fn open(
-        self: &Rc<Self>,
-        takeover: Takeover,
-    ) -> io::Result<(ConnectionIndex, Rc<TcpStream>, bytes::Bytes)> {
-        let Takeover {
-            stream,
-            head,
-            leftover,
-            client,
-            since,
-            pending,
-        } = takeover;
-        // With TLS the worker has one end of a local pair, which fills up first.
-        let bytes = self.config.outbox.send_buffer_bytes;
-        sockopt::set_socket_send_buffer_size(&stream, bytes)?;
-        let stream = Rc::new(TcpStream::from_std(stream)?);
-        let (client, seat) = match client {
-            Client::WebSocket(seat, protocol) => {
-                let app = seat.app().cloned();
-                let app = app.ok_or(io::ErrorKind::InvalidInput)?;
-                (NewClient::WebSocket(protocol, app), seat)
-            }
-            Client::Mastodon(seat, opening) => {
-                let app = seat.app().cloned().ok_or(io::ErrorKind::InvalidInput)?;
-                (NewClient::Mastodon(app, opening), seat)
-            }
-            Client::Refused(seat, protocol, close) => (NewClient::Refused(protocol, close), seat),
-            Client::EventStream {
-                seat,
-                channels,
-                cursor,
-                envelope,
-                valid_for,
-            } => {
-                let app = seat.app().cloned();
-                let client = NewClient::EventStream {
-                    app: app.ok_or(io::ErrorKind::InvalidInput)?,
-                    channels,
-                    cursor,
-                    envelope,
-                    valid_for,
-                };
-                (client, seat)
-            }
-        };
-        let opening = Opening {
-            socket: Socket {
-                stream: Rc::clone(&stream),
-                reader: None,
-                writer: None,
-                seat,
-                _pending: pending,
-            },
-            head,
-            client,
-        };
-        let client = self.call(|state| {
-            let effects = &mut state.effects;
-            let (now, apps) = (Timestamp::now(), self.config.apps.borrow());
-            let client = state.core.open(now, opening, effects);
-            state.core.check_app(now, client, &apps, effects);
-            client
-        });
-        let handshake = since.elapsed().as_secs_f64();
-        self.metrics.handshake_duration.observe(handshake);
-        Ok((client, stream, leftover))
-    }
-
     /// The apps of the gateway.
     pub(super) fn apps(&self) -> watch::Receiver<Arc<Apps>> {
         self.config.apps.clone()
     }
 
     /// The apps have changed.
-    pub(super) fn replace_apps(self: &Rc<Self>) {
+    pub(super) fn replace_apps(self: &Arc<Self>) {
         let apps = Arc::clone(&self.config.apps.borrow());
         self.call(|state| {
             let effects = &mut state.effects;
@@ -268,9 +194,9 @@ impl Worker {
     }
 
     /// Takes inputs from the edge.
-    pub(super) fn take(self: &Rc<Self>, inputs: impl Iterator<Item = Input>) {
-        let now = Timestamp::now();
+    pub(super) fn take(self: &Arc<Self>, inputs: impl Iterator<Item = Input>) {
         self.call(|state| {
+            let now = Timestamp::now();
             for input in inputs {
                 state.core.handle(now, input, &mut state.effects);
             }
@@ -278,45 +204,77 @@ impl Worker {
     }
 
     /// Delivers some of the waiting publications. Returns whether there were any.
-    pub(super) fn fan_out(self: &Rc<Self>) -> bool {
-        let mut room = ROUND_VISITS;
-        self.call(|state| {
-            while room > 0 {
-                let Some(slice) = state.core.next_slice() else {
-                    break;
-                };
-                let began = Instant::now();
-                let deliveries = state.core.deliver(&slice, &mut state.effects);
-                let busy = began.elapsed();
-                let now = UnixTime::now();
-                self.metrics.fanout_batches.inc();
-                if slice.last {
-                    let began = state.sweeps.remove(&slice.channel).unwrap_or(began);
-                    let lasted = began.elapsed();
-                    self.metrics.fanout_duration.observe(lasted.as_secs_f64());
-                    self.metrics.tracer.swept(&slice, lasted, now);
-                } else {
-                    state.sweeps.entry(slice.channel).or_insert(began);
-                }
-                room = room.saturating_sub(slice.slots.len().max(1));
-                let effects = &mut state.effects;
-                state.core.finish(&slice, deliveries, (busy, now), effects);
-            }
-        });
-        if room == 0 {
+    pub(super) fn fan_out(self: &Arc<Self>) -> bool {
+        let visits = self.call(|state| self.sweep(state, ROUND_VISITS));
+        if visits >= ROUND_VISITS {
             self.metrics.fanout_yields.inc();
         }
         self.flush();
-        room < ROUND_VISITS
+        visits > 0
     }
 
-    fn flush(self: &Rc<Self>) {
+    /// Delivers a broadcast on the calling thread, unless the worker or the shortcut is busy.
+    pub(super) fn deliver_if_idle(
+        self: &Arc<Self>,
+        broadcast: &Arc<Broadcast>,
+        shortcut: &mut Shortcut,
+    ) -> bool {
+        let Ok(mut state) = self.state.try_lock() else {
+            return false;
+        };
+        let state = &mut *state;
+        if state.core.has_work() || !shortcut.takes(state.core.audience(&broadcast.key)) {
+            return false;
+        }
+        let input = Input::Broadcast(Arc::clone(broadcast));
+        state
+            .core
+            .handle(Timestamp::now(), input, &mut state.effects);
+        // The worker sleeps, so nothing may be left for it.
+        self.sweep(state, usize::MAX);
+        state.core.flush(&mut state.effects);
+        self.perform(state);
+        self.send_news(state);
+        self.metrics.fanout_shortcuts.inc();
+        true
+    }
+
+    /// Delivers slices until it has visited about this many subscribers. Returns how many it has.
+    fn sweep(&self, state: &mut State, most: usize) -> usize {
+        let mut visits = 0;
+        while visits < most
+            && let Some(slice) = state.core.next_slice()
+        {
+            let began = Instant::now();
+            let deliveries = state.core.deliver(&slice, &mut state.effects);
+            let busy = began.elapsed();
+            let now = UnixTime::now();
+            self.metrics.fanout_batches.inc();
+            if slice.last {
+                let began = state.sweeps.remove(&slice.channel).unwrap_or(began);
+                let lasted = began.elapsed();
+                self.metrics.fanout_duration.observe(lasted.as_secs_f64());
+                self.metrics.tracer.swept(&slice, lasted, now);
+            } else {
+                state.sweeps.entry(slice.channel).or_insert(began);
+            }
+            visits += slice.slots.len().max(1);
+            let effects = &mut state.effects;
+            state.core.finish(&slice, deliveries, (busy, now), effects);
+        }
+        visits
+    }
+
+    fn flush(self: &Arc<Self>) {
         self.call(|state| state.core.flush(&mut state.effects));
     }
 
     /// Sends the edge what it does not know yet, as far as it has room.
     pub(super) fn tell_mesh(&self) {
-        let core = &mut self.state.borrow_mut().core;
+        self.send_news(&mut self.state());
+    }
+
+    fn send_news(&self, State { core, .. }: &mut State) {
         if core.has_news() && !self.mesh.send_all(|| core.next_for_edge()) {
             self.mesh_is_full.notify_one();
         }
@@ -330,7 +288,7 @@ impl Worker {
     }
 
     /// Looks after the connections.
-    pub(super) async fn tick(self: &Rc<Self>) {
+    pub(super) async fn tick(self: &Arc<Self>) {
         while self.call(|state| {
             let effects = &mut state.effects;
             state.core.tick(Timestamp::now(), TICK_SLICE, effects)
@@ -339,19 +297,19 @@ impl Worker {
             tokio::task::yield_now().await;
         }
         self.flush();
-        let state = &mut *self.state.borrow_mut();
+        let state = &mut *self.state();
         update_gauges(&self.metrics, &mut state.reported, state.core.gauges());
     }
 
     /// Begins to disconnect all clients.
     pub(super) fn begin_to_leave(&self) {
         let workers = self.config.workers.clamp(1, WORKERS_MAX);
-        let core = &mut self.state.borrow_mut().core;
+        let core = &mut self.state().core;
         core.begin_to_leave(Timestamp::now(), self.config.leaving, workers);
     }
 
     /// Disconnects the clients that are due. Returns whether none is left.
-    pub(super) fn leave_on(self: &Rc<Self>) -> bool {
+    pub(super) fn leave_on(self: &Arc<Self>) -> bool {
         let ended = self.call(|state| {
             let effects = &mut state.effects;
             state.core.leave_on(Timestamp::now(), effects)
@@ -361,14 +319,14 @@ impl Worker {
     }
 
     /// Disconnects all clients if the gateway has announced a restart with this code.
-    pub(super) fn restart(self: &Rc<Self>, code: Option<CloseCode>) {
+    pub(super) fn restart(self: &Arc<Self>, code: Option<CloseCode>) {
         if let Some(code) = code {
             self.leave_now(code);
         }
     }
 
     /// Disconnects all clients that are left.
-    pub(super) fn leave_now(self: &Rc<Self>, code: CloseCode) {
+    pub(super) fn leave_now(self: &Arc<Self>, code: CloseCode) {
         self.call(|state| {
             let effects = &mut state.effects;
             state.core.leave_now(Timestamp::now(), code, effects);
@@ -378,14 +336,14 @@ impl Worker {
 
     /// Waits until no connection is left.
     pub(super) async fn all_gone(&self) {
-        while self.state.borrow().core.connections() > 0 {
+        while self.state().core.connections() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     /// The socket has input. Returns whether to go on reading.
-    fn on_readable(self: &Rc<Self>, client: ConnectionIndex, stream: &TcpStream) -> bool {
-        let mut buffer = self.read_buffer.borrow_mut();
+    fn on_readable(self: &Arc<Self>, client: ConnectionIndex, stream: &TcpStream) -> bool {
+        let mut buffer = lock(&self.read_buffer);
         let alive = match stream.try_read(&mut buffer) {
             Ok(count @ 1..) => self.receive(client, &buffer[..count]),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => true,
@@ -402,7 +360,7 @@ impl Worker {
         alive
     }
 
-    fn receive(self: &Rc<Self>, client: ConnectionIndex, bytes: &[u8]) -> bool {
+    fn receive(self: &Arc<Self>, client: ConnectionIndex, bytes: &[u8]) -> bool {
         self.call(|state| {
             let effects = &mut state.effects;
             state.core.receive(Timestamp::now(), client, bytes, effects)
@@ -411,8 +369,9 @@ impl Worker {
 
     /// Runs what the input of a client causes. A panic is a bug. It closes this connection,
     /// but no other.
-    fn guarded(self: &Rc<Self>, client: ConnectionIndex, act: impl FnOnce() -> bool) -> bool {
+    fn guarded(self: &Arc<Self>, client: ConnectionIndex, act: impl FnOnce() -> bool) -> bool {
         catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| {
+            self.state.clear_poison();
             self.metrics.connection_panics.inc();
             tracing::error!(
                 "a bug: reading a connection panicked, and it was closed; please report it"
@@ -423,7 +382,7 @@ impl Worker {
     }
 
     /// The socket has room. Returns whether to wait for more.
-    fn on_writable(self: &Rc<Self>, client: ConnectionIndex) -> bool {
+    fn on_writable(self: &Arc<Self>, client: ConnectionIndex) -> bool {
         let is_full = self.call(|state| {
             let is_full = state.core.writable(client, &mut state.effects);
             if !is_full && let Some(socket) = state.core.socket(client) {
@@ -439,7 +398,12 @@ impl Worker {
     }
 }
 
-async fn read(worker: Rc<Worker>, client: ConnectionIndex, stream: Rc<TcpStream>) {
+/// A panic poisons the lock, but closes only one connection.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
     while stream.readable().await.is_ok()
         && worker.guarded(client, || worker.on_readable(client, &stream))
     {
@@ -448,11 +412,11 @@ async fn read(worker: Rc<Worker>, client: ConnectionIndex, stream: Rc<TcpStream>
     }
 }
 
-async fn write(worker: Rc<Worker>, client: ConnectionIndex, stream: Rc<TcpStream>) {
+async fn write(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
     while stream.writable().await.is_ok() && worker.on_writable(client) {}
 }
 
-async fn look_up(worker: Rc<Worker>, lookup: Lookup) {
+async fn look_up(worker: Arc<Worker>, lookup: Lookup) {
     if let Some(instance) = &worker.config.mastodon {
         let answer = instance.ask(lookup.question).await;
         worker.take(std::iter::once(Input::LookedUp(lookup, answer)));

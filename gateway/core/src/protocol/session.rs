@@ -13,7 +13,7 @@ use super::{Close, Command, Frame, Recover};
 use crate::limits::{Limiter, Throttle};
 
 /// The protocol state of one connection.
-pub trait Session: fmt::Debug {
+pub trait Session: fmt::Debug + Send {
     /// Decides about a command.
     fn handle(&mut self, command: Command, peer: &mut Peer<'_>, effects: &mut Vec<Effect>);
 
