@@ -7,7 +7,7 @@ export RUST_LIB_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify lint suites fix sim reproduce soak day fuzz bars compare bench packages packages-test image kubernetes screenshots
+.PHONY: help dev cluster test verify lint suites fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
@@ -24,7 +24,8 @@ help:
 	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
 	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
-	@echo 'make packages-test   make the packages and the image, install them and start them (as root)'
+	@echo 'make release   make all files of a release, for both architectures, in target/packages'
+	@echo 'make packages-test   make a release, then install and start each package (as root)'
 	@echo 'make image   make the container image, as an archive in target/images'
 	@echo 'make kubernetes   test the Helm chart on the cluster of KUBECONFIG'
 	@echo 'make screenshots   take the pictures of the dashboard for the documentation'
@@ -105,7 +106,14 @@ bench:
 packages:
 	scripts/packages
 
-packages-test: packages image
+release:
+	scripts/release
+
+# Installs the last commit as a user would, without the files of this folder.
+from-source:
+	cargo install --locked --force --git 'file://$(CURDIR)' --rev "$$(git rev-parse HEAD)" --root target/from-source dunlin
+
+packages-test: release from-source
 	scripts/packages-test
 
 image:

@@ -1,0 +1,54 @@
+# A tag such as v0.1.0 makes all packages, installs them on both architectures, and drafts a release.
+name: release
+on:
+  push: { tags: ['v*'] }
+  workflow_dispatch:
+permissions: { contents: read }
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: azure/setup-helm@v4
+      - run: sudo apt-get update && sudo apt-get install -y gcc-aarch64-linux-gnu
+      - run: make release
+      - name: Compare the tag with the version
+        if: github.ref_type == 'tag'
+        run: test -e "target/packages/dunlin-${GITHUB_REF_NAME#v}.tgz"
+      - uses: actions/upload-artifact@v4
+        with: { name: packages, path: target/packages }
+  install:
+    needs: build
+    strategy:
+      matrix: { runner: [ubuntu-24.04, ubuntu-24.04-arm] }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: { name: packages, path: target/packages }
+      - run: sudo apt-get update && sudo apt-get install -y debootstrap debian-archive-keyring
+      - run: make from-source
+      - name: Download the previous release, if there is one
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          count=$(gh release list --exclude-drafts --exclude-pre-releases --json tagName --jq length)
+          if [ "$count" != 0 ]; then
+            gh release download --pattern "*_$(dpkg --print-architecture).deb" --output target/previous.deb
+            echo PREVIOUS=target/previous.deb >>"$GITHUB_ENV"
+          fi
+      - run: sudo --preserve-env=PREVIOUS scripts/packages-test
+  draft:
+    needs: install
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    permissions: { contents: write }
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: { name: packages, path: target/packages }
+      - env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md target/packages/*
