@@ -167,7 +167,9 @@ fn a_gateway_that_delivers_repairs_as_they_come_is_found() {
 
 #[test]
 fn a_window_that_answers_while_unattached_is_found() {
-    breaks(Mistake::WindowUnattached, &["no_silent_gap"]);
+    // In a cache channel, such a window also lacks the retained publication.
+    let promises = ["no_silent_gap", "retained_is_latest"];
+    breaks(Mistake::WindowUnattached, &promises);
 }
 
 #[test]

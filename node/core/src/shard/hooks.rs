@@ -4,6 +4,10 @@
 //! when its last gateway has left. If subscribers may only be out of sight, because the owner is
 //! new or a gateway has died, the channel is *in doubt*: it is vacated only when the owner has
 //! listened for [`DOUBT`] without finding any.
+//!
+//! An owner that starts without members learns them from one gateway after another. A user who
+//! leaves meanwhile may still be at the next gateway, so that removal is *deferred* until all
+//! gateways have stated their members.
 
 pub mod outbox;
 
@@ -44,6 +48,8 @@ pub(super) struct Hooks {
     endpoints: Option<Arc<Endpoints>>,
     /// The channels in doubt, and since when.
     doubted: BTreeMap<ChannelKey, Timestamp>,
+    /// The users whose removal is deferred, by channel.
+    deferred: BTreeMap<ChannelKey, BTreeSet<Arc<str>>>,
     /// Cache channels with a miss since the last tick.
     missed: BTreeSet<ChannelKey>,
 }
@@ -113,6 +119,7 @@ impl Shard {
     ) {
         if self.hooks.outbox.told.contains_key(key)
             && !self.hooks.doubted.contains_key(key)
+            && !self.hooks.deferred.contains_key(key)
             && !self.is_occupied(key)
         {
             if self
@@ -144,6 +151,14 @@ impl Shard {
         match change {
             Change::Came { member, .. } if self.occupy(now, key, decisions) => {
                 self.tell_member(now, key, Arc::clone(&member.user.id), true, decisions);
+            }
+            Change::Went {
+                user,
+                is_last: true,
+                ..
+            } if self.may_lack_members() && self.hooks.outbox.told.contains_key(key) => {
+                let users = self.hooks.deferred.entry(key.clone()).or_default();
+                users.insert(Arc::clone(user));
             }
             Change::Went {
                 user,
@@ -186,6 +201,11 @@ impl Shard {
     pub(super) fn tick_hooks(&mut self, now: Timestamp, decisions: &mut Vec<Decision>) {
         self.hooks.missed.clear();
         let is_over = |since: Timestamp| now.since(since) >= DOUBT;
+        if self.has_converged() || self.listens_since().is_some_and(is_over) {
+            for (key, users) in std::mem::take(&mut self.hooks.deferred) {
+                self.remove_absent(now, &key, users, decisions);
+            }
+        }
         if self.hooks.doubted.is_empty()
             || !self.listens_since().is_some_and(is_over)
             || self
@@ -202,26 +222,27 @@ impl Shard {
             .collect();
         for (key, _) in over {
             // The roster may have been lost, while the outbox was not.
-            let mut absent = self
-                .hooks
-                .outbox
-                .told
-                .get(&key)
-                .cloned()
-                .unwrap_or_default();
-            for user in self
-                .rosters
-                .get(&key)
-                .into_iter()
-                .flat_map(|roster| roster.user_ids())
-            {
-                absent.remove(user);
-            }
-            for user in absent {
-                self.tell_member(now, &key, user, false, decisions);
-            }
-            self.vacate_if_empty(now, &key, decisions);
+            let told = self.hooks.outbox.told.get(&key).cloned();
+            self.remove_absent(now, &key, told.unwrap_or_default(), decisions);
         }
+    }
+
+    /// Tells the removal of those users that are not in the roster.
+    fn remove_absent(
+        &mut self,
+        now: Timestamp,
+        key: &ChannelKey,
+        mut users: BTreeSet<Arc<str>>,
+        decisions: &mut Vec<Decision>,
+    ) {
+        let roster = self.rosters.get(key).into_iter();
+        for user in roster.flat_map(|roster| roster.user_ids()) {
+            users.remove(user);
+        }
+        for user in users {
+            self.tell_member(now, key, user, false, decisions);
+        }
+        self.vacate_if_empty(now, key, decisions);
     }
 
     /// Nothing waits for this record: without it, a job is only delivered again.

@@ -59,6 +59,8 @@ pub(super) struct Presence {
     is_confirmed: bool,
     /// This owner knows all members.
     has_converged: bool,
+    /// This owner has inherited no members, perhaps because all copies were lost.
+    began_empty: bool,
 }
 
 impl Shard {
@@ -87,6 +89,7 @@ impl Shard {
         self.presence.began = Some(now);
         self.presence.is_confirmed = false;
         self.presence.has_converged = false;
+        self.presence.began_empty = self.rosters.is_empty();
         self.set_live_gateways(gateways);
     }
 
@@ -384,16 +387,28 @@ impl Shard {
 
     /// Whether every gateway has stated its members to this owner.
     pub fn is_stated(&self, now: Timestamp) -> bool {
-        let gateways = &self.presence.live_gateways.gateways;
-        let has_stated = |gateway: &GatewayRef| {
-            let known = self.gateways.get(&gateway.id);
-            known.is_some_and(|known| known.me == *gateway && known.stated)
-        };
         let is_past =
             |since: Option<Timestamp>, pause| since.is_some_and(|since| now.since(since) >= pause);
         is_past(self.presence.live_gateways.hears_since, LISTENS)
             && is_past(self.presence.began, LISTENS_AGAIN)
-            && gateways.iter().all(has_stated)
+            && self.have_all_stated()
+    }
+
+    fn have_all_stated(&self) -> bool {
+        self.presence.live_gateways.gateways.iter().all(|gateway| {
+            let known = self.gateways.get(&gateway.id);
+            known.is_some_and(|known| known.me == *gateway && known.stated)
+        })
+    }
+
+    /// Whether a user may have connections that are in no roster yet.
+    pub(super) fn may_lack_members(&self) -> bool {
+        self.presence.began_empty && !self.presence.has_converged && !self.have_all_stated()
+    }
+
+    /// Whether this owner knows all members.
+    pub(super) fn has_converged(&self) -> bool {
+        self.presence.has_converged
     }
 
     /// Whether this owner has served the shard for so long that it knows the interest of

@@ -1,12 +1,16 @@
+use proto::catalog::{Catalog, Entry};
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{Request, Sequenced};
 use proto::namespace::Namespaces;
 use proto::position::Offset;
 use proto::presence::{Member, User};
 use proto::shard::{Fence, ShardId};
+use proto::webhook::{Endpoint, Kind, Webhooks};
 
 use super::super::{Input, Tenure};
 use super::*;
+use crate::webhooks::What;
+use crate::webhooks::endpoints::Endpoints;
 
 const SHARD: ShardId = ShardId(7);
 
@@ -48,6 +52,7 @@ struct World {
     /// The publications of the channel, abbreviated.
     told: Vec<String>,
     offsets: Vec<Offset>,
+    webhooks: Vec<What>,
 }
 
 impl World {
@@ -61,6 +66,7 @@ impl World {
             sequences: std::collections::BTreeMap::new(),
             told: Vec::new(),
             offsets: Vec::new(),
+            webhooks: Vec::new(),
         }
     }
 
@@ -98,6 +104,7 @@ impl World {
                 Decision::Reply { reply: it, .. } | Decision::Acknowledge { reply: it, .. } => {
                     reply = Some(it);
                 }
+                Decision::Offer(offer) => self.webhooks.push(offer.job.event.what.clone()),
                 _ => {}
             }
         }
@@ -426,4 +433,53 @@ fn a_gateway_may_set_a_lower_limit_of_users() {
         "a present user may have further connections"
     );
     assert!(world.enter_if(&one, 5, "c", None).is_ok());
+}
+
+fn endpoint_for_removals() -> Input {
+    let endpoint = Endpoint {
+        name: "backend".into(),
+        url: "url".into(),
+        headers: Default::default(),
+        events: vec![Kind::MemberRemoved],
+        channel_prefix: String::new(),
+        channel_suffix: String::new(),
+        channel_pattern: String::new(),
+        batch_events_max: 1,
+        batch_ms: 0,
+        timeout_s: 1,
+        retry_for_s: 1,
+    };
+    let entry = Entry {
+        webhooks: Some(Webhooks {
+            key: "key".into(),
+            secrets: vec!["secret".into()],
+            endpoints: vec![endpoint],
+        }),
+        ..Entry::default()
+    };
+    let catalog = Catalog {
+        version: 1,
+        entries: [(key().app, entry)].into(),
+    };
+    Input::Endpoints(Arc::new(Endpoints::of(&catalog)))
+}
+
+#[test]
+fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated() {
+    let (mut world, first, second) = (World::new(), gateway("a", 1), gateway("b", 1));
+    world.tell(endpoint_for_removals());
+    world.hear(&[&first, &second]);
+    for (number, user) in [(1, "stays"), (2, "goes")] {
+        world.enter(&first, number, user).unwrap();
+        world.exit(&first, number).unwrap();
+    }
+    world.stated(&first, 1);
+    world.pass(3_000);
+    assert_eq!(world.webhooks, []);
+
+    world.enter(&second, 3, "stays").unwrap();
+    world.stated(&second, 1);
+    world.shard.converge(world.now);
+    world.pass(1_000);
+    assert_eq!(world.webhooks, [What::Removed("goes".into())]);
 }
