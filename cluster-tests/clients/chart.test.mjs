@@ -284,6 +284,19 @@ test("Dunlin accepts the configuration of all examples", { skip: withoutServers 
   }
 });
 
+test("each app gets its webhooks, with their headers", { skip: withoutServers }, async (t) => {
+  const webhook = (name) => ({ name, url: `http://127.0.0.1:9/${name}?a&b`, headers: { "X-Shop.Name": name } });
+  const apps = ["one", "two"].map((id) => ({ id, key: id, webhooks: [webhook(`${id}-a`), webhook(`${id}-b`)] }));
+  const all = await objects({ values: { apps } });
+  const machine = new Machine(all);
+  t.after(() => machine.stop());
+  const { words, variables } = await machine.container(find(all, "Deployment", "gateway").spec.template, "gateway-0");
+  const { stdout } = await promisify(execFile)(dunlin, ["config", ...words], { env: variables });
+  const found = stdout.match(/(?<=^id = ")\w+|(?<=\bname = ")(one|two)-\w/gm);
+  assert.deepEqual(found, ["one", "one-a", "one-b", "two", "two-a", "two-b"]);
+  assert.equal(stdout.match(/X-Shop\.Name/g).length, 4);
+});
+
 test("a cluster starts from what the chart renders, and keeps its promises", { skip: withoutServers, timeout: 150_000 }, async (t) => {
   const all = await objects({ values: { "nats.replicas": 2 } });
   const machine = new Machine(all);
