@@ -140,6 +140,8 @@ async fn a_client_that_resumes_gets_what_it_missed_as_fast_as_it_reads() -> Resu
         }
     }
     assert_eq!(slow(&server).await?, [0.0, 0.0]);
+    let recovered = metric(&server, "dunlin_recoveries_total", &["recovered"]).await?;
+    assert_eq!(recovered, 2.0, "each client counts once");
     Ok(())
 }
 

@@ -85,9 +85,12 @@ impl<S: std::io::Write> Worker<S> {
             self.acknowledge_resumed(key, one, one.cursor, true);
             let seen = broadcasts.partition_point(|b| b.position().offset <= one.cursor.offset);
             let missed = &broadcasts[seen..];
-            self.count(Count::Resumed {
-                missed: !missed.is_empty(),
-            });
+            // A long history comes in parts, and only the first one counts.
+            if !one.told || why == Why::MissedByMember {
+                self.count(Count::Resumed {
+                    missed: !missed.is_empty(),
+                });
+            }
             self.deliver_to(one.recipient, missed, why, &mut counts);
         }
         self.count(Count::Delivered(key.app.clone(), counts));
