@@ -6,11 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
 use crate::admin::tokens::{TokenFile, Tokens};
 use crate::config;
@@ -106,7 +108,13 @@ pub(crate) async fn report_end<T>(future: impl Future<Output = T>, ended: mpsc::
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
+    /// A signal that is not reported yet, and until when others count as its copies.
+    received: Option<(SignalKind, Instant)>,
 }
+
+/// Signals within this time count as one. `timeout` and some supervisors send a signal to the
+/// process, and again to its group.
+const SAME_SIGNAL: Duration = Duration::from_millis(50);
 
 impl Signals {
     pub(crate) fn listen() -> Result<Self, Failure> {
@@ -114,11 +122,24 @@ impl Signals {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
+            received: None,
         })
     }
 
-    /// Waits for the next signal.
+    /// Waits for the next signal. No signal is lost if the call is cancelled.
     pub(crate) async fn next(&mut self) -> SignalKind {
+        let (kind, until) = match self.received {
+            Some(received) => received,
+            None => (self.receive().await, Instant::now() + SAME_SIGNAL),
+        };
+        self.received = Some((kind, until));
+        sleep_until(until).await;
+        while self.receive().now_or_never().is_some() {}
+        self.received = None;
+        kind
+    }
+
+    async fn receive(&mut self) -> SignalKind {
         tokio::select! {
             _ = self.terminate.recv() => SignalKind::terminate(),
             _ = self.interrupt.recv() => SignalKind::interrupt(),
@@ -198,4 +219,27 @@ pub(crate) fn file_limit() -> Option<u64> {
         tracing::warn!(%error, "could not raise the limit of open files");
     }
     getrlimit(Resource::Nofile).current
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_signal_that_is_sent_twice_at_once_counts_once() {
+        let mut signals = Signals::listen().unwrap();
+        let mut witness = signal(SignalKind::terminate()).unwrap();
+        let mut send = async || {
+            let (me, term) = (rustix::process::getpid(), rustix::process::Signal::TERM);
+            rustix::process::kill_process(me, term).unwrap();
+            witness.recv().await;
+        };
+        send().await;
+        assert!(signals.next().now_or_never().is_none());
+        send().await;
+        assert_eq!(signals.next().await, SignalKind::terminate());
+        assert!(signals.receive().now_or_never().is_none());
+        send().await;
+        assert_eq!(signals.next().await, SignalKind::terminate());
+    }
 }
