@@ -154,7 +154,7 @@ async fn a_node_continues_alone_after_a_forced_recovery() -> Result<()> {
     let data = data.to_str().context("a path")?;
     let looked = run(["nodes", "recover", "--data", data]).await?;
     assert_eq!(looked.status.code(), Some(64), "{looked:?}");
-    for text in ["node n1 of cluster", "lost node: n2", "lost node: n3"] {
+    for text in ["node n1 of cluster", "other member: n2", "other member: n3"] {
         assert!(looked.stdout.contains(text), "{looked:?}");
     }
     assert!(looked.stderr.contains("nothing was changed"));

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use cluster_tests::client::{EventStream, Pusher, get, metric_at, post_event_to};
 use cluster_tests::cluster::{Cluster, with_wrong_clock};
+use cluster_tests::process::run;
 use cluster_tests::traffic::Publisher;
 use cluster_tests::{SETTLES, eventually, eventually_within};
 use serde_json::{Value, json};
@@ -327,6 +328,35 @@ async fn a_node_without_a_majority_keeps_running_and_reports_why_it_is_not_ready
         }
         cluster.ready().await;
     }
+    Ok(())
+}
+
+/// A learner starts no election, so Raft does not tell it that the leader is gone.
+#[tokio::test]
+async fn a_learner_reports_that_the_majority_is_missing() -> Result<()> {
+    let mut cluster = Cluster::start().await?;
+    cluster.add_node("n4", &[]).await?;
+    cluster.ready().await;
+    let admin = cluster.node("n4").admin.clone();
+    let own = Cluster::inspect_one(&admin, "nodes", "n4").await?;
+    assert_eq!(own["role"], "learner");
+    for name in ["n1", "n2", "n3"] {
+        cluster.kill_node(name).await?;
+    }
+    let why = eventually("the learner is not ready", async || {
+        let ready = get(&admin, "/readyz").await.ok()?;
+        (ready.status == 503).then_some(ready.body)
+    })
+    .await;
+    assert!(why.contains("it knows no leader"), "{why}");
+    let removed = run(["nodes", "remove", "n1", "--admin", &admin]).await?;
+    assert!(removed.stderr.contains("nodes recover"), "{removed:?}");
+
+    let mut learner = cluster.nodes.remove("n4").context("it runs")?;
+    learner.terminate().await?;
+    let log = learner.log();
+    assert!(log.contains("no shards can be moved away"), "{log}");
+    assert!(!log.contains("handed over"), "{log}");
     Ok(())
 }
 

@@ -236,7 +236,8 @@ impl Inside {
         }
         tokio::select! {
             drained = tokio::time::timeout(patience, self.membership.drain(me)) => match drained {
-                Ok(()) => tracing::info!("all shards that other nodes can take are handed over"),
+                Ok(true) => tracing::info!("all shards that other nodes can take are handed over"),
+                Ok(false) => tracing::warn!("there is no leader, so no shards can be moved away"),
                 Err(_) => tracing::warn!(
                     seconds = patience.as_secs(),
                     "not all shards were handed over in time; other nodes take over the rest"

@@ -40,6 +40,7 @@ mod load;
 mod metrics;
 #[expect(clippy::disallowed_methods, reason = "shell: connects and answers")]
 mod peers;
+#[expect(clippy::disallowed_methods, reason = "shell: reads the clock")]
 mod raft;
 #[expect(
     clippy::disallowed_methods,

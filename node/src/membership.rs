@@ -452,7 +452,7 @@ impl Driver {
         let mut tick = proto::ticks::every(TICK);
         let (mut shown, mut leaderless) = (None, leaderless::Leaderless::default());
         loop {
-            let status = consensus.status();
+            let status = consensus.shown_status();
             leaderless.observe(&status);
             if let Some(failure) = &status.failure {
                 return Error::Failed(failure.clone());

@@ -11,19 +11,21 @@ pub mod store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{Config, Raft, ServerState, SnapshotPolicy};
 use proto::id::ClusterUuid;
+use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::addresses::Addresses;
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Outcome, RaftId};
+use crate::core::wire::unpack;
 use crate::metrics::RaftMetrics;
 use crate::peers::Peers;
 use log::Log;
@@ -83,6 +85,8 @@ pub(crate) struct Consensus {
     me: RaftId,
     cluster: watch::Receiver<Arc<Cluster>>,
     muted: Arc<AtomicBool>,
+    /// The [`Timestamp`] of the last message from a leader.
+    led_at: Arc<AtomicU64>,
     metrics: RaftMetrics,
 }
 
@@ -137,6 +141,7 @@ impl Consensus {
             me,
             cluster: watched,
             muted: Arc::default(),
+            led_at: Arc::default(),
             metrics,
         })
     }
@@ -196,6 +201,18 @@ impl Consensus {
                 .err()
                 .map(ToString::to_string),
         }
+    }
+
+    /// The status for operators. A voter forgets a silent leader when it starts an election. A
+    /// learner never starts one, so this forgets the leader in its place.
+    pub(crate) fn shown_status(&self) -> RaftStatus {
+        let mut status = self.status();
+        let silence = Timestamp::now().since(Timestamp(self.led_at.load(Ordering::Relaxed)));
+        let is_learner = !status.leads && !status.voters.contains(&self.me);
+        if is_learner && silence >= Duration::from_millis(QUORUM_SILENCE_MS) {
+            status.leader = None;
+        }
+        status
     }
 
     /// Why Raft has ended on this node. It must have ended, or be about to.
@@ -339,7 +356,10 @@ impl Consensus {
 
     /// Handles a message of another node's [`Consensus`].
     pub(crate) async fn receive(&self, rpc: &[u8]) -> Result<Bytes, String> {
-        let rpc: Rpc = rmp_serde::from_slice(rpc).map_err(|error| error.to_string())?;
+        let rpc: Rpc = unpack(rpc).map_err(|error| error.to_string())?;
+        if !matches!(rpc, Rpc::Vote(_)) {
+            self.led_at.store(Timestamp::now().0, Ordering::Relaxed);
+        }
         let encoded = match rpc {
             Rpc::Append(rpc) => rmp_serde::to_vec(&self.raft.append_entries(rpc).await),
             Rpc::Vote(rpc) => rmp_serde::to_vec(&self.raft.vote(rpc).await),

@@ -85,12 +85,12 @@ impl Recover {
             return Ok(text);
         }
         for (name, address) in &recovery.others {
-            let _ = writeln!(text, "lost node: {name} ({address})");
+            let _ = writeln!(text, "other member: {name} ({address})");
         }
         if !self.force {
             print(&text)?;
             return Err(Exit::Usage.because(
-                "nothing was changed. If you can start a majority of these nodes again, do that instead, and nothing is lost. \
+                "nothing was changed. If you can start a majority of these nodes again, do that instead. \
                  If not, and none of them is running, --force lets this node decide alone. Of several survivors, \
                  choose the one with the highest last log entry. Decisions that the other nodes made without it \
                  are lost, shards that only they had start empty, and subscribers receive a gap. Never start one of the other nodes with \

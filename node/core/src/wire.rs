@@ -21,6 +21,15 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode_first(bytes).map(|(value, _)| value)
 }
 
+/// Decodes a value that has no version byte. It uses the same reader as [`decode`], because
+/// the decoders of all types are compiled again for each kind of reader.
+///
+/// # Errors
+/// What is wrong with the bytes.
+pub fn unpack<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+    rmp_serde::from_read(&mut bytes)
+}
+
 /// Decodes a value, and returns the bytes after it. A sender may add a second value there
 /// that older receivers ignore.
 ///

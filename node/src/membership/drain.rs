@@ -20,6 +20,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 const HAND_OVER: Duration = Duration::from_millis(500);
 /// How long a draining node waits for a leader. Without one, no shard moves.
 const LEADERLESS: Duration = Duration::from_millis(1_500);
+const NO_LEADER: &str = "there is no leader; start a majority of the voters, or use `dunlin nodes recover` if their disks are lost";
 
 /// Why a member was not drained or removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,21 +76,23 @@ impl Membership {
         // A leader without a majority decides nothing, and does not report it.
         let proposing = timeout(DECIDE, self.host.propose(&consensus, command)).await;
         let proposed = proposing.unwrap_or_else(|_| Err("there may be no majority".into()));
-        match proposed.map_err(undecided)? {
+        let explained = |why| match self.view.snapshot.borrow().has_leader {
+            true => undecided(why),
+            false => undecided(NO_LEADER.into()),
+        };
+        match proposed.map_err(explained)? {
             Outcome::Refused(why) => Err(NotDecided::Refused(why)),
             _ => Ok(node),
         }
     }
 
     /// Moves all shards away from this node, as far as other nodes can take them. Returns
-    /// when this is done, or when there is no leader.
-    pub async fn drain(&self, node: &NodeRef) {
+    /// `true` when this is done, and `false` when there is no leader.
+    pub async fn drain(&self, node: &NodeRef) -> bool {
         let mut known = self.view.snapshot.clone();
         tokio::select! {
-            () = self.drain_led(node, &mut known) => {}
-            () = self.is_leaderless() => {
-                tracing::warn!("there is no leader, so no shards can be moved away");
-            }
+            () = self.drain_led(node, &mut known) => true,
+            () = self.is_leaderless() => false,
         }
     }
 

@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use super::{Peer, Types};
 use crate::addresses::Addresses;
 use crate::core::cluster::RaftId;
+use crate::core::wire::unpack;
 use crate::peers::wire::{Call, Reply};
 use crate::peers::{self, Peers};
 
@@ -115,8 +116,9 @@ impl Route {
         };
         let reply = self.network.peers.call(address, &call, within).await;
         match reply.map_err(Lost::Unreachable)? {
-            Reply::Raft(bytes) => rmp_serde::from_slice(&bytes)
-                .map_err(|error| Lost::Refused(std::io::Error::other(error))),
+            Reply::Raft(bytes) => {
+                unpack(&bytes).map_err(|error| Lost::Refused(std::io::Error::other(error)))
+            }
             Reply::Refused(reason) => Err(Lost::Refused(std::io::Error::other(reason))),
             _ => Err(Lost::Refused(std::io::Error::other(
                 "an answer to another kind of message",

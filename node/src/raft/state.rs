@@ -17,6 +17,7 @@ use super::snapshots::Snapshots;
 use super::store;
 use super::{Entry, Peer, Types};
 use crate::core::cluster::{Cluster, Outcome, RaftId};
+use crate::core::wire::unpack;
 use crate::metrics::RaftMetrics;
 
 /// The last applied entry and the state after it. It is encoded by [`Self::encode`], on disk
@@ -56,7 +57,7 @@ impl Applied {
             applied.cluster = applied.cluster.with_destinations(destinations);
         }
         if !bytes.is_empty() {
-            applied.cluster.catalog = rmp_serde::from_slice(bytes)?;
+            applied.cluster.catalog = unpack(bytes)?;
         }
         Ok(applied)
     }

@@ -19,6 +19,7 @@ use redb::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::core::wire::unpack;
 use crate::directory;
 
 /// The name of the file in the data directory.
@@ -163,7 +164,7 @@ impl Store {
     /// # Errors
     /// [`Error`].
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
-        self.get_by(key, |bytes| rmp_serde::from_slice(bytes))
+        self.get_by(key, unpack)
     }
 
     /// Reads a value that [`Self::put_encoded`] has written.
@@ -346,7 +347,7 @@ impl Store {
     }
 
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, Error> {
-        self.decode_by(bytes, |payload| rmp_serde::from_slice(payload))
+        self.decode_by(bytes, unpack)
     }
 
     fn decode_by<T>(

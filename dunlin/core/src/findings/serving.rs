@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use proto::id::NodeRef;
+use proto::inspection::NodeInfo;
 
 use super::{Answer, State, alerts};
 use crate::seen::{Members, Seen, votes};
@@ -16,11 +17,19 @@ fn voters(seen: &Seen<'_>, members: &Members) -> (usize, usize) {
 
 pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
     let silent = seen.silent(members);
-    let (responding, voters) = voters(seen, members);
+    // Gossip gives up dead nodes one after another. Without a leader, the first one is enough
+    // to count the others by their vitals.
+    let counts_vitals = seen.has_bus && !members.has_leader() && !silent.is_empty();
+    let is_missing = |node: &NodeInfo| {
+        let has_vitals = node.name.as_str() == seen.by || seen.board.node(&node.name).is_some();
+        !seen.responds(node) || counts_vitals && !has_vitals
+    };
+    let responding = members.names(|node| votes(node) && !is_missing(node)).len();
+    let voters = members.names(votes).len();
     if responding * 2 <= voters {
         let why = format!(
             "Only {responding} of {voters} voters can be reached, and nodes do not serve without a majority. Start {}.",
-            list(&silent),
+            list(&members.names(is_missing)),
         );
         return Answer::new(State::Bad, "No", why).like(alerts::NO_LEADER);
     }

@@ -123,14 +123,21 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
         ),
         None => "Nothing was delivered in the last 10 seconds.".to_owned(),
     };
-    let gateways = seen.board.gateways.values();
-    if let clients @ 1.. = gateways
-        .map(|heard| u64::from(heard.vitals.last_hour.slow_clients))
-        .sum::<u64>()
-    {
+    let gateways = seen.board.gateways.iter();
+    let (names, clients): (Vec<_>, Vec<_>) = gateways
+        .map(|(name, heard)| {
+            (
+                name.as_str(),
+                u64::from(heard.vitals.last_hour.slow_clients),
+            )
+        })
+        .filter(|(_, clients)| *clients > 0)
+        .unzip();
+    if !names.is_empty() {
         why += &format!(
-            " {} read too slowly in the last hour; gateways log those that they disconnect.",
-            counted(clients, "client")
+            " {} of {} read too slowly in the last hour; the log there has the channels of those that were disconnected.",
+            counted(clients.iter().sum(), "client"),
+            list(&names)
         );
     }
     Answer::new(State::Good, "No", why)

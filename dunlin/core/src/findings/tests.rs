@@ -109,6 +109,23 @@ fn a_minority_serves_nothing() {
 }
 
 #[test]
+fn a_lost_majority_is_reported_before_gossip_has_given_up_all_its_nodes() {
+    let mut world = World::new(3, 2);
+    world.kill(2);
+    world.pass(4, "n2");
+    assert_eq!(world.states()[0], Wait, "the leader has a majority");
+    world.members.nodes[0].role = "voter".into();
+    world.expect(Served, Bad, "No: The nodes have no leader. Only 1 of 3 voters can be reached, and nodes do not serve without a majority. Start n2 and n3.");
+}
+
+#[test]
+fn slow_clients_are_reported_with_their_gateways() {
+    let mut world = World::new(3, 2);
+    world.gateway("g2").last_hour.slow_clients = 3;
+    world.expect(Slow, Good, "No: Nothing was delivered in the last 10 seconds. 3 clients of g2 read too slowly in the last hour; the log there has the channels of those that were disconnected.");
+}
+
+#[test]
 fn half_a_view_never_says_yes() {
     let after = |change: fn(&mut World)| {
         let mut world = World::new(3, 2);
