@@ -110,3 +110,13 @@ for (const [mode, proxy] of [["server", "caddy"], ["dev"]]) {
     t.diagnostic(`connected ${Date.now() - began} ms after SIGTERM`);
   });
 }
+
+unless(withoutBinary)("sse-resume.js reports an unknown key", async (t) => {
+  await restartable(t, "dev").start();
+  const source = readFileSync(new URL("../../docs/examples/sse-resume.js", import.meta.url));
+  const { resume } = await import(`data:text/javascript;base64,${source.toString("base64")}`);
+  const stream = resume(new URL("/app/unknown/sse?channel=a", server).href);
+  t.after(() => stream.close());
+  const [{ data }] = await within("the refusal", once(stream, "refused"));
+  assert.equal(JSON.parse(data).code, "unknown_app");
+});

@@ -158,6 +158,12 @@ async fn a_cluster_of_one_command_works_and_leaves_nothing_behind() -> Result<()
     assert!(children.len() >= 6, "{children:?}");
     let folder = script.value_of("logs")?.to_owned();
     assert!(Path::new(&folder).join("n1.log").is_file(), "{folder}");
+    let file = format!("{folder}/gateway.toml");
+    let settings = tool(&["config", "gateway", "--config", &file], "").await?;
+    assert!(
+        settings.stdout.contains("client_events = true"),
+        "{settings:?}"
+    );
     script.interrupt().await?;
     for pid in children {
         assert!(!Path::new(&format!("/proc/{pid}")).exists(), "{pid} lives");

@@ -43,7 +43,9 @@ export function resume(url) {
     const target = new URL(typeof url === "function" ? await url() : url, globalThis.location?.href);
     if (lastEventId) target.searchParams.set("last_event_id", lastEventId);
     const response = await fetch(target, { signal: request.signal, cache: "no-store" });
-    if ([400, 401, 403].includes(response.status)) {
+    // A proxy without a route answers 404 too, but not in JSON.
+    const isUnknownApp = response.status === 404 && response.headers.get("content-type")?.startsWith("application/json");
+    if (isUnknownApp || [400, 401, 403].includes(response.status)) {
       emit("refused", await response.text());
       return stream.close();
     }

@@ -50,7 +50,7 @@ test("each alert has a section in docs/operating/alerts.md, and each section an 
   assert.deepEqual(sections.map((section) => section.split("\n")[0]).sort(), [...alerts].sort());
   for (const section of sections) {
     const name = section.split("\n")[0];
-    for (const step of ["First step", "Confirm", "Mend", "Verify"]) {
+    for (const step of ["First step", "Confirm", "Fix", "Verify"]) {
       assert.match(section, new RegExp(`\\*\\*${step}`), `${name} has no step "${step}"`);
     }
   }

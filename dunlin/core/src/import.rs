@@ -160,6 +160,11 @@ impl Import {
     fn note(&mut self, name: &str, verdict: Verdict, why: impl Into<String>) {
         self.notes.insert(name.into(), (verdict, why.into()));
     }
+
+    fn note_replaced(&mut self, name: &str, winner: &str, server: Server) {
+        let why = format!("{winner} takes precedence, as in {server:?}");
+        self.note(name, Verdict::NotNeeded, why);
+    }
 }
 
 impl Reader {
@@ -311,12 +316,7 @@ impl Reader {
         self.import
             .config
             .extend(keys.into_iter().map(|(key, value)| (key.into(), value)));
-        if !self.first.is_empty() {
-            if self.apps.is_empty() || server == Server::Sockudo && self.first.contains_key("id") {
-                self.apps = vec![Fields::new()];
-            }
-            self.apps[0].append(&mut self.first);
-        }
+        self.add_first_app(server);
         let mut apps = Vec::new();
         for own in self.apps {
             let fields = self.defaults.clone().into_iter().chain(own).collect();
@@ -326,6 +326,25 @@ impl Reader {
             .config
             .extend((!apps.is_empty()).then(|| ("apps".into(), apps.into())));
         Ok(self.import)
+    }
+
+    /// Applies the app of the variables as the old server does, and notes what that replaces.
+    fn add_first_app(&mut self, server: Server) {
+        if server == Server::Sockudo
+            && let Some((winner, _)) = self.first.get("id")
+        {
+            for (name, _) in self.apps.drain(..).flat_map(Fields::into_values) {
+                self.import.note_replaced(&name, winner, server);
+            }
+        }
+        if self.apps.is_empty() && !self.first.is_empty() {
+            self.apps.push(Fields::new());
+        }
+        for (field, (winner, value)) in std::mem::take(&mut self.first) {
+            if let Some((name, _)) = self.apps[0].insert(field, (winner.clone(), value)) {
+                self.import.note_replaced(&name, &winner, server);
+            }
+        }
     }
 
     fn database(&self, kind: &str) -> Option<String> {

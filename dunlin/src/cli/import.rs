@@ -20,7 +20,8 @@ pub(crate) struct Options {
     #[arg(ignore_case = true)]
     server: Old,
     /// Its configuration (JSON, TOML), or files that set its variables: .env, docker-compose.yml, a
-    /// Dockerfile. Later files take precedence, and can refer to variables of earlier ones.
+    /// Dockerfile. Variables take precedence over the configuration, and later files over earlier
+    /// ones, to whose variables they can refer.
     #[arg(required_unless_present = "env", value_name = "FILE", value_parser = values::path())]
     files: Vec<PathBuf>,
     /// Import the variables of this environment. They take precedence over files.

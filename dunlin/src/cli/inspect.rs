@@ -11,6 +11,7 @@ use hyper::StatusCode;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::id::{AppId, NodeId};
+use proto::mastodon;
 use serde::de::DeserializeOwned;
 
 use super::table::Table;
@@ -75,14 +76,23 @@ enum Question {
     },
     /// Show one channel: its owner, its position, its history, and the gateways that follow it.
     Channel {
-        /// Name of the channel.
-        name: ChannelName,
+        /// Name of the channel. For Mastodon, its name in Redis, such as timeline:public.
+        #[arg(value_parser = channel)]
+        name: (ChannelName, Option<AppId>),
         /// Id of the app.
         #[arg(long, value_name = "ID", default_value = "app-id")]
         app: AppId,
         #[command(flatten)]
         at: At,
     },
+}
+
+/// A channel, and its app if the name implies one.
+fn channel(text: &str) -> Result<(ChannelName, Option<AppId>), String> {
+    match text.strip_prefix("timeline:").and_then(mastodon::channel) {
+        Some(name) => Ok((name, Some(mastodon::app()))),
+        None => Ok((text.parse().map_err(|why| format!("{why}"))?, None)),
+    }
 }
 
 /// The server to query, and the output format.
@@ -121,6 +131,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             at.ask(&question, |busiest| print_busiest(&busiest))
         }
         Question::Channel { name, app, at } => {
+            let (name, app) = (&name.0, name.1.as_ref().unwrap_or(app));
             let mut query = form_urlencoded::Serializer::new(String::from("channel?"));
             query
                 .append_pair("app", app.as_str())
@@ -342,7 +353,10 @@ fn print_events(answer: &Events) -> String {
             0 => String::new(),
             shards => shards.to_string(),
         };
-        let what = event.kind.replace('_', " ");
+        let what = match event.kind.as_str() {
+            "struck" => "removed".into(),
+            kind => kind.replace('_', " "),
+        };
         table.row([
             &event.at,
             &what,
@@ -504,10 +518,12 @@ fn print_busiest(answer: &Busiest) -> String {
             &reason,
         ]);
     }
-    let mut text = if answer.channels.is_empty() {
-        "no publications in the last 10 s\n".to_owned()
-    } else {
-        table.to_string()
+    let mut nodes = answer.nodes.iter();
+    let is_complete = nodes.all(|node| node.problem.is_none() && node.period_ms > 0);
+    let mut text = match (answer.channels.is_empty(), is_complete) {
+        (false, _) => table.to_string(),
+        (true, true) => "no publications in the last 10 s\n".to_owned(),
+        (true, false) => "no publications are known\n".to_owned(),
     };
     for node in &answer.nodes {
         let name = one_line(&node.name);

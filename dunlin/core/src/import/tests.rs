@@ -30,6 +30,19 @@ fn variables_are_found_in_all_kinds_of_files() {
 }
 
 #[test]
+fn settings_of_an_app_that_variables_replace_are_reported() {
+    let file = json!({ "appManager.array.apps": [{ "id": "blog", "key": "k", "secret": "s" }] });
+    for (server, prefix) in [(Server::Soketi, "SOKETI"), (Server::Sockudo, "SOCKUDO")] {
+        let variable = |name| (format!("{prefix}_DEFAULT_APP_{name}"), "shop".to_owned());
+        let variables = ["ID", "KEY", "SECRET"].map(variable).into();
+        let import = server.import(&file, &variables).unwrap();
+        assert_eq!(import.config["apps"][0]["id"], "shop");
+        let why = format!("{prefix}_DEFAULT_APP_ID takes precedence, as in {server:?}");
+        assert_eq!(import.notes["appManager.array.apps[0].id"].1, why);
+    }
+}
+
+#[test]
 fn the_variables_of_soketi() {
     let import = of_text(Server::Soketi, r#"
         PUSHER_APP_KEY: overruled

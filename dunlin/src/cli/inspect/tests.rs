@@ -231,5 +231,19 @@ fn busy_channels_are_rows_and_missing_nodes_are_named() {
          without the channels of node n3: silent\n"
     );
     busiest.channels.clear();
-    assert!(print_busiest(&busiest).starts_with("no publications in the last 10 s\n"));
+    assert!(print_busiest(&busiest).starts_with("no publications are known\n"));
+    busiest.nodes.truncate(1);
+    assert_eq!(
+        print_busiest(&busiest),
+        "no publications in the last 10 s\n"
+    );
+}
+
+#[test]
+fn a_channel_of_mastodon_has_its_name_in_redis() {
+    let (name, app) = channel("timeline:public:local").unwrap();
+    assert_eq!(name.as_str(), "private-public.local");
+    assert_eq!(app, Some(mastodon::app()));
+    assert_eq!(channel("timeline").unwrap().1, None);
+    assert!(channel("room:1").is_err());
 }
