@@ -166,9 +166,12 @@ pub async fn metric(server: &Dev, name: &str, labels: &[&str]) -> Result<f64> {
 
 /// Reads a metric from the admin address of any process.
 pub async fn metric_at(admin: &str, name: &str, labels: &[&str]) -> Result<f64> {
-    let page = get(admin, "/metrics").await?;
+    metric_in(&get(admin, "/metrics").await?.body, name, labels)
+}
+
+/// Reads a metric from a page of metrics.
+pub fn metric_in(page: &str, name: &str, labels: &[&str]) -> Result<f64> {
     let line = page
-        .body
         .lines()
         .find(|line| {
             let rest = line.strip_prefix(name).unwrap_or_default();

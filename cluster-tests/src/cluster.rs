@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{get, metric_at};
+use crate::client::{get, metric_at, metric_in};
 use crate::nats::{Folder, NatsServer, free_address, free_port};
 use crate::process::{Dev, NodeProcess, binary, command_of, older_binary, run};
 use crate::proxy::UdpProxy;
@@ -350,12 +350,14 @@ impl Cluster {
         loop {
             let mut reports = BTreeMap::new();
             for (name, node) in &self.nodes {
-                let figure = async |name: &str| metric_at(&node.admin, name, &[]).await.ok();
+                let page = get(&node.admin, "/metrics").await;
+                let page = page.map(|page| page.body).unwrap_or_default();
                 let figures = [
-                    figure("dunlin_shards_without_standby").await,
-                    figure("dunlin_shards_moving").await,
-                    figure("dunlin_map_version").await,
-                ];
+                    "dunlin_shards_without_standby",
+                    "dunlin_shards_moving",
+                    "dunlin_map_version",
+                ]
+                .map(|name| metric_in(&page, name, &[]).ok());
                 reports.insert(name, figures);
             }
             let version = reports.values().next().map(|[.., version]| *version);
