@@ -1,8 +1,8 @@
 //! All cluster tests are one program, which is linked only once. Each file is a module:
 //! `cargo test -p cluster-tests faults_nodes::` runs the tests of one file.
 //!
-//! Most tests wait more than they compute, so `make verify` runs six at a time. Those
-//! in `alone` need much of the machine, and run afterwards.
+//! Most tests wait more than they compute, so `make verify` runs four at a time. Those
+//! in `alone` need the whole machine and run one after another.
 
 mod alone;
 mod apps;
