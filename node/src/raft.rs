@@ -49,8 +49,6 @@ const HEARTBEAT_MS: u64 = 50;
 /// Silence of the leader after which a voter starts an election, in ms. Each process
 /// chooses a value between these at its start.
 const ELECTION_MS: (u64, u64) = (150, 300);
-/// If a majority has been silent for this long, the leader can decide nothing, in ms.
-const QUORUM_SILENCE_MS: u64 = 1_000;
 /// Number of entries after which a snapshot replaces the log.
 const SNAPSHOT_AFTER: u64 = 1_000;
 
@@ -177,7 +175,7 @@ impl Consensus {
         // A leader considers itself the leader, even after a restart, until it learns of
         // another.
         let acked = metrics.millis_since_quorum_ack;
-        let in_vain = leads && acked.is_none_or(|ago| ago >= QUORUM_SILENCE_MS);
+        let in_vain = leads && acked.is_none_or(|ago| ago >= RaftStatus::QUORUM_SILENCE_MS);
         RaftStatus {
             leader: metrics.current_leader.filter(|_| !in_vain),
             leads,
@@ -203,16 +201,10 @@ impl Consensus {
         }
     }
 
-    /// The status for operators. A voter forgets a silent leader when it starts an election. A
-    /// learner never starts one, so this forgets the leader in its place.
+    /// The status for operators.
     pub(crate) fn shown_status(&self) -> RaftStatus {
-        let mut status = self.status();
         let silence = Timestamp::now().since(Timestamp(self.led_at.load(Ordering::Relaxed)));
-        let is_learner = !status.leads && !status.voters.contains(&self.me);
-        if is_learner && silence >= Duration::from_millis(QUORUM_SILENCE_MS) {
-            status.leader = None;
-        }
-        status
+        self.status().shown(self.me, silence)
     }
 
     /// Why Raft has ended on this node. It must have ended, or be about to.

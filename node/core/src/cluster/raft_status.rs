@@ -2,6 +2,7 @@
 //! it without the Raft library.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::RaftId;
 
@@ -30,4 +31,39 @@ pub struct RaftStatus {
     pub applied: u64,
     /// Why Raft has ended on this node. The node cannot continue.
     pub failure: Option<String>,
+}
+
+impl RaftStatus {
+    /// If a majority has been silent for this long, the leader can decide nothing, in ms.
+    pub const QUORUM_SILENCE_MS: u64 = 1_000;
+
+    /// The status for operators, when node `me` has not heard from a leader for `silence`. A
+    /// voter forgets a silent leader when it starts an election. A learner never starts one,
+    /// so it forgets the leader here.
+    #[must_use]
+    pub fn shown(mut self, me: RaftId, silence: Duration) -> Self {
+        let is_learner = !self.leads && !self.voters.contains(&me);
+        if is_learner && silence >= Duration::from_millis(Self::QUORUM_SILENCE_MS) {
+            self.leader = None;
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_learner_forgets_a_silent_leader() {
+        let status = RaftStatus {
+            leader: Some(1),
+            voters: [1, 2, 3].into(),
+            ..RaftStatus::default()
+        };
+        let leader = |me, ms| status.clone().shown(me, Duration::from_millis(ms)).leader;
+        assert_eq!(leader(4, 999), Some(1));
+        assert_eq!(leader(4, 1_000), None);
+        assert_eq!(leader(2, 1_000), Some(1));
+    }
 }
