@@ -97,6 +97,7 @@ async fn an_imported_configuration_serves_the_app_and_its_webhooks() -> Result<(
         "adapter.driver": "redis",
         "host": "soketi",
         "pathPrefix": "/ws",
+        "metrics.enabled": true,
         "appManager.array.apps": [{
             "id": 7, "key": "seven", "secret": "s \"#",
             "webhooks": [{ "url": receiver.url, "event_types": ["channel_occupied"], "filter": { "channel_name_starts_with": "b" } }],
@@ -107,7 +108,11 @@ async fn an_imported_configuration_serves_the_app_and_its_webhooks() -> Result<(
         &format!("\u{feff}{old:#}").replace('\n', "\r\n"),
     )?;
     let ended = run(["import".as_ref(), "soketi".as_ref(), file.as_os_str()]).await?;
-    for (setting, result) in [("pathPrefix", "not supported"), ("secret", "taken")] {
+    for (setting, result) in [
+        ("pathPrefix", "not supported"),
+        ("secret", "taken"),
+        ("0.0.0.0:9601", "without a token"),
+    ] {
         assert!(
             ended
                 .stderr

@@ -54,7 +54,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     for (name, (verdict, why)) in notes {
         table.row([name, &verdict.as_str(), why]);
     }
-    eprintln!("{table}\nNext: dunlin server --config FILE --data DIR");
+    eprintln!("{table}");
+    if let Some(address) = import.config.get("metrics_listen") {
+        eprintln!("Metrics will be served at {address} without a token. See metrics_listen.");
+    }
+    eprintln!("Next: dunlin server --config FILE --data DIR");
     print(&foreign::to_file(&import).map_err(invalid)?.0)
 }
 

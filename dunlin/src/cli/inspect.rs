@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::table::Table;
 use crate::admin::inspect::{
-    Busiest, Channel, Events, Gateways, Nodes, OneShard, Ref, Shard, Shards,
+    Busiest, Channel, Event, Events, Gateways, Nodes, OneShard, Ref, Shard, Shards,
 };
 use crate::client::{Connection, Server, code, problem};
 use crate::config::environment;
@@ -341,9 +341,23 @@ fn print_shards(answer: &Shards, all: bool) -> String {
     text
 }
 
+/// Shards move in small batches. Adds up the moves between two nodes until something else happens.
+fn sum_up_moves(events: &[Event]) -> Vec<Event> {
+    let mut rows: Vec<Event> = Vec::new();
+    for event in events {
+        let earlier = rows.iter_mut().rev();
+        let mut moves = earlier.take_while(|row| row.kind == "moved" && event.kind == "moved");
+        match moves.find(|row| row.from == event.from && row.to == event.to) {
+            Some(row) => row.shards += event.shards,
+            None => rows.push(event.clone()),
+        }
+    }
+    rows
+}
+
 fn print_events(answer: &Events) -> String {
     let mut table = Table::new(&["at", "what", "from", "to", "shards"]);
-    for event in &answer.events {
+    for event in &sum_up_moves(&answer.events) {
         let node = |node: &Option<Ref>| {
             let node = node.as_ref();
             node.map(|node| format!("{} ({})", node.id, node.incarnation))

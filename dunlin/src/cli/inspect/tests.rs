@@ -113,15 +113,24 @@ fn events_are_rows() {
     let (a, b) = (Some(life("a", 3)), Some(life("b", 9)));
     let events = vec![
         event("failed_over", a.clone(), b.clone(), 341),
-        event("started", None, b, 0),
-        event("drains", a, None, 0),
+        event("started", None, b.clone(), 0),
+        event("moved", a.clone(), b.clone(), 16),
+        event("moved", b.clone(), a.clone(), 1),
+        event("moved", a.clone(), b.clone(), 4),
+        event("drains", a.clone(), None, 0),
+        event("moved", a.clone(), b, 7),
+        event("struck", a, None, 0),
     ];
     assert_eq!(
         print_events(&Events { events }),
         "at                        what         from   to     shards\n\
          2026-11-26T20:31:03.612Z  failed over  a (3)  b (9)     341\n\
          2026-11-26T20:31:03.612Z  started      -      b (9)       -\n\
-         2026-11-26T20:31:03.612Z  drains       a (3)  -           -\n"
+         2026-11-26T20:31:03.612Z  moved        a (3)  b (9)      20\n\
+         2026-11-26T20:31:03.612Z  moved        b (9)  a (3)       1\n\
+         2026-11-26T20:31:03.612Z  drains       a (3)  -           -\n\
+         2026-11-26T20:31:03.612Z  moved        a (3)  b (9)       7\n\
+         2026-11-26T20:31:03.612Z  removed      a (3)  -           -\n"
     );
 }
 
