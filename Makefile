@@ -93,8 +93,9 @@ fuzz:
 
 # Measures one process first, then the same load through a cluster.
 bars:
-	cargo run --release -p cluster-tests --example bars -- $(SCENARIOS)
-	cargo run --release -p cluster-tests --example bars -- --cluster $(SCENARIOS)
+	status=0 && for where in '' --cluster; do \
+	  cargo run --release -p cluster-tests --example bars -- $$where $(SCENARIOS) || status=1; \
+	done && exit $$status
 
 # Fails if a delivery figure is worse than at commit SINCE.
 compare:

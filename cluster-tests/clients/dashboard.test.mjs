@@ -13,7 +13,7 @@ import { open, reads, signIn, visit } from "./dashboard.mjs";
 import { RawClient, gateways, publisher, unless, withoutBrowser } from "./support.mjs";
 
 const { admins, pids, tokens } = JSON.parse(process.env.DUNLIN_CLUSTER);
-const { SOAK, SCREENSHOTS, DUNLIN } = process.env;
+const { SOAK, LIST_MISSED_BARS, SCREENSHOTS, DUNLIN } = process.env;
 const HOT = "match-ticker";
 const MARKUP = `<img src=x onerror=alert(1)>"'\u202e`;
 const SPELLED = MARKUP.replace("\u202e", "\\u202e");
@@ -25,7 +25,9 @@ const picture = async (page, name) => SCREENSHOTS && page.screenshot({ path: joi
 
 function bar(t, what, value, most) {
   t.diagnostic(`figure: ${what}: ${value.toFixed(2)} (bar ${most})`);
-  if (SOAK) assert.ok(value <= most, `${what}: ${value}`);
+  if (!SOAK || value <= most) return;
+  assert.ok(LIST_MISSED_BARS, `${what}: ${value}`);
+  t.diagnostic(`figure: MISSED ${what}: ${value.toFixed(2)} (at most ${most})`);
 }
 
 /** Opens the dialog of an action, reads its plan, and confirms it. */

@@ -6,7 +6,7 @@
 //! - [`cluster`] starts a whole cluster, and [`nats`] its bus; [`in_process`] starts
 //!   gateways and a node inside the test.
 //! - [`traffic`], [`probes`] and [`verify`] publish and check what arrives;
-//!   [`bus_messages`] counts the messages on the bus.
+//!   [`bus_messages`] counts the messages on the bus; [`bar`] compares figures with limits.
 //! - [`disturbed`] (a bus in memory), [`proxy`] (TCP and UDP), [`disk`] and [`network`]
 //!   make things fail.
 //!
@@ -16,6 +16,7 @@
     reason = "shell: tests start processes and wait for them"
 )]
 
+pub mod bar;
 pub mod bus_messages;
 pub mod certificate;
 pub mod client;

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use cluster_tests::bar;
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::NatsServer;
@@ -25,10 +26,9 @@ async fn a_cold_cluster_is_ready_soon() -> Result<()> {
     }
     let took = began.elapsed();
     println!("three nodes and two gateways, cold: {took:?}");
-    assert!(
-        cfg!(debug_assertions) || took <= Duration::from_secs(5),
-        "{took:?}"
-    );
+    if !cfg!(debug_assertions) {
+        bar::at_most("cold start", took, Duration::from_secs(5));
+    }
     Ok(())
 }
 
@@ -70,10 +70,10 @@ async fn the_benchmark_measures_from_one_gateway_to_another() -> Result<()> {
     let (p50, p99) = (at("p50")?, at("p99")?);
     println!("across gateways: p50 {p50} us, p99 {p99} us");
     assert!(p50 > 0 && p50 <= p99, "{report}");
-    assert!(
-        cfg!(debug_assertions) || (p50 <= 1_000 && p99 <= 4_000),
-        "{report}"
-    );
+    if !cfg!(debug_assertions) {
+        bar::at_most("p50 across gateways, in us", p50, 1_000);
+        bar::at_most("p99 across gateways, in us", p99, 4_000);
+    }
     Ok(())
 }
 
@@ -132,10 +132,10 @@ async fn the_benchmark_publishes_over_http_and_as_a_gateway() -> Result<()> {
     let rate = pipelined["acks_per_s"].as_f64().context("a rate")?;
     println!("one after the other: p50 {p50} us, p99 {p99} us; together {rate:.0}/s");
     assert!(p50 > 0 && p50 <= p99, "{sequential}");
-    assert!(
-        cfg!(debug_assertions) || (p50 <= 1_000 && p99 <= 5_000),
-        "{sequential}"
-    );
-    assert!(cfg!(debug_assertions) || rate >= 25_000.0, "{pipelined}");
+    if !cfg!(debug_assertions) {
+        bar::at_most("p50 of acknowledgements, in us", p50, 1_000);
+        bar::at_most("p99 of acknowledgements, in us", p99, 5_000);
+        bar::at_least("acknowledgements per second", rate, 25_000.0);
+    }
     Ok(())
 }

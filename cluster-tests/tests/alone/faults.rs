@@ -183,15 +183,25 @@ async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
 async fn a_gateway_hangs_and_then_reads_everything_that_waited() -> Result<()> {
     let _alone = cluster_tests::alone().await;
     let nats = NatsServer::start_with("http: \"127.0.0.1:-1\"\n").await?;
-    let cluster = Cluster::start_on(nats).await?;
+    let mut cluster = Cluster::on(nats, &["n1", "n2", "n3"]).await?;
+    cluster.keep_place("g2")?;
+    cluster.add_all().await?;
+    cluster.ready().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
-    let gateway = cluster.gateway("g2");
     for time in 1..=times(1) {
+        if time > 1 {
+            // A new connection. After each burst, the kernel enlarges the buffer of the old
+            // one, until nats-server has nothing to hold.
+            cluster.kill_gateway("g2").await?;
+            cluster.add_gateway("g2", &[]).await?;
+            works(&cluster).await?;
+        }
         let is_kept = async || Ok(cluster.nats.kept_for("gateway g2").await? >= MUCH);
         hang_while_messages_wait(&cluster, &format!("much-{time}"), is_kept).await?;
-    }
-    for name in ["dunlin_bus_dropped_total", "dunlin_bus_reconnects_total"] {
-        assert_eq!(metric_at(&gateway.admin, name, &[]).await?, 0.0, "{name}");
+        let admin = &cluster.gateway("g2").admin;
+        for name in ["dunlin_bus_dropped_total", "dunlin_bus_reconnects_total"] {
+            assert_eq!(metric_at(admin, name, &[]).await?, 0.0, "{name}");
+        }
     }
     assert_eq!(cluster.nats.slow_consumers(), 0, "{}", cluster.nats.log());
     let verdict = verify.judge().await?;

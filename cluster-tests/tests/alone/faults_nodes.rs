@@ -21,7 +21,7 @@ use cluster_tests::probes::Probes;
 use cluster_tests::proxy::{UdpProxy, Way};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
-use cluster_tests::{SETTLES, eventually};
+use cluster_tests::{SETTLES, bar, eventually};
 use rustix::process::Signal;
 use tokio::time::{Instant, timeout};
 
@@ -39,8 +39,10 @@ fn check_interruptions(what: &str, gaps: &Durations) {
     println!("{what}: channels were interrupted for {gaps}");
     assert!(gaps.percentile(100) < GOES_ON, "for too long");
     if is_soak() {
-        assert!(gaps.percentile(50) <= Duration::from_millis(1_000));
-        assert!(gaps.percentile(99) <= Duration::from_millis(2_500));
+        for (of, most_ms) in [(50, 1_000), (99, 2_500)] {
+            let what = format!("{what}, p{of} of interruptions");
+            bar::at_most(&what, gaps.percentile(of), Duration::from_millis(most_ms));
+        }
     }
 }
 
@@ -383,9 +385,14 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
     println!("its shards had a standby again after {alone}");
     nothing_is_lost("standby killed", verify).await?;
     if is_soak() {
-        assert!(acks.percentile(99) <= Duration::from_millis(1_500));
-        assert!(delays.percentile(100) <= Duration::from_millis(250));
-        assert!(alone.percentile(100) <= Duration::from_secs(15));
+        for (what, took, most_ms) in [
+            ("p99 of acknowledgements", acks.percentile(99), 1_500),
+            ("delay in other channels", delays.percentile(100), 250),
+            ("time without a standby", alone.percentile(100), 15_000),
+        ] {
+            let what = format!("standby killed, {what}");
+            bar::at_most(&what, took, Duration::from_millis(most_ms));
+        }
     }
     Ok(())
 }

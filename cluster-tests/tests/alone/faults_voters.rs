@@ -17,7 +17,7 @@ use cluster_tests::probes::Probes;
 use cluster_tests::process::run;
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verdict, Verify, is_soak, times};
-use cluster_tests::{eventually, skipped};
+use cluster_tests::{bar, eventually, skipped};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -224,9 +224,7 @@ async fn two_of_five_nodes_die_at_once() -> Result<()> {
 
 /// Longest delay of publications in channels that a fault does not concern, on a busy
 /// machine. `make soak` checks the bar of 250 ms.
-fn delay_max() -> Duration {
-    Duration::from_millis(if is_soak() { 250 } else { 3_000 })
-}
+const DELAY_MAX: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
@@ -271,7 +269,11 @@ async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
     let took = probes.end().await?;
     let longest = took.last().context("something was published")?;
     println!("a leading witness was killed: the slowest publication took {longest:?}");
-    assert!(longest.received <= delay_max(), "{longest:?}");
+    assert!(longest.received <= DELAY_MAX, "{longest:?}");
+    if is_soak() {
+        let most = Duration::from_millis(250);
+        bar::at_most("witness killed, delay", longest.received, most);
+    }
     cluster.add_node("a", &["--witness"]).await?;
     cluster.ready().await;
     cluster.protected().await;

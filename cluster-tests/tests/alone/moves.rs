@@ -14,14 +14,12 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::probes::Probes;
 use cluster_tests::process::run;
 use cluster_tests::verify::{Load, Verify, is_soak};
-use cluster_tests::{SETTLES, eventually, eventually_within};
+use cluster_tests::{SETTLES, bar, eventually, eventually_within};
 use serde_json::Value;
 
 /// Longest delay of a publication during a move, on a busy machine. `make soak` checks
 /// the bar of 250 ms.
-fn delay_max() -> Duration {
-    Duration::from_millis(if is_soak() { 250 } else { 3_000 })
-}
+const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// Number of measured channels of each node.
 const PROBED: usize = 4;
@@ -81,7 +79,10 @@ async fn judge(what: &str, probes: Probes) -> Result<()> {
     for slow in took.iter().rev().take(8) {
         println!("  {slow:?}");
     }
-    assert!(at(1_000) <= delay_max(), "for too long");
+    assert!(at(1_000) <= DELAY_MAX, "for too long");
+    if is_soak() {
+        bar::at_most(what, at(1_000), Duration::from_millis(250));
+    }
     Ok(())
 }
 

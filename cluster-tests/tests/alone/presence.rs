@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use cluster_tests::bar;
 use cluster_tests::client::{get, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
@@ -58,7 +59,10 @@ async fn the_members_of_a_killed_gateway_leave_once_and_in_time() -> Result<()> 
     println!("members of killed gateways have left: {leaving}");
     println!("answers of the API meanwhile: {asking}");
     ensure!(leaving.percentile(100) < LEAVES);
-    ensure!(!is_soak() || asking.percentile(99) <= Duration::from_millis(20));
+    if is_soak() {
+        let most = Duration::from_millis(20);
+        bar::at_most("p99 of member lists", asking.percentile(99), most);
+    }
     Ok(())
 }
 
@@ -135,7 +139,10 @@ async fn no_member_leaves_because_an_owner_died() -> Result<()> {
         cluster.ready().await;
     }
     println!("complete after the owner was killed: {completing}");
-    ensure!(!is_soak() || completing.percentile(99) <= Duration::from_millis(2_500));
+    if is_soak() {
+        let (p99, most) = (completing.percentile(99), Duration::from_millis(2_500));
+        bar::at_most("p99 until a member list is complete", p99, most);
+    }
     Ok(())
 }
 

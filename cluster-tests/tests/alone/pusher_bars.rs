@@ -13,7 +13,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
 use cluster_tests::member::Member;
 use cluster_tests::traffic::{END, Follower, Publisher};
-use cluster_tests::{bus_messages, eventually};
+use cluster_tests::{bar, bus_messages, eventually};
 use futures_util::future::try_join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -240,7 +240,10 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
         crowd.take(member)?;
     }
     println!("joining a large channel: {took}");
-    assert!(cfg!(debug_assertions) || took.percentile(99) <= Duration::from_millis(50));
-    assert!(cfg!(debug_assertions) || each <= 400, "{each}");
+    if !cfg!(debug_assertions) {
+        let most = Duration::from_millis(50);
+        bar::at_most("p99 of joining a large channel", took.percentile(99), most);
+        bar::at_most("bytes per member", each, 400);
+    }
     Ok(())
 }

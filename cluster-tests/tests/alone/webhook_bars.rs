@@ -8,7 +8,7 @@ use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::verify::times;
-use cluster_tests::{SETTLES, eventually_within};
+use cluster_tests::{SETTLES, bar, eventually_within};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -120,6 +120,9 @@ async fn changes_of_channels_are_cheap_and_leave_soon() -> Result<()> {
         with / without
     );
     println!("{jobs} waiting jobs, per node: {memory:.0} MB of memory, {disk:.0} MB on disk");
-    assert!(p99 <= Duration::from_millis(300) && memory <= 50.0 && disk <= 200.0);
+    bar::at_most("CPU with webhooks to that without", with / without, 1.2);
+    bar::at_most("p99 of webhooks", p99, Duration::from_millis(300));
+    bar::at_most("MB of memory for waiting jobs", memory, 50.0);
+    bar::at_most("MB on disk for waiting jobs", disk, 200.0);
     Ok(())
 }
