@@ -7,7 +7,7 @@ export RUST_LIB_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify lint suites fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: help dev cluster test verify prerequisites programs lint fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
@@ -37,35 +37,32 @@ dev:
 cluster:
 	scripts/cluster
 
-# Unit tests need no optimisation, and compile three times as fast without. Both commands
-# test the whole workspace, so that they share the dependencies.
-crates = proto node-core gateway-core simulation node gateway
-plain = $(foreach crate,$(crates),--config profile.dev.package.$(crate).opt-level=0)
+# A build from nothing takes a third less time if each crate is compiled in one piece.
+test verify: export CARGO_INCREMENTAL = 0
+test verify: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
+
+# One test opens more files than the usual limit of 1,024.
+checks = ulimit -Sn "$$(ulimit -Hn)" && scripts/verify
 
 test:
+	$(MAKE) --jobs=2 prerequisites programs
+	$(checks)
+
+verify: programs
+	$(checks)
+
+prerequisites:
 	scripts/prerequisites
-	$(MAKE) verify
 
-# The tests wait much of the time. The linters use that time, at the lowest priority, and
-# in a target directory of their own because Cargo locks it. Cargo must not inherit --jobs.
-verify:
-	cargo fmt --all --check
-	$(MAKE) --jobs=2 lint suites
-
-linter = MAKEFLAGS= CARGO_TARGET_DIR=target/lint nice -n 19 cargo
-tester = MAKEFLAGS= cargo test --workspace --locked
+# Cargo must not inherit --jobs.
+programs:
+	MAKEFLAGS= cargo build --workspace --locked --bins --test '*'
 
 lint:
 	if command -v shellcheck >/dev/null; then shellcheck scripts/* packaging/deb/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
-	$(linter) clippy --workspace --all-targets --locked --quiet -- -D warnings
-	RUSTDOCFLAGS='-D warnings' $(linter) doc --workspace --no-deps --locked --quiet
-	if command -v cargo-deny >/dev/null; then $(linter) deny --locked check; fi
-
-suites:
-	$(tester) $(plain) --lib
-	ulimit -Sn "$$(ulimit -Hn)" && $(tester) --bins --test '*' -- --skip alone:: --test-threads=4
-	$(tester) --test all -- alone:: --skip alone::sim:: --test-threads=2
-	$(tester) --test all -- alone::sim:: --test-threads=1
+	cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked --quiet
+	if command -v cargo-deny >/dev/null; then cargo deny --locked check; fi
 
 fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged

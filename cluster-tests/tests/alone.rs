@@ -1,5 +1,5 @@
 //! Tests that need the whole machine: they load a cluster and measure how it reacts, or
-//! simulate clusters on all cores. `make verify` runs them after all others.
+//! simulate clusters on all cores. `make verify` runs them apart from the others.
 
 mod cluster_bars;
 mod cluster_scale;
