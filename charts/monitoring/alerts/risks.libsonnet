@@ -179,8 +179,10 @@ function(config) [
     name: 'DunlinLeaderChanges',
     severity: 'warning',
     wait: 0,
+    // A rolling restart can change the leader once per node.
     expr: |||
       max by (%(installation)s) (increase(dunlin_raft_leader_changes_total[%(m15)s])) > %(leader_changes)d
+      unless max by (%(installation)s) (process_start_time_seconds{%(nodes)s}) > time() - %(m15_s)d
     |||,
     summary: 'The leader changes again and again',
     meaning: 'During each change, no node can take over from a failed one.',

@@ -441,6 +441,7 @@ spec:
         - alert: DunlinLeaderChanges
           expr: |-
             max by (cluster, namespace) (increase(dunlin_raft_leader_changes_total[15m])) > 3
+            unless max by (cluster, namespace) (process_start_time_seconds{job="dunlin-node"}) > time() - 900
           labels:
             severity: warning
           annotations:

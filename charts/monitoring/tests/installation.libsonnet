@@ -33,6 +33,7 @@
     ['up', {}, gauge(1)],
     ['dunlin_build_info', { version: '0.1.0', commit: 'a' }, gauge(1)],
     ['dunlin_ready', {}, gauge(1)],
+    ['process_start_time_seconds', {}, gauge(0)],
     ['dunlin_bus_connected', { bus: 'nats' }, gauge(1)],
     ['dunlin_bus_refused_subjects', { bus: 'nats' }, gauge(0)],
     ['dunlin_bus_dropped_total', { bus: 'nats' }, counter(0)],

@@ -32,6 +32,16 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     fires: { [std.toString(minute)]: [] for minute in std.range(1, 35) },
   },
   {
+    name: 'a quick rolling restart moves the leader four times, and later the leader changes by itself',
+    changes: [
+      set('dunlin_raft_leader_changes_total', {}, '0x%d 0+2x2 4x17 4+1x15' % (installation.before - 1)),
+      set('process_start_time_seconds', { instance: 'n1' }, gauge(0, installation.before * 60)),
+      set('process_start_time_seconds', { instance: 'n2' }, gauge(0, installation.before * 60 + 60)),
+      set('process_start_time_seconds', { instance: 'n3' }, gauge(0, installation.before * 60 + 120)),
+    ],
+    fires: { [std.toString(minute)]: [] for minute in std.range(1, 20) } + { '30': warnings(['LeaderChanges']) },
+  },
+  {
     name: 'the disk of a node with durable channels is full',
     changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1))],
     fires: { '3': ['DunlinLogFull critical'] },
