@@ -46,6 +46,7 @@ pub mod random;
 pub mod recent;
 pub mod shard;
 pub mod subject;
+pub mod surrogates;
 pub mod text;
 pub mod ticks;
 pub mod time;

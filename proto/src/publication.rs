@@ -24,7 +24,7 @@ pub struct Publication {
     pub offset: Offset,
     /// The name of the event.
     pub event: Arc<str>,
-    /// The payload, byte for byte as the publisher sent it.
+    /// The payload as the publisher sent it, except for lone [surrogates](crate::surrogates).
     pub data: Arc<str>,
     /// The connection that does not receive it: the publisher's own.
     pub exclude: Option<ConnectionId>,

@@ -74,6 +74,7 @@ const FRAMES: &[&str] = &[
     r#"{"batch":[{"name":"e","channel":"a","data":"\ud83d\ude00"}]}"#,
     r#"{"user_id":1.5,"user_info":{"a":null}}"#,
     r#""a\ud83d\ude00\udc00é""#,
+    "\"\u{fdd0}\u{fdd0}\u{fdd0}\u{fdd0}\"",
 ];
 
 fn frames(bytes: &[u8]) {
@@ -89,7 +90,7 @@ fn frames(bytes: &[u8]) {
     }
     let read = surrogates::read(&text);
     if let Ok(expected) = serde_json::from_str::<String>(&text) {
-        assert_eq!(surrogates::replaced(&read.unwrap()), expected);
+        assert_eq!(proto::surrogates::replaced(&read.unwrap()), expected);
     }
 }
 

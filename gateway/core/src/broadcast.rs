@@ -9,6 +9,7 @@ use proto::position::{Epoch, Gap, Position};
 use proto::presence::{Change, User};
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
+use proto::surrogates;
 use proto::time::Timestamp;
 
 use crate::attachment::Kept;
@@ -286,7 +287,9 @@ impl Broadcast {
 
     fn block(&self) -> String {
         match &self.content {
-            Content::Publication(publication) => sse::body(&publication.event, &publication.data),
+            Content::Publication(publication) => {
+                sse::body(&publication.event, &surrogates::replaced(&publication.data))
+            }
             Content::Gap(gap) => sse::gap(self.key.channel.as_str(), gap),
             Content::Members { .. } | Content::Count(_) => String::new(),
         }
@@ -299,12 +302,11 @@ mod tests {
     use proto::position::Offset;
     use proto::time::UnixTime;
 
-    #[test]
-    fn one_publication_in_every_format() {
+    fn broadcast(event: &str, data: &str) -> Broadcast {
         let publication = Publication {
             offset: Offset(3),
-            event: "news".into(),
-            data: "a\nb".into(),
+            event: event.into(),
+            data: data.into(),
             exclude: None,
             accepted_at: UnixTime(0),
             mark: None,
@@ -313,7 +315,25 @@ mod tests {
             app: "a".parse().unwrap(),
             channel: "room".parse().unwrap(),
         };
-        let broadcast = Broadcast::publication(key, Epoch(1), Arc::new(publication));
+        Broadcast::publication(key, Epoch(1), Arc::new(publication))
+    }
+
+    #[test]
+    fn noncharacters_are_not_mistaken_for_half_a_character() {
+        let text = "\u{fdd0}".repeat(4);
+        let data = format!(r#""{text}\ud83d""#);
+        let broadcast = broadcast(&text, &pusher::surrogates::read(&data).unwrap());
+        let json = format!(r#"{{"event":"{text}","channel":"room","data":{data}}}"#);
+        let frame = broadcast.frame(Protocol::PUSHER, false);
+        assert_eq!(frame[2..], *json.as_bytes());
+        assert_eq!(broadcast.envelope(), &format!("data: {json}\n"));
+        let block = format!("event: {text}\ndata: {text}\u{fffd}\n");
+        assert_eq!(broadcast.body(), &block);
+    }
+
+    #[test]
+    fn one_publication_in_every_format() {
+        let broadcast = broadcast("news", "a\nb");
         let json = r#"{"event":"news","channel":"room","data":"a\nb"}"#;
         let frame = broadcast.frame(Protocol::PUSHER, false);
         assert_eq!(frame[2..], *json.as_bytes());

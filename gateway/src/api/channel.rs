@@ -17,13 +17,13 @@ use proto::channel::{CACHE_AGE, ChannelKey, ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::{Cached, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
+use proto::surrogates;
 use serde_json::{Map, Value, json};
 
 use super::access::{authenticate, refused};
 use crate::context::Context;
 use crate::problem::Problem;
 use crate::protocol::pusher::info::Info;
-use crate::protocol::pusher::surrogates;
 use crate::request::parameter;
 
 pub(super) fn routes() -> Router<Context> {

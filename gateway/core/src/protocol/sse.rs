@@ -11,7 +11,6 @@ use std::fmt::Write;
 
 use proto::position::{Gap, Position};
 
-use super::pusher::surrogates;
 use crate::protocol::has_control;
 
 /// A comment that prevents proxies from closing a quiet stream.
@@ -30,7 +29,7 @@ pub fn body(event: &str, data: &str) -> String {
     if event != "message" {
         push_field(&mut block, "event", &one_line(event));
     }
-    for line in split_lines(&surrogates::replaced(data)) {
+    for line in split_lines(data) {
         push_field(&mut block, "data", line);
     }
     block

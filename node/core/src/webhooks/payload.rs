@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
 use proto::app::Secret;
+use proto::surrogates;
 use proto::time::UnixTime;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -25,7 +26,7 @@ impl Serialize for Json<'_> {
             What::Count(count) => map.serialize_entry("subscription_count", count)?,
             What::Client(publication) => {
                 map.serialize_entry("event", &publication.event)?;
-                map.serialize_entry("data", &publication.data)?;
+                map.serialize_entry("data", &surrogates::replaced(&publication.data))?;
                 map.serialize_entry("socket_id", &publication.exclude.map(|id| id.to_string()))?;
                 if let Some(user) = publication.by() {
                     map.serialize_entry("user_id", user)?;

@@ -318,3 +318,11 @@ fn a_full_queue_drops_its_oldest_jobs() {
     assert!(rig.lost.len() > 6_000 && rig.lost.iter().all(|loss| *loss == Loss::Overflow));
     assert_eq!(rig.received["e"][0] as usize, rig.lost.len());
 }
+
+#[test]
+fn half_a_character_becomes_a_replacement_character() {
+    let mut data = "hi ".to_owned();
+    proto::surrogates::hold(0xd83d, &mut data);
+    let json = payload::event(&event("private-a", client("client-a", &data, None)));
+    assert!(json.contains("\"data\":\"hi \u{fffd}\""), "{json}");
+}

@@ -1,6 +1,7 @@
 //! Decodes the text frames of clients.
 
 use proto::position::{Epoch, InvalidEpoch, Offset, Position};
+use proto::surrogates::literal;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -129,7 +130,9 @@ pub fn decode(text: &str) -> Result<Command, Malformed> {
             })?;
             // JSON is passed on as text. It is valid, because `RawValue` has checked it.
             let data = match envelope.data {
-                Some(raw) => surrogates::read(raw.get()).unwrap_or_else(|_| raw.get().to_owned()),
+                Some(raw) => {
+                    surrogates::read(raw.get()).unwrap_or_else(|_| literal(raw.get()).into())
+                }
                 None => "null".into(),
             };
             Ok(Command::Publish(ClientEvent {
@@ -256,7 +259,7 @@ mod tests {
         let text = r#","channel":"private-a","data":"a \"b\"""#;
         assert_eq!(published(text), Ok(r#"a "b""#.into()));
         let cut = published(r#","channel":"private-a","data":"hi \ud83d""#).unwrap();
-        assert_eq!(surrogates::replaced(&cut), "hi \u{fffd}");
+        assert_eq!(proto::surrogates::replaced(&cut), "hi \u{fffd}");
         assert_eq!(published(r#","channel":"private-a""#), Ok("null".into()));
         assert_eq!(published(""), Err("client-x has no channel".into()));
         let number = r#","channel":7"#;

@@ -7,12 +7,13 @@ use proto::channel::ChannelName;
 use proto::position::Position;
 use proto::presence::{Change, User, Users};
 use proto::publication::Publication;
+use proto::surrogates;
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::MESSAGE_REJECTED;
 use super::refusal::{not_entered, not_published};
-use super::{MESSAGE_REJECTED, surrogates};
 use crate::protocol::Frame;
 
 #[derive(Serialize)]
@@ -56,11 +57,12 @@ pub fn positioned(channel: &ChannelName, publication: &Publication, position: Po
 fn published(channel: &ChannelName, publication: &Publication, position: Option<Place>) -> String {
     let channel = Some(channel.as_str());
     let Some(change) = publication.change() else {
+        let user = publication.by().map(|user| surrogates::literal(user));
         return surrogates::write(text(&Envelope {
-            event: &publication.event,
+            event: &surrogates::literal(&publication.event),
             channel,
             data: &*publication.data,
-            user_id: publication.by().map(|user| &**user),
+            user_id: user.as_deref(),
             position,
         }));
     };

@@ -6,6 +6,7 @@ use proto::app::{App, Bounds};
 use proto::channel::{ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
+use proto::surrogates::literal;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -174,7 +175,7 @@ fn data(raw: Option<&RawValue>) -> Result<Arc<str>, Invalid> {
         let text = surrogates::read(raw).map_err(|error| bad(format!("data: {error}")))?;
         return Ok(text.into());
     }
-    Ok(raw.into())
+    Ok(literal(raw).into())
 }
 
 fn channels(

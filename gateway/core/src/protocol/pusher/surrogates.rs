@@ -1,83 +1,25 @@
-//! Lone surrogates: text that JavaScript has cut inside a character.
-//!
-//! JavaScript's strings are UTF-16, so `slice` can leave one half of an emoji. In JSON the half
-//! becomes an escape, `\ud83d`, which UTF-8 text cannot contain. Here it is represented by four
-//! noncharacters (U+FDD0 to U+FDEF), which Unicode reserves for internal use, and which do not
-//! occur in a row in real text. On output it becomes the original escape again.
+//! Reads JSON strings that may contain lone [surrogates](proto::surrogates).
 
 use std::borrow::Cow;
-use std::fmt::{self, Write};
+use std::fmt;
 
+use proto::surrogates::{hold, literal};
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
-/// The first of the four characters, and the digit 0.
-const LEAD: char = '\u{fdd0}';
-/// The number of digits after it, in base 32. They contain the number of the half.
-const DIGITS: usize = 3;
-/// The first of all 2,048 halves.
-const FIRST: u32 = 0xd800;
-const HALVES: u32 = 0x800;
-
-/// Parses a JSON string.
+/// Parses a JSON string as the data of a publication.
 ///
 /// # Errors
 /// The text is not a JSON string.
 pub fn read(json: &str) -> Result<String, serde_json::Error> {
     // The slow path is only for strings that are not valid UTF-8.
-    serde_json::from_str::<String>(json).or_else(|error| {
-        let halves = json.contains("\\u").then(|| serde_json::from_str(json));
-        halves.map_or(Err(error), |text| text.map(|Held(text)| text))
-    })
-}
-
-/// Restores the escapes in JSON.
-pub fn write(json: String) -> String {
-    if !json.contains(LEAD) {
-        return json;
+    match serde_json::from_str::<String>(json) {
+        Ok(text) => Ok(match literal(&text) {
+            Cow::Borrowed(_) => text,
+            Cow::Owned(escaped) => escaped,
+        }),
+        Err(_) if json.contains("\\u") => serde_json::from_str(json).map(|Held(text)| text),
+        Err(error) => Err(error),
     }
-    replace(&json, |half, out| {
-        write!(out, "\\u{half:04x}").expect("a String takes everything");
-    })
-}
-
-/// Replaces each half by U+FFFD, for formats without escapes.
-pub fn replaced(text: &str) -> Cow<'_, str> {
-    if !text.contains(LEAD) {
-        return text.into();
-    }
-    replace(text, |_, out| out.push(char::REPLACEMENT_CHARACTER)).into()
-}
-
-fn replace(text: &str, put: impl Fn(u32, &mut String)) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find(LEAD) {
-        let (before, from) = rest.split_at(at);
-        out.push_str(before);
-        let mut digits = from[LEAD.len_utf8()..].chars();
-        let half = (0..DIGITS).try_fold(0, |half, _| {
-            let digit = u32::from(digits.next()?).checked_sub(u32::from(LEAD))?;
-            (digit < 32).then_some(half * 32 + digit)
-        });
-        match half.filter(|half| *half < HALVES) {
-            Some(half) => put(FIRST + half, &mut out),
-            // These noncharacters were in the original text.
-            None => {
-                out.push(LEAD);
-                rest = &from[LEAD.len_utf8()..];
-                continue;
-            }
-        }
-        rest = digits.as_str();
-    }
-    out.push_str(rest);
-    out
-}
-
-fn hold(half: u32, out: &mut String) {
-    let number = half - FIRST;
-    let digit = |digit: u32| char::from_u32(u32::from(LEAD) + digit % 32).unwrap_or(LEAD);
-    out.extend([LEAD, digit(number >> 10), digit(number >> 5), digit(number)]);
 }
 
 /// A JSON string whose halves are represented by noncharacters.
@@ -102,7 +44,7 @@ impl<'de> Deserialize<'de> for Held {
                     let valid = std::str::from_utf8(rest);
                     let valid = valid.map_or_else(|error| error.valid_up_to(), str::len);
                     let (text, halves) = rest.split_at(valid);
-                    out.push_str(std::str::from_utf8(text).map_err(E::custom)?);
+                    out.push_str(&literal(std::str::from_utf8(text).map_err(E::custom)?));
                     match *halves {
                         [] => return Ok(Held(out)),
                         [0xed, second @ 0xa0..=0xbf, third, ..] => {
@@ -123,6 +65,7 @@ impl<'de> Deserialize<'de> for Held {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proto::surrogates::{replaced, write};
 
     #[test]
     fn half_a_character_leaves_as_it_came() {
@@ -130,6 +73,7 @@ mod tests {
             r#""hi \ud83d""#,
             r#""\udc4d and \ud83d\ud83d""#,
             r#""whole: 👍, half: \ud83d""#,
+            "\"a noncharacter before a half: \u{fdd0}\\ud83d\"",
         ] {
             let text = read(json).unwrap();
             assert!(!text.contains('"'), "{text}");
@@ -142,19 +86,13 @@ mod tests {
     }
 
     proptest! {
-        /// All other text stays unchanged, including other noncharacters.
+        /// All other text stays unchanged, including the noncharacters that represent halves.
         #[test]
-        fn text_stays_text(text in "[a\\\\\"\u{fdcf}-\u{fdf0}👍]{0,12}") {
+        fn text_stays_text(text in "([a\\\\\"\u{fdcf}-\u{fdf0}👍]|[\u{fdd0}-\u{fdd3}]|\u{fdd0}){0,12}") {
             let json = serde_json::to_string(&text).unwrap();
-            prop_assert_eq!(read(&json).unwrap(), &*text);
-            let is_half = |part: &[char]| {
-                let digit = |c: char| u32::from(c).wrapping_sub(u32::from(LEAD));
-                part[0] == LEAD && digit(part[1]) < 2 && digit(part[2]) < 32 && digit(part[3]) < 32
-            };
-            let chars: Vec<char> = text.chars().collect();
-            if !chars.windows(4).any(is_half) {
-                prop_assert_eq!(write(json.clone()), json);
-            }
+            let data = read(&json).unwrap();
+            prop_assert_eq!(replaced(&data), &*text);
+            prop_assert_eq!(write(serde_json::to_string(&data).unwrap()), json);
         }
     }
 }
