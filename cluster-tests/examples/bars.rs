@@ -29,9 +29,11 @@ enum Bar {
     /// At most this much on a machine where a bare `send(2)` takes 5.4 us, like the one
     /// that the bars were set on. On other machines the limit is scaled by the floor.
     MostByFloor(&'static str, f64),
+    /// At most this much on any machine, however slow. `make soak` fails above it too.
+    Size(&'static str, f64),
 }
 
-use Bar::{Least, Most, MostByFloor};
+use Bar::{Least, Most, MostByFloor, Size};
 
 /// Time of a bare `send(2)` on the machine that the bars were set on, in microseconds.
 const FLOOR_US: f64 = 5.4;
@@ -61,7 +63,7 @@ const SCENARIOS: [Scenario; 7] = [
         in_turns: &[],
         bars: &[
             Least("/deliveries_per_s", 500_000.0),
-            Most("/server_rss_bytes_grown", 64.0 * 1_048_576.0),
+            Size("/server_rss_bytes_grown", 64.0 * 1_048_576.0),
         ],
         in_cluster: &[],
     },
@@ -87,7 +89,7 @@ const SCENARIOS: [Scenario; 7] = [
         arguments: &[],
         in_turns: &[],
         bars: &[
-            Most("/server_rss_bytes_per_connection", 4_096.0),
+            Size("/server_rss_bytes_per_connection", 4_096.0),
             Least("/given_back_percent", 80.0),
         ],
         in_cluster: &[],
@@ -108,8 +110,8 @@ const SCENARIOS: [Scenario; 7] = [
         in_turns: &["--pairs", "1"],
         bars: &[
             Most("/p99_ratio", 1.2),
-            Most("/left", 0.0),
-            Most("/rss_bytes_above", 500.0 * OUTBOX_BYTES),
+            Size("/left", 0.0),
+            Size("/rss_bytes_above", 500.0 * OUTBOX_BYTES),
         ],
         in_cluster: &[],
     },
@@ -195,7 +197,7 @@ fn judge(report: &Value, bar: &Bar) -> Result<(String, String, f64, bool)> {
         figure.with_context(|| format!("{pointer} was not measured: {report}"))
     };
     let (pointer, shown, measured, holds) = match bar {
-        Most(pointer, most) => {
+        Most(pointer, most) | Size(pointer, most) => {
             let measured = figure(pointer)?;
             (
                 pointer,
@@ -277,7 +279,7 @@ async fn alternate(
         let worse = match bar {
             _ if older == newer => 1.0,
             Least(..) => older / newer,
-            Most(..) | MostByFloor(..) => newer / older,
+            Most(..) | MostByFloor(..) | Size(..) => newer / older,
         };
         let holds = worse <= WORSE_MOST.max(differ);
         all_hold &= holds;
@@ -370,7 +372,7 @@ async fn main() -> Result<ExitCode> {
         };
         for bar in bars {
             let (figure, shown, measured, holds) = judge(&report, bar)?;
-            all_hold &= holds || bar::are_listed();
+            all_hold &= holds || (bar::are_listed() && !matches!(bar, Size(..)));
             let verdict = if holds { "holds" } else { "MISSED" };
             rows.push(format!(
                 "{verdict:6} {:8} {figure:32} {measured:>14.2}  {shown}",

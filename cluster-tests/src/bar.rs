@@ -1,4 +1,5 @@
-//! Bars: limits for measured times, rates and sizes.
+//! Bars: limits for measured times and rates. Sizes do not depend on the machine's speed, so
+//! tests assert them directly.
 //!
 //! A missed bar fails its test. `make soak` sets `LIST_MISSED_BARS`, and lists missed bars
 //! instead. A slow machine then does not look like a broken promise, or hide one.

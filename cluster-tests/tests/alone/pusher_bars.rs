@@ -243,7 +243,7 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
     if !cfg!(debug_assertions) {
         let most = Duration::from_millis(50);
         bar::at_most("p99 of joining a large channel", took.percentile(99), most);
-        bar::at_most("bytes per member", each, 400);
+        assert!(each <= 400, "{each} bytes per member");
     }
     Ok(())
 }

@@ -122,7 +122,9 @@ async fn changes_of_channels_are_cheap_and_leave_soon() -> Result<()> {
     println!("{jobs} waiting jobs, per node: {memory:.0} MB of memory, {disk:.0} MB on disk");
     bar::at_most("CPU with webhooks to that without", with / without, 1.2);
     bar::at_most("p99 of webhooks", p99, Duration::from_millis(300));
-    bar::at_most("MB of memory for waiting jobs", memory, 50.0);
-    bar::at_most("MB on disk for waiting jobs", disk, 200.0);
+    assert!(
+        memory <= 50.0 && disk <= 200.0,
+        "waiting jobs are too large"
+    );
     Ok(())
 }
