@@ -7,7 +7,7 @@ export RUST_LIB_BACKTRACE ?= 0
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify prerequisites programs lint fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: help dev cluster test verify prerequisites programs lint lint-other fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
@@ -40,6 +40,11 @@ cluster:
 # A build from nothing takes a third less time if each crate is compiled in one piece.
 test verify: export CARGO_INCREMENTAL = 0
 test verify: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
+test verify: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/compile-and-lint
+# For jemalloc, which is otherwise compiled with debug information.
+test verify: export EXTRA_CFLAGS = -g0
+# With huge pages, rustc needs a tenth less time.
+export RUSTC_MALLOC_CONF = thp:always,metadata_thp:always
 
 # One test opens more files than the usual limit of 1,024.
 checks = ulimit -Sn "$$(ulimit -Hn)" && scripts/verify
@@ -56,12 +61,15 @@ prerequisites:
 
 # Cargo must not inherit --jobs.
 programs:
-	MAKEFLAGS= cargo build --workspace --locked --bins --test '*'
+	MAKEFLAGS= MALLOC_CONF=$(RUSTC_MALLOC_CONF) cargo build --workspace --locked --bins --test '*'
 
-lint:
-	if command -v shellcheck >/dev/null; then shellcheck scripts/* packaging/deb/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
+lint: lint-other
 	cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked --quiet
+
+# The linters that `make verify` does not run with the compiler.
+lint-other:
+	if command -v shellcheck >/dev/null; then shellcheck scripts/* packaging/deb/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
 	if command -v cargo-deny >/dev/null; then cargo deny --locked check; fi
 
 fix:

@@ -19,6 +19,18 @@ const MISTAKE_SEEDS: u64 = 200;
 /// a shard is given away.
 const RARE_MISTAKE_SEEDS: u64 = 2_000;
 
+/// Seeds that reveal the mistakes that take long to find. They are tried first, to save time.
+/// If a change makes one useless, the search starts at 0 and prints the new seed.
+const REVEALING: [(Mistake, u64); 7] = [
+    (Mistake::FillingPromoted, 23),
+    (Mistake::EarlierNotWaited, 31),
+    (Mistake::LeaseFromReceipt, 44),
+    (Mistake::DeafLeaderJudges, 58),
+    (Mistake::GrantedMeanwhile, 59),
+    (Mistake::NoRound, 72),
+    (Mistake::OutageIsSilence, 117),
+];
+
 /// What a publication that is lost on a shared link can break.
 const LOST: [&str; 4] = [
     "no_silent_gap",
@@ -82,11 +94,17 @@ fn found(mistake: Mistake, seeds: u64) -> String {
         mistake: Some(mistake),
         ..Options::default()
     };
-    let swept = sweep(0, seeds, &options, false);
-    let first = swept.failures.first();
-    let (seed, report) = first.unwrap_or_else(|| panic!("{mistake:?} is not found"));
+    let search = |first, count| {
+        let failures = sweep(first, count, &options, false).failures;
+        failures.into_iter().next()
+    };
+    let known = REVEALING.iter().find(|(it, _)| *it == mistake);
+    let (seed, report) = known
+        .and_then(|(_, seed)| search(*seed, 1))
+        .or_else(|| search(0, seeds))
+        .unwrap_or_else(|| panic!("{mistake:?} is not found"));
     println!("{mistake:?}: seed {seed}");
-    report.clone()
+    report
 }
 
 fn breaks(mistake: Mistake, promises: &[&str]) {

@@ -36,11 +36,19 @@ pub fn unpack<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, rmp_serde::dec
 /// # Errors
 /// What is wrong with the value, for the log.
 pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
+    let mut body = body(bytes)?;
+    let value = rmp_serde::from_read(&mut body).map_err(invalid)?;
+    Ok((value, body))
+}
+
+pub(crate) fn invalid(error: rmp_serde::decode::Error) -> String {
+    format!("not valid: {error}")
+}
+
+/// Checks the version byte, and returns the bytes after it.
+pub(crate) fn body(bytes: &[u8]) -> Result<&[u8], String> {
     match bytes.split_first() {
-        Some((&VERSION, mut body)) => match rmp_serde::from_read(&mut body) {
-            Ok(value) => Ok((value, body)),
-            Err(error) => Err(format!("not valid: {error}")),
-        },
+        Some((&VERSION, body)) => Ok(body),
         Some((version, _)) => Err(format!(
             "it uses version {version} of the protocol between nodes, this node {VERSION}"
         )),

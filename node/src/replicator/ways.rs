@@ -109,7 +109,7 @@ pub(super) fn attend(
         let why = loop {
             let batch = match read(&mut receive)
                 .await
-                .and_then(|frame| wire::decode(&frame))
+                .and_then(|frame| Batch::decode(&frame))
             {
                 Ok(batch) => Box::new(batch),
                 Err(why) => break why,

@@ -109,7 +109,8 @@ impl Node {
         trace: &mut Trace,
         out: &mut Outgoing,
     ) {
-        let mut batch = wire::decode(bytes).expect("nodes of one version understand each other");
+        let mut batch =
+            pairs::Batch::decode(bytes).expect("nodes of one version understand each other");
         self.mistake.batch(&mut batch);
         let mut effects = Vec::new();
         self.replicas.batch(now, batch, &mut effects);

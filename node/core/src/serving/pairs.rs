@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::lease::{PAIR_BEAT, PairLease};
 use crate::shard::record::Changes;
+use crate::wire;
 
 /// The approximate limit for the records of a batch, in bytes, unless a single part is
 /// larger. The limit of a frame is many times higher.
@@ -40,6 +41,17 @@ pub struct Batch {
     pub sent_at: u64,
     /// The changes, by shard.
     pub parts: Vec<Changes>,
+}
+
+impl Batch {
+    /// Like [`wire::decode`], but shares the decoder of records with the durable log. That
+    /// decoder is large, and a generic function would compile it again in each crate.
+    ///
+    /// # Errors
+    /// What is wrong with the bytes, for the log.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        rmp_serde::from_slice(wire::body(bytes)?).map_err(wire::invalid)
+    }
 }
 
 /// What a standby's node answers.
