@@ -211,8 +211,14 @@ fn headline(seen: &Seen<'_>, answers: &[Finding]) -> String {
             .find(|answer| wanted(answer))
             .map(first_sentence)
     };
-    find(&|answer| answer.state == State::Bad && answer.question != Question::Restart)
-        .or_else(|| died(seen))
+    let bad = |question| find(&|answer| answer.state == State::Bad && answer.question == question);
+    // A channel can be slow for days, and must not hide the death of a node.
+    let slow_or_dead = || match (bad(Question::Slow), died(seen)) {
+        (Some(slow), Some(died)) => Some(format!("{slow} {died}")),
+        (slow, died) => slow.or(died),
+    };
+    bad(Question::Missed)
+        .or_else(slow_or_dead)
         .or_else(|| {
             find(&|answer| {
                 answer.state != State::Good && !(is_alone && answer.question == Question::Restart)

@@ -86,6 +86,12 @@ fn a_failover_shows_a_death_before_gossip_does() {
         "n3 failed 4 s ago. Other nodes serve its shards."
     );
     assert_eq!(world.states(), [Good, Bad, Good, Good]);
+    world.gateway("g1").delay_trend = vec![300_000; 3];
+    assert_eq!(
+        world.headline(),
+        "g1 is slow. n3 failed 4 s ago. Other nodes serve its shards."
+    );
+    world.gateway("g1").delay_trend = Default::default();
     world.members.nodes[2].shards = 4;
     world.pass(1, "");
     assert_eq!(world.headline(), "Nothing needs attention.");
