@@ -52,6 +52,8 @@
   webhook_age_s: 180,
   limited_per_s: 1,
   signatures_refused_per_s: 1,
+  // Restarts of one process in an hour.
+  restarts: 4,
   // Changes of the leader in 15 minutes.
   leader_changes: 3,
   // Times in an hour that a gateway was declared dead.

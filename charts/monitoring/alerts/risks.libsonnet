@@ -76,6 +76,18 @@ function(config) [
     dashboard: 'dunlin-overview',
   },
   {
+    name: 'DunlinProcessRestarts',
+    severity: 'warning',
+    wait: 0,
+    expr: |||
+      max by (%(process)s) (changes(process_start_time_seconds{%(jobs)s}[%(h1)s])) > %(restarts)d
+    |||,
+    summary: 'A process restarts again and again',
+    meaning: '{{ $labels.pod }} {{ $labels.instance }} has restarted {{ $value }} times in an hour. Each time, its clients reconnect or its shards move.',
+    first: 'Read the end of its log before a restart. If there is no error, check the memory limit.',
+    dashboard: 'dunlin-overview',
+  },
+  {
     name: 'DunlinBusDisconnected',
     severity: 'warning',
     wait: 120,

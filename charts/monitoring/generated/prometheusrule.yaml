@@ -331,6 +331,18 @@ spec:
               Prometheus cannot scrape {{ $labels.pod }} {{ $labels.instance }}. First step: Check that the process runs. If it does, the targets page of Prometheus has the error.
             runbook_url: https://dunlin.example/operating/alerts.md#dunlinprocessdown
             dashboard_url: https://grafana.example/d/dunlin-overview
+        - alert: DunlinProcessRestarts
+          expr: |-
+            max by (cluster, namespace, pod, instance) (changes(process_start_time_seconds{job=~"dunlin-gateway|dunlin-node"}[1h])) > 4
+          labels:
+            severity: warning
+          annotations:
+            summary: |-
+              A process restarts again and again
+            description: |-
+              {{ $labels.pod }} {{ $labels.instance }} has restarted {{ $value }} times in an hour. Each time, its clients reconnect or its shards move. First step: Read the end of its log before a restart. If there is no error, check the memory limit.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinprocessrestarts
+            dashboard_url: https://grafana.example/d/dunlin-overview
         - alert: DunlinBusDisconnected
           expr: |-
             min by (cluster, namespace, pod, instance) (dunlin_bus_connected) == 0

@@ -42,6 +42,11 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     fires: { [std.toString(minute)]: [] for minute in std.range(1, 20) } + { '30': warnings(['LeaderChanges']) },
   },
   {
+    name: 'a node crashes every minute, and is running whenever Prometheus scrapes it',
+    changes: [set('process_start_time_seconds', { instance: 'n1' }, '0x%d %d+60x10' % [installation.before - 1, installation.before * 60])],
+    fires: { '3': [], '4': warnings(['ProcessRestarts']) },
+  },
+  {
     name: 'the disk of a node with durable channels is full',
     changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1))],
     fires: { '3': ['DunlinLogFull critical'] },
