@@ -4,14 +4,16 @@
 //! release build. The test process needs one open file per connection.
 
 use std::ops::Range;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
 use cluster_tests::process::Dev;
 use futures_util::future::try_join_all;
 use serde_json::json;
+use tokio::time::sleep;
 
 /// Channels per connection.
 const PER_CONNECTION: usize = 200;
@@ -39,7 +41,7 @@ async fn channels_cost_the_owners_little_and_nats_nothing() -> Result<()> {
         subscriptions.iter().all(|count| [5.0, 7.0].contains(count)),
         "{subscriptions:?}"
     );
-    let before = rss(&cluster)?;
+    let before = settled_rss(&cluster).await?;
     let mut from = 10;
     while from < count {
         let until = (from + 20 * PER_CONNECTION).min(count);
@@ -55,7 +57,7 @@ async fn channels_cost_the_owners_little_and_nats_nothing() -> Result<()> {
         (interest == 2.0 * count as f64).then_some(())
     })
     .await;
-    let grown = rss(&cluster)?.saturating_sub(before) as f64;
+    let grown = settled_rss(&cluster).await?.saturating_sub(before) as f64;
     let each = grown / count as f64;
     println!(
         "{count} channels: {each:.0} bytes each at owners and standbys, {subscriptions:?} subscriptions"
@@ -112,6 +114,22 @@ async fn subscriptions(cluster: &Cluster) -> Result<Vec<f64>> {
         .chain(gateways)
         .map(|admin| metric_at(admin, "dunlin_bus_subscriptions", &[]));
     try_join_all(counts).await
+}
+
+/// Waits until memory has stopped falling. A burst of requests leaves free pages, which the
+/// allocator returns within a second.
+#[expect(clippy::disallowed_methods, reason = "shell: watches real processes")]
+async fn settled_rss(cluster: &Cluster) -> Result<u64> {
+    let mut last = rss(cluster)?;
+    for _ in 0..20 {
+        sleep(Duration::from_millis(1_500)).await;
+        let now = rss(cluster)?;
+        if now >= last - last / 100 {
+            return Ok(now);
+        }
+        last = now;
+    }
+    bail!("memory keeps falling")
 }
 
 /// Resident memory of all nodes together.
