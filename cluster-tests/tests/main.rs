@@ -32,6 +32,7 @@ mod http2;
 mod idempotency;
 mod leaving;
 mod limits;
+mod lints;
 mod lossy_bus;
 mod make_cluster;
 mod mastodon;

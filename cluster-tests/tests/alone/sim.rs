@@ -21,7 +21,14 @@ const RARE_MISTAKE_SEEDS: u64 = 2_000;
 
 /// Seeds that reveal the mistakes that take long to find. They are tried first, to save time.
 /// If a change makes one useless, the search starts at 0 and prints the new seed.
-const REVEALING: [(Mistake, u64); 7] = [
+const REVEALING: [(Mistake, u64); 14] = [
+    (Mistake::DeafJudges, 9),
+    (Mistake::NewLeaderInHaste, 9),
+    (Mistake::LapseNotWaited, 12),
+    (Mistake::RestatedOutOfOrder, 12),
+    (Mistake::NoSkip, 13),
+    (Mistake::OneJudges, 13),
+    (Mistake::PairByMap, 14),
     (Mistake::FillingPromoted, 23),
     (Mistake::EarlierNotWaited, 31),
     (Mistake::LeaseFromReceipt, 44),
