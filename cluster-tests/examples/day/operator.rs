@@ -27,28 +27,8 @@ pub(crate) async fn shows(cluster: &Cluster, path: &str, text: &str) -> Result<(
     .await
 }
 
-/// Nothing needs attention, or only the two channels with 4,500 subscribers are slow. On two
-/// cores, their deliveries do take several times as long as the others.
 pub(crate) async fn is_calm(cluster: &Cluster) -> Result<()> {
-    let node = cluster.nodes.values().next().context("a node")?;
-    let is_large = |name: &str| {
-        (name.starts_with("news-") || name.starts_with("scores-")) && !name.contains(',')
-    };
-    soon(async || {
-        let body = get(&node.admin, "/admin/findings").await?.body;
-        let findings: Value = serde_json::from_str(&body)?;
-        let headline = findings["headline"].as_str().context("a headline")?;
-        let slow = headline.strip_suffix(" are slow.");
-        let slow = slow.or_else(|| headline.strip_suffix(" is slow."));
-        let others_are_good = (0..3).all(|place| findings["answers"][place]["state"] == "good");
-        let is_calm = match slow {
-            Some(names) => others_are_good && names.split(" and ").all(is_large),
-            None => headline == "Nothing needs attention.",
-        };
-        ensure!(is_calm, "the dashboard is not calm: {body}");
-        Ok(())
-    })
-    .await
+    shows(cluster, "findings", "Nothing needs attention").await
 }
 
 pub(crate) struct Prometheus {
