@@ -1,4 +1,10 @@
 //! Clients publish to each other through two gateways and three nodes.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "shell: a test measures how long a burst takes"
+)]
+
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::client::{KEY, Pusher, metric_at, post_event_to};
@@ -80,7 +86,11 @@ fn event(channel: &str, data: impl Into<Value>) -> Value {
 /// The error that a client gets for a frame.
 async fn rejected(client: &mut Pusher, frame: &Value) -> Result<String> {
     client.send(frame).await?;
-    let error = client.frame().await?;
+    reason(&client.frame().await?)
+}
+
+/// The message of an error that refuses a client event.
+fn reason(error: &Value) -> Result<String> {
     ensure!(error["event"] == "pusher:error", "{error}");
     ensure!(error["data"]["code"] == 4301, "{error}");
     Ok(error["data"]["message"]
@@ -171,18 +181,32 @@ async fn forbidden_events_are_refused(world: &World) -> Result<()> {
 
     let mut seldom = world.client("c1", "seldom", room).await?;
     let mut other = world.client("c2", "seldom", room).await?;
-    for _ in 0..20 {
+    let began = Instant::now();
+    for _ in 0..100 {
         seldom.send(&event(room, "x")).await?;
     }
-    let message = rejected(&mut seldom, &event(room, "one too many")).await?;
-    assert!(message.contains("10 events per second"), "{message}");
-    for _ in 0..20 {
+    seldom.send(&json!({ "event": "pusher:ping" })).await?;
+    let mut refused = 0;
+    for _ in 0..=100 {
+        let frame = seldom.frame().await?;
+        if frame["event"] == "pusher:pong" {
+            break;
+        }
+        let message = reason(&frame)?;
+        assert!(message.contains("10 events per second"), "{message}");
+        refused += 1;
+    }
+    // Twenty at once, and one more for each 100 ms that the burst has taken.
+    let earned = u32::try_from(began.elapsed().as_millis() / 100)?;
+    let accepted = 100 - refused;
+    assert!((20..=20 + earned).contains(&accepted), "{accepted}");
+    for _ in 0..accepted {
         assert_eq!(other.frame().await?["data"], "x");
     }
     let limited = ["limiter=\"client_events\""];
     let admin = &world.gateway("c1").admin;
     let limited = metric_at(admin, "dunlin_rate_limit_triggered_total", &limited).await?;
-    assert_eq!(limited, 1.0);
+    assert_eq!(limited, f64::from(refused));
     Ok(())
 }
 

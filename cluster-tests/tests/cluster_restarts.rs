@@ -226,26 +226,32 @@ async fn a_gateway_restarts(clock_offset_s: i64) -> Result<()> {
         Ok(followers.context("a list")?.clone())
     };
     assert_eq!(followers("room").await?.len(), 2);
-    let life = incarnation(&Cluster::inspect_one(&admins[0], "gateways", "g1").await?);
+    // Each node learns of a gateway on its own, and any node may own the channels.
+    let known_everywhere = async |above: u64| {
+        let mut life = 0;
+        for admin in &admins {
+            life = eventually("each node knows the incarnation", async || {
+                let known = Cluster::inspect_one(admin, "gateways", "g1").await.ok()?;
+                Some(incarnation(&known)).filter(|life| *life > above)
+            })
+            .await;
+        }
+        life
+    };
+    let life = known_everywhere(0).await;
 
     let mut gateway = cluster.gateways.remove("g1").context("it runs")?;
     gateway.kill().await?;
     let command = with_wrong_clock(cluster.gateway_command("g1", &[]), clock_offset_s);
     cluster.add_gateway_by("g1", command).await?;
     cluster.ready().await;
-    for admin in &admins {
-        eventually("its new incarnation is known", async || {
-            let known = Cluster::inspect_one(admin, "gateways", "g1").await.ok()?;
-            (incarnation(&known) > life).then_some(())
-        })
-        .await;
-        for channel in ["room", "other"] {
-            let left = followers(channel).await?;
-            assert!(
-                left.len() == 1 && left[0]["gateway"]["id"] == "g2",
-                "the interest of the earlier incarnation is removed: {left:?}"
-            );
-        }
+    known_everywhere(life).await;
+    for channel in ["room", "other"] {
+        let left = followers(channel).await?;
+        assert!(
+            left.len() == 1 && left[0]["gateway"]["id"] == "g2",
+            "the interest of the earlier incarnation is removed: {left:?}"
+        );
     }
 
     let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
