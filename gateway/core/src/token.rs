@@ -4,6 +4,8 @@
 //! ([RFC 7515](https://www.rfc-editor.org/rfc/rfc7515)). The only algorithm is HS256, whatever
 //! their header says.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
@@ -113,9 +115,9 @@ impl Claims {
         covers(&self.publish, channel)
     }
 
-    /// The seconds until the token expires.
-    pub fn valid_for_secs(&self, now: UnixTime) -> u64 {
-        self.exp.saturating_sub(now.secs())
+    /// The time until the token expires.
+    pub fn valid_for(&self, now: UnixTime) -> Duration {
+        UnixTime(self.exp.saturating_mul(1_000_000)).since(now)
     }
 }
 
@@ -201,6 +203,7 @@ pub fn keyed(secret: &Secret) -> Hmac<Sha256> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proto::time::Timestamp;
 
     const NOW: UnixTime = UnixTime(1_000 * 1_000_000);
 
@@ -264,6 +267,25 @@ mod tests {
         let early = issued(&early);
         assert!(verify(&app(), &early, NOW).is_err());
         assert!(verify(&app(), &early, late).is_ok());
+    }
+
+    /// A worker needs up to two seconds to end a stream, so the validity must not be rounded up.
+    #[test]
+    fn the_remaining_validity_is_exact() {
+        let at = |micros| claims().valid_for(UnixTime(NOW.0 + micros));
+        assert_eq!(at(0), Duration::from_secs(1));
+        assert_eq!(at(750_000), Duration::from_millis(250));
+        assert_eq!(at(2_000_000), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_distant_expiry_does_not_overflow_into_the_present() {
+        let century = Duration::from_secs(100 * 365 * 24 * 3_600);
+        // In milliseconds, 2^61 seconds are a multiple of 2^64.
+        for exp in [NOW.secs() + (1 << 61), u64::MAX] {
+            let expires_at = Timestamp(0) + Claims { exp, ..claims() }.valid_for(NOW);
+            assert!(expires_at > Timestamp(0) + century, "{exp}");
+        }
     }
 
     #[test]

@@ -179,7 +179,7 @@ fn granted(
             return Err((ErrorCode::ForbiddenChannel, message));
         }
     }
-    Ok(claims.map(|claims| Duration::from_secs(claims.valid_for_secs(now))))
+    Ok(claims.map(|claims| claims.valid_for(now)))
 }
 
 /// Whether a parameter contains the last event id: `last_event_id`, `lastEventId`
