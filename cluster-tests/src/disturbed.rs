@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use proto::bus::{Bus, BusHandle, Error, MemoryBus, Stats, Subscription};
 use proto::codec;
 use proto::id::{Incarnation, NodeRef};
 use proto::message::{Joined, Message, Missed, Replies, Reply, Request};
 use proto::position::{Epoch, Offset, Position};
 use proto::subject::{Address, Subject};
+use proto_bus::{Bus, BusHandle, Error, MemoryBus, Stats, Subscription};
 
 use crate::in_process::NODE;
 

@@ -11,11 +11,11 @@ use gateway::{Gateway, Limits, OutboxLimits};
 use node::Node;
 use prometheus::Registry;
 use proto::app::{App, Apps};
-use proto::bus::BusHandle;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::NodeInfo;
 use proto::namespace::Namespaces;
 use proto::shard::ShardMap;
+use proto_bus::BusHandle;
 use tokio::sync::watch;
 
 use crate::client::KEY;

@@ -20,8 +20,8 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{self, Folder, NatsServer};
 use cluster_tests::{PATIENCE, eventually, repository};
 use nkeys::KeyPair;
-use proto::bus::{Bus, BusHandle, NatsBus, NatsOptions, Subscription, conformance};
 use proto::subject::Subject;
+use proto_bus::{Bus, BusHandle, NatsBus, NatsOptions, Subscription, conformance};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing_subscriber::Layer;
@@ -107,7 +107,7 @@ impl Log {
             let text = self.text();
             let mut lines = text
                 .lines()
-                .filter(|line| line.contains("proto::bus") || line.contains(" bus "));
+                .filter(|line| line.contains("proto_bus") || line.contains(" bus "));
             let line = lines.find(|line| words.iter().all(|word| line.contains(word)));
             line.map(str::to_owned)
         })

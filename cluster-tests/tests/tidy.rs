@@ -42,16 +42,7 @@ fn pure_code_imports_no_io() {
             .into_iter()
             .filter(|path| !sweep(path)),
     );
-    let is_shell = |path: &PathBuf| {
-        path.to_string_lossy().contains("/bus")
-            || path.ends_with("src/files.rs")
-            || path.ends_with("src/ticks.rs")
-    };
-    pure.extend(
-        files("proto/src", ".rs")
-            .into_iter()
-            .filter(|path| !is_shell(path)),
-    );
+    pure.extend(files("proto/src", ".rs"));
     assert!(pure.len() > 25, "some pure code was not found: {pure:?}");
     let world = [
         "tokio::",
@@ -63,7 +54,7 @@ fn pure_code_imports_no_io() {
         "hyper::",
         "tracing::",
         "prometheus::",
-        "proto::bus",
+        "proto_bus",
     ];
     for path in pure {
         for line in read(&path)

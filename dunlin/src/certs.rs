@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use proto::app::Secret;
 use proto::id::NodeId;
-use proto::pem::{self, Contents, Identity};
 use proto::time::UnixTime;
+use proto_bus::pem::{self, Contents, Identity};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,

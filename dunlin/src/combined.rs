@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use gateway::Mode;
 use node::{Saved, Single, Tenants};
-use proto::bus::{BusHandle, MemoryBus};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::NodeInfo;
 use proto::namespace::Namespaces;
 use proto::random;
 use proto::shard::{SHARDS_DEFAULT, ShardMap};
 use proto::time::UnixTime;
+use proto_bus::{BusHandle, MemoryBus};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 

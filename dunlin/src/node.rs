@@ -10,10 +10,10 @@ use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::core::serving::checkpoint::ShardCheckpoint;
 use node::{Membership, NotDecided, PlacedShard, membership};
 use prometheus::Registry;
-use proto::bus::BusHandle;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
+use proto_bus::BusHandle;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 

@@ -29,7 +29,7 @@ pub enum Error {
         /// The subject.
         subject: Subject,
         /// The error of the bus.
-        error: proto::bus::Error,
+        error: proto_bus::Error,
     },
     /// The thread of a worker could not be started.
     #[error("could not start a worker thread: {0}")]

@@ -73,24 +73,22 @@ pub mod tls;
 )]
 mod worker;
 
-pub use gateway_core as core;
-pub use gateway_core::{protocol, websocket};
-
 use std::net::SocketAddr;
 use std::sync::Arc;
-
-use proto::bus::BusHandle;
-use proto::channel::ChannelKey;
-use proto::error::ErrorCode;
-use proto::inspection::{Answer, Question};
-use tokio::sync::{Notify, watch};
-use tokio::task::{JoinHandle, JoinSet};
 
 pub use config::{Config, Limits, Mode, OutboxLimits};
 pub use door::Door;
 pub use error::Error;
+pub use gateway_core as core;
+pub use gateway_core::{protocol, websocket};
 pub use metrics::{LiveGaps, Metrics, Reading, Tracer};
+use proto::channel::ChannelKey;
+use proto::error::ErrorCode;
+use proto::inspection::{Answer, Question};
+use proto_bus::BusHandle;
 pub use publisher::Publisher;
+use tokio::sync::{Notify, watch};
+use tokio::task::{JoinHandle, JoinSet};
 
 /// A running gateway.
 #[derive(Debug)]

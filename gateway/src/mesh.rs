@@ -8,15 +8,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::bus::{BusHandle, Subscription};
+use handle::{Caller, Mail};
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{GatewayBeat, Message, Request, Requests};
 use proto::subject::{Address, ClusterName, Subject};
-use proto::ticks;
 use proto::time::{Timestamp, UnixTime};
+use proto_bus::ticks;
+use proto_bus::{BusHandle, Subscription};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
@@ -30,7 +31,6 @@ use crate::door::Door;
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::worker::Mailbox;
-use handle::{Caller, Mail};
 
 mod handle;
 mod seeker;

@@ -14,15 +14,15 @@ use prometheus::{
 use proto::app::Apps;
 use proto::id::AppId;
 use proto::message::{LinkKind, Message};
-use proto::pem::EXPIRY_METRIC;
 use proto::position::GapReason;
 use proto::time::UnixTime;
+use proto_bus::pem::EXPIRY_METRIC;
+pub use reading::{LiveGaps, Reading};
+pub use tracer::Tracer;
 
 use crate::core::admission;
 use crate::core::limits::Limiter;
 use crate::protocol::CloseCode;
-pub use reading::{LiveGaps, Reading};
-pub use tracer::Tracer;
 
 /// The two kinds of client connection, as labels.
 pub(crate) const TYPES: [&str; 2] = ["websocket", "eventsource"];

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use proto::bus::BusHandle;
 use proto::error::ErrorCode;
+use proto_bus::BusHandle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use proto::files::Watched;
-use proto::pem::{Contents, Identity, expiry, untimely};
 use proto::time::UnixTime;
+use proto_bus::files::Watched;
+use proto_bus::pem::{Contents, Identity, expiry, untimely};
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};

@@ -8,10 +8,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::bus::BusHandle;
 use proto::subject::{Address, Subject};
-use proto::ticks;
 use proto::time::Timestamp;
+use proto_bus::BusHandle;
+use proto_bus::ticks;
 use tokio::sync::{mpsc, watch};
 
 use crate::core::serving::outbound::{Kind, Outbound, Parcel, TICK};

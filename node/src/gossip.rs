@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::ticks;
 use proto::time::Timestamp;
+use proto_bus::ticks;
 use tokio::sync::{mpsc, watch};
 
 use crate::addresses::Addresses;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::bus::Subscription;
 use proto::codec;
 use proto::deliveries::DeliveryDetails;
 use proto::id::{GatewayRef, NodeId, NodeRef};
@@ -16,8 +15,9 @@ use proto::message::{
 };
 use proto::namespace::Namespaces;
 use proto::shard::{ShardId, ShardMap};
-use proto::ticks;
 use proto::time::Timestamp;
+use proto_bus::Subscription;
+use proto_bus::ticks;
 use tokio::sync::{mpsc, watch};
 
 use crate::core::busiest;

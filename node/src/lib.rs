@@ -74,17 +74,27 @@ pub mod membership;
 #[expect(clippy::disallowed_methods, reason = "shell: owns the clock of shards")]
 mod worker;
 
-pub use node_core as core;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::bus::BusHandle;
+pub use agreement::{MapSnapshot, MapWatch};
+pub use inspect::Inspector;
+pub use membership::recover::Recovery;
+pub use membership::single::Single;
+pub use membership::tenants::Tenants;
+pub use membership::{Membership, NotDecided, NotPlaced, PlacedShard};
+pub use metrics::{ClusterMetrics, Metrics};
+pub use node_core as core;
+pub use peers::tls;
 use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::subject::{Address, ClusterName, Subject};
+use proto_bus::BusHandle;
+pub use raft::store;
+pub use saved::Saved;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+pub use view::View;
 
 use crate::beats::{Beats, Progress};
 use crate::core::cluster::gateways::Silence;
@@ -93,17 +103,6 @@ use crate::core::serving::shards::{Input, Part};
 use crate::disk::Log;
 use crate::disk::compactor::Compactor;
 use crate::replicator::{Replicator, ShardAssignment};
-pub use agreement::{MapSnapshot, MapWatch};
-pub use inspect::Inspector;
-pub use membership::recover::Recovery;
-pub use membership::single::Single;
-pub use membership::tenants::Tenants;
-pub use membership::{Membership, NotDecided, NotPlaced, PlacedShard};
-pub use metrics::{ClusterMetrics, Metrics};
-pub use peers::tls;
-pub use raft::store;
-pub use saved::Saved;
-pub use view::View;
 
 /// The configuration of a running node.
 #[derive(Debug, Clone)]
@@ -131,7 +130,7 @@ pub enum Error {
         /// The subject.
         subject: Subject,
         /// The error of the bus.
-        error: proto::bus::Error,
+        error: proto_bus::Error,
     },
     /// A later incarnation of this node exists and serves its shards.
     #[error(
@@ -467,7 +466,7 @@ async fn subscribe(
     config: &Config,
     bus: &BusHandle,
     address: Address,
-) -> Result<proto::bus::Subscription, Error> {
+) -> Result<proto_bus::Subscription, Error> {
     let cluster = config.cluster.clone();
     let subject = Subject { cluster, address };
     let subscribed = bus.subscribe(subject.clone()).await;

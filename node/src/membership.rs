@@ -449,7 +449,7 @@ impl Driver {
     async fn watch(&self, consensus: &Consensus) -> Error {
         let mut cluster = consensus.cluster();
         let mut gossip = self.host.gossip_states.subscribe();
-        let mut tick = proto::ticks::every(TICK);
+        let mut tick = proto_bus::ticks::every(TICK);
         let (mut shown, mut leaderless) = (None, leaderless::Leaderless::default());
         loop {
             let status = consensus.shown_status();
@@ -492,7 +492,7 @@ impl Driver {
 
     async fn lead(&self, consensus: &Consensus) -> std::convert::Infallible {
         let mut cluster = consensus.cluster();
-        let mut tick = proto::ticks::every(TICK);
+        let mut tick = proto_bus::ticks::every(TICK);
         let mut leader = lead::Leader::new(Arc::clone(&self.host));
         loop {
             let status = consensus.status();

@@ -431,7 +431,7 @@ impl ClusterMetrics {
         for state in GOSSIP_STATES {
             gossip.with_label_values(&[state]).set(0);
         }
-        let (name, help) = proto::pem::EXPIRY_METRIC;
+        let (name, help) = proto_bus::pem::EXPIRY_METRIC;
         let expiry = IntGaugeVec::new(Opts::new(name, help), &["use"])?;
         let expiry = add(registry, expiry)?;
         let reloads = IntCounterVec::new(

@@ -23,9 +23,10 @@ use std::time::Duration;
 use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::shard::ShardId;
-use proto::ticks;
 use proto::time::Timestamp;
+use proto_bus::ticks;
 use tokio::sync::{mpsc, oneshot, watch};
+use ways::{Event, Frames};
 
 use crate::agreement::{MapSnapshot, MapWatch};
 use crate::core::cluster::lease::{NodeLease, RENEW_PACE};
@@ -43,7 +44,6 @@ use crate::disk::compactor::Visit;
 use crate::metrics::{Begun, Metrics};
 use crate::peers::streams::Stream;
 use crate::saved::Saved;
-use ways::{Event, Frames};
 
 /// Most rounds of mail that wait for the replicator. Beyond it, workers wait.
 pub(crate) const MAILBOX: usize = 1_024;

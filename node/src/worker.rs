@@ -12,8 +12,8 @@ use proto::inspection::Answer;
 use proto::message::{Published, Reply, ShardCounts};
 use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
-use proto::ticks;
 use proto::time::Timestamp;
+use proto_bus::ticks;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::beats::Progress;

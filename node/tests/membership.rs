@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use node::{ClusterMetrics, Config, MapSnapshot, Membership, Metrics, membership, store};
 use prometheus::Registry;
-use proto::bus::{BusHandle, MemoryBus};
 use proto::id::NodeRef;
 use proto::namespace::Namespaces;
 use proto::shard::{ShardId, ShardMap};
+use proto_bus::{BusHandle, MemoryBus};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::watch;
 use tokio::time::timeout;

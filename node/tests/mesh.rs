@@ -7,7 +7,6 @@ use std::time::Duration;
 use node::{Config, Error, MapSnapshot, Metrics, Node, View};
 use prometheus::Registry;
 use prometheus::proto::MetricFamily;
-use proto::bus::{BusHandle, MemoryBus, Subscription};
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
@@ -21,6 +20,7 @@ use proto::position::Position;
 use proto::shard::{Fence, Row, ShardId, ShardMap, Sharding};
 use proto::subject::{Address, Subject};
 use proto::time::UnixTime;
+use proto_bus::{BusHandle, MemoryBus, Subscription};
 use tokio::sync::watch;
 
 const CLUSTER: ClusterUuid = ClusterUuid(7);

@@ -1,4 +1,4 @@
-//! The messages between gateways and nodes, and the bus that carries them.
+//! The messages between gateways and nodes.
 //!
 //! A **channel** is a name in an **app**. A fixed hash assigns each channel to one of a
 //! fixed number of **shards** ([`shard`]), and each shard has one **owner**, a node. The
@@ -7,26 +7,19 @@
 //!
 //! When a gateway gets its first subscriber for a channel, it sends the owner a `Join`
 //! ([`message`]). From then on it receives everything published in the channel over a
-//! **link** ([`link`]): a numbered sequence of batches on a **bus** ([`bus`]), which may
-//! lose any of them. Offsets are the final check, not the link: a gateway delivers offset
-//! n+1 of a channel only after offset n.
+//! **link** ([`link`]): a numbered sequence of batches on a **bus** (the crate
+//! `proto-bus`), which may lose any of them. Offsets are the final check, not the link: a
+//! gateway delivers offset n+1 of a channel only after offset n.
 //!
-//! Everything here is pure, except [`bus`], [`files`], [`random`] and the functions that read
-//! clocks.
+//! Everything here is pure, except [`random`] and the functions that read clocks.
 #![warn(missing_docs)]
 
 pub mod app;
-pub mod bus;
 pub mod catalog;
 pub mod channel;
 pub mod codec;
 pub mod deliveries;
 pub mod error;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: waits for changes of files"
-)]
-pub mod files;
 pub mod id;
 pub mod inspection;
 pub mod link;
@@ -34,7 +27,6 @@ pub mod mastodon;
 pub mod message;
 pub mod namespace;
 pub mod pace;
-pub mod pem;
 pub mod position;
 pub mod presence;
 pub mod publication;
@@ -48,7 +40,6 @@ pub mod shard;
 pub mod subject;
 pub mod surrogates;
 pub mod text;
-pub mod ticks;
 pub mod time;
 pub mod timing;
 pub mod webhook;

@@ -12,11 +12,11 @@ use cluster_tests::client::Pusher;
 use cluster_tests::disturbed::{Disturb, answer_instead, disturbed, obedient};
 use cluster_tests::eventually;
 use cluster_tests::in_process::Pair;
-use proto::bus::{Error, MemoryBus};
 use proto::channel::ChannelKey;
 use proto::inspection::{Answer, Question};
 use proto::message::{Reply, Request};
 use proto::subject::Subject;
+use proto_bus::{Error, MemoryBus};
 use serde_json::json;
 use tokio::time::Instant;
 

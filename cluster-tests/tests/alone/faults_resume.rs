@@ -10,10 +10,10 @@ use cluster_tests::client::{EventStream, post_event_to};
 use cluster_tests::disturbed::{Disturb, disturbed};
 use cluster_tests::in_process::{start_gateway, start_node};
 use futures_util::future::try_join_all;
-use proto::bus::{Bus, Error, MemoryBus};
 use proto::codec;
 use proto::message::{Message, Request};
 use proto::subject::Subject;
+use proto_bus::{Bus, Error, MemoryBus};
 use serde_json::json;
 use tokio::sync::watch;
 

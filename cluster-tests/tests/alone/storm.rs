@@ -9,10 +9,10 @@ use cluster_tests::client::{EventStream, Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::traffic::Publisher;
 use futures_util::future::try_join_all;
-use proto::bus::{Bus, NatsBus, NatsOptions, Subscription};
 use proto::codec;
 use proto::message::{Message, Request, Since};
 use proto::subject::{Address, Subject};
+use proto_bus::{Bus, NatsBus, NatsOptions, Subscription};
 
 const CHANNELS: usize = 20;
 const CLIENTS: usize = 25;

@@ -1,8 +1,8 @@
 //! Sends and receives the [messages](admin_core::messages) that admin addresses exchange over
 //! the bus.
 
-use proto::bus::{BusHandle, Subscription};
 use proto::subject::{Address, ClusterName, Subject};
+use proto_bus::{BusHandle, Subscription};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

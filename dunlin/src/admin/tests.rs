@@ -1,7 +1,6 @@
 use axum::body::Body;
 use axum::http::header::HOST;
 use http_body_util::BodyExt;
-use proto::bus::MemoryBus;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{
@@ -11,6 +10,7 @@ use proto::inspection::{
 use proto::position::{Epoch, Offset, Position};
 use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::UnixTime;
+use proto_bus::MemoryBus;
 use serde_json::Value;
 
 use super::*;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use clap::ValueEnum;
-use proto::files::Watched;
+use proto_bus::files::Watched;
 use sha2::{Digest, Sha256};
 
 use crate::config::file::read_text;

@@ -15,11 +15,11 @@ use gateway::{Limits, OutboxLimits, Publisher};
 use hdrhistogram::Histogram;
 use hyper::StatusCode;
 use proto::app::Apps;
-use proto::bus::BusHandle;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::{AppId, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::time::UnixTime;
+use proto_bus::BusHandle;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 

@@ -16,13 +16,13 @@ use gateway::core::edge::{Edge, Effect, Input};
 use gateway::core::requests::batches;
 use gateway::core::uplink::{Order, Ticket};
 use gateway::core::workers::WorkerId;
-use proto::bus::{BusHandle, Subscription};
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::message::{Message, Request, Requests};
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::{Timestamp, UnixTime};
+use proto_bus::{BusHandle, Subscription};
 use tokio::task::{JoinSet, LocalSet};
 
 use super::bus::BusOptions;

@@ -10,10 +10,10 @@ use gateway::protocol::CloseCode;
 use prometheus::Registry;
 use prometheus::proto::{MetricFamily, MetricType};
 use proto::app::{App, Apps};
-use proto::bus::{BusHandle, MemoryBus};
 use proto::error::ErrorCode;
 use proto::shard::ShardId;
 use proto::time::UnixTime;
+use proto_bus::{BusHandle, MemoryBus};
 
 use crate::config;
 use crate::exit::{Exit, Failure};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proto::files::Watched;
+use proto_bus::files::Watched;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;

@@ -4,12 +4,10 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{
-    CloseCode as WireCode, Data, OpCode,
-};
-use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame};
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
-use tokio_tungstenite::tungstenite::{Error, Message};
+use tungstenite::protocol::frame::coding::{CloseCode as WireCode, Data, OpCode};
+use tungstenite::protocol::frame::{CloseFrame, Frame};
+use tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
+use tungstenite::{Error, Message};
 
 use crate::protocol::{Close, CloseCode};
 

@@ -71,7 +71,7 @@ impl Tokens {
 
 /// A cache that is not used keeps its expired entries, such as those of a storm of connections.
 async fn evict(cache: Cache<String, Weak<Viewer>>, asked: mpsc::WeakSender<Asked>) {
-    let mut tick = proto::ticks::every(EVICT);
+    let mut tick = proto_bus::ticks::every(EVICT);
     while asked.strong_count() > 0 {
         tick.tick().await;
         cache.run_pending_tasks().await;

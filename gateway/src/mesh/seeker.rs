@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use proto::bus::{BusHandle, Subscription};
 use proto::codec;
 use proto::inspection::Answer;
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
+use proto_bus::{BusHandle, Subscription};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use proto::files::Watched;
 use proto::id::NodeId;
+use proto_bus::files::Watched;
 use tokio::sync::watch;
 
 use crate::metrics::ClusterMetrics;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proto::id::NodeRef;
-use proto::ticks;
 use proto::time::Timestamp;
+use proto_bus::ticks;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -126,9 +126,10 @@ impl Leases {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures_util::FutureExt;
     use proto::id::Incarnation;
+
+    use super::*;
 
     #[test]
     fn what_was_known_in_one_term_is_nothing_in_the_next() {

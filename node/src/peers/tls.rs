@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proto::id::NodeId;
-use proto::pem::{Contents, Identity, expiry};
 use proto::time::UnixTime;
+use proto_bus::pem::{Contents, Identity, expiry};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;

@@ -17,7 +17,7 @@
 //!   or without TLS.
 //! - **After a reconnect** the library repeats all subscriptions. Messages that were
 //!   published in the meantime are lost. Links notice this by the numbers of the next batch
-//!   or beat ([`crate::link`]) and repair it; what they cannot repair is fetched by
+//!   or beat ([`proto::link`]) and repair it; what they cannot repair is fetched by
 //!   position.
 //! - **Messages that were waiting** when the connection broke are sent over the next one,
 //!   up to the limits below. They can therefore arrive late, and receivers check the fence
@@ -53,8 +53,8 @@ use self::report::Reporter;
 use self::servers::Servers;
 use super::queue::{self, Subscription};
 use super::{Bus, Error, Stats};
-use crate::codec::PAYLOAD_BYTES_MAX;
-use crate::subject::Subject;
+use proto::codec::PAYLOAD_BYTES_MAX;
+use proto::subject::Subject;
 
 mod access;
 mod cause;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{BusHandle, Error, Subscription};
-use crate::codec::PAYLOAD_BYTES_MAX;
-use crate::subject::{Address, Subject};
+use proto::codec::PAYLOAD_BYTES_MAX;
+use proto::subject::{Address, Subject};
 
 /// Longest wait for a message that has to arrive. Far more than needed, because the machine
 /// may be busy.

@@ -14,8 +14,8 @@ use rustls::pki_types::{
 use rustls::sign::CertifiedKey;
 use x509_parser::parse_x509_certificate;
 
-use crate::text::{NotText, decode};
-use crate::time::UnixTime;
+use proto::text::{NotText, decode};
+use proto::time::UnixTime;
 
 /// The beginning of a block.
 const BEGIN: &str = "-----BEGIN ";

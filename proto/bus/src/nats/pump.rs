@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use super::Counters;
-use crate::bus::queue::{Fed, Feed};
+use crate::queue::{Fed, Feed};
 
 /// The task of a subscription.
 #[derive(Debug)]

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use crate::subject::{Address, Subject};
+use proto::subject::{Address, Subject};
 
 /// Time after a refusal until a subscription is tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(3);

@@ -1,21 +1,30 @@
 //! The bus between the processes of a cluster.
 //!
 //! A bus may lose any message, and reports the loss only in its counters. It keeps the
-//! order of messages from one publisher to one subject. [`crate::link`] and the offsets of
+//! order of messages from one publisher to one subject. [`proto::link`] and the offsets of
 //! channels repair the loss. `docs/adr/0001` has the reasons, and `docs/adr/0008` explains
 //! why there is no `request` here. [`NatsBus`] is for clusters, [`MemoryBus`] for a single
 //! process.
+//!
+//! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
+//! watched [`files`] and timers ([`ticks`]). No core depends on it.
+#![warn(missing_docs)]
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::codec::PAYLOAD_BYTES_MAX;
-use crate::subject::Subject;
+use proto::codec::PAYLOAD_BYTES_MAX;
+use proto::subject::Subject;
 
 #[expect(clippy::disallowed_methods, reason = "shell: paces a flood")]
 pub mod conformance;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: waits for changes of files"
+)]
+pub mod files;
 mod memory;
 #[expect(
     clippy::disallowed_methods,
@@ -23,7 +32,9 @@ mod memory;
     reason = "shell: owns the connection to NATS"
 )]
 mod nats;
+pub mod pem;
 mod queue;
+pub mod ticks;
 
 pub use memory::MemoryBus;
 pub use nats::{ConnectError, NatsBus, NatsOptions};

@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 
 use super::queue::{self, Fed, Feed, Subscription};
 use super::{Bus, Error, Stats};
-use crate::codec::PAYLOAD_BYTES_MAX;
-use crate::subject::Subject;
+use proto::codec::PAYLOAD_BYTES_MAX;
+use proto::subject::Subject;
 
 /// A bus in memory. Clones share their subscriptions.
 #[derive(Debug, Clone, Default)]
@@ -100,7 +100,7 @@ impl MemoryBus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::conformance;
+    use crate::conformance;
 
     #[tokio::test]
     async fn conforms() {

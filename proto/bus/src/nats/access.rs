@@ -9,7 +9,7 @@ use async_nats::ConnectOptions;
 
 use super::servers::{self, Identity};
 use super::tls;
-use crate::text::decode;
+use proto::text::decode;
 
 /// Why the options cannot be used. An unreachable server is not an error.
 #[derive(Debug, thiserror::Error)]
