@@ -75,7 +75,7 @@ lint-other:
 fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
-	cluster-tests/clients/node_modules/.bin/prettier --print-width 120 --log-level warn --write 'dunlin/src/admin/dashboard/**/*.{js,ts}'
+	cluster-tests/clients/node_modules/.bin/prettier --print-width 120 --log-level warn --write 'dunlin/admin/src/dashboard/**/*.{js,ts}'
 	UPDATE_REFERENCE=1 cargo test --workspace --test all -- docs:: clients::the_helm_chart
 
 # Size of the simulated clusters, if NODES or GATEWAYS is set.

@@ -7,7 +7,7 @@ import { gzipSync } from "node:zlib";
 import { open, reads } from "./dashboard.mjs";
 import { publisher, server, unless, withoutBrowser } from "./support.mjs";
 
-const SOURCE = "../../dunlin/src/admin/dashboard";
+const SOURCE = "../../dunlin/admin/src/dashboard";
 
 test("the scripts have no type errors and are formatted", () => {
   for (const [tool, ...flags] of [["tsc", "-p", SOURCE], ["prettier", "--print-width", "120", "--check", `${SOURCE}/**/*.{js,ts}`]]) {

@@ -35,7 +35,9 @@ fn read(path: &Path) -> String {
 fn pure_code_imports_no_io() {
     let mut pure = files("node/core/src", ".rs");
     pure.extend(files("gateway/core/src", ".rs"));
-    pure.extend(files("dunlin/core/src", ".rs"));
+    for part in ["admin", "apps", "config"] {
+        pure.extend(files(&format!("dunlin/{part}/core/src"), ".rs"));
+    }
     let sweep = |path: &PathBuf| path.ends_with("src/sweep.rs");
     pure.extend(
         files("cluster-tests/sim/src", ".rs")

@@ -5,6 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_admin::reporter::{GatewayPart, NodePart, Parts};
+use dunlin_admin::telemetry::{self, Exporter};
+use dunlin_admin::{Admin, Role};
+use dunlin_apps::relay::Relay;
+use dunlin_apps::{Follower, Served};
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::reload::{Source, WithApps};
+use dunlin_config::tokens::Tokens;
+use dunlin_config::{Dev, Server};
 use gateway::Mode;
 use node::{Saved, Single, Tenants};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
@@ -17,16 +26,7 @@ use proto_bus::{BusHandle, MemoryBus};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
-use crate::admin::relay::Relay;
-use crate::admin::reporter::{GatewayPart, NodePart, Parts};
-use crate::admin::tokens::Tokens;
-use crate::admin::{Admin, Role};
-use crate::apps::{Follower, Served};
-use crate::config::reload::{Source, WithApps};
-use crate::config::{Dev, Server};
-use crate::exit::{Exit, Failure};
 use crate::process::{self, Signals, report_end};
-use crate::telemetry::{self, Exporter};
 
 /// Time for publications that were accepted before the stop began.
 const LAST_PUBLICATIONS: Duration = Duration::from_millis(100);
@@ -83,9 +83,14 @@ impl<C: WithApps> Combined<'_, C> {
         let gateway_metrics = Arc::new(gateway_metrics.map_err(bug)?);
         let node_metrics =
             Arc::new(node::Metrics::register(&registries[1], bus.name()).map_err(bug)?);
-        let workers = crate::config::threads_beside_workers(clients.workers);
+        let workers = dunlin_config::threads_beside_workers(clients.workers);
         let of_roles = [("gateway", clients.workers()), ("node", workers)];
-        let exporter = Exporter::new(registries.into(), Arc::clone(&bus), &of_roles);
+        let exporter = Exporter::new(
+            registries.into(),
+            Arc::clone(&bus),
+            &of_roles,
+            crate::COMMIT,
+        );
         let exporter = Arc::new(exporter.map_err(bug)?);
         let (admin_listener, admin_address) = process::bind_admin(self.server.admin).await?;
 

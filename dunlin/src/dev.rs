@@ -2,17 +2,18 @@
 
 use std::net::SocketAddr;
 
+use dunlin_config::Dev;
+use dunlin_config::environment::Variables;
+use dunlin_config::exit::Failure;
+use dunlin_config::flags::Flags;
+use dunlin_config::reload::Source;
+
 use crate::combined::Combined;
-use crate::config::environment::Variables;
-use crate::config::flags::Flags;
-use crate::config::reload::Source;
-use crate::config::{self, Dev};
-use crate::exit::Failure;
 use crate::process;
 
 pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
-    let threads = config::threads_beside_workers(config.clients.workers);
+    let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server, threads, variables, |tokens| {
         let namespaces = config.namespaces();
         if namespaces.has_durable() {

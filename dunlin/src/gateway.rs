@@ -4,6 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_admin::reporter::{GatewayPart, Parts};
+use dunlin_admin::telemetry::Exporter;
+use dunlin_admin::{Admin, Readiness, Role};
+use dunlin_apps::relay::Relay;
+use dunlin_apps::{Follower, Served};
+use dunlin_config::Gateway;
+use dunlin_config::environment::Variables;
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::flags::Flags;
+use dunlin_config::reload::Source;
+use dunlin_config::tokens::Tokens;
 use gateway::core::leaving::Pace;
 use prometheus::Registry;
 use proto::app::Apps;
@@ -11,27 +22,16 @@ use proto::id::{GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
 use proto::time::UnixTime;
-use proto_bus::{BusHandle, NatsBus, NatsOptions};
+use proto_bus::BusHandle;
 use serde_json::json;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::{mpsc, watch};
 
-use crate::admin::relay::Relay;
-use crate::admin::reporter::{GatewayPart, Parts};
-use crate::admin::tokens::Tokens;
-use crate::admin::{Admin, Readiness, Role};
-use crate::apps::{Follower, Served};
-use crate::config::environment::Variables;
-use crate::config::flags::Flags;
-use crate::config::reload::Source;
-use crate::config::{self, Gateway};
-use crate::exit::{Exit, Failure};
 use crate::process::{self, Signals, report_end};
-use crate::telemetry::Exporter;
 
 pub(crate) fn run(flags: &Flags<Gateway>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
-    let threads = config::threads_beside_workers(config.clients.workers);
+    let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server.clone(), threads, variables, |tokens| {
         serve(config, source, tokens)
     })
@@ -47,7 +47,10 @@ async fn serve(
     let (stop, shutdown) = watch::channel(false);
     let (stop_admin, admin_shutdown) = watch::channel(false);
     let (leave, mut leave_requests) = mpsc::channel(1);
-    let bus = connect(&config.bus, format!("gateway {}", config.name)).await?;
+    let bus = config
+        .bus
+        .connect(format!("gateway {}", config.name))
+        .await?;
     let follower = Follower::new(&config.clients, None);
     let apps = follower.apps.subscribe();
     let bug = |error: prometheus::Error| Exit::Software.with(error);
@@ -57,7 +60,13 @@ async fn serve(
     let metrics =
         Arc::new(gateway::Metrics::register(&registry, bus.name(), &apps.borrow()).map_err(bug)?);
     let exporter = Arc::new(
-        Exporter::new(vec![registry], Arc::clone(&bus), &[("gateway", workers)]).map_err(bug)?,
+        Exporter::new(
+            vec![registry],
+            Arc::clone(&bus),
+            &[("gateway", workers)],
+            crate::COMMIT,
+        )
+        .map_err(bug)?,
     );
     let (admin_listener, admin_address) = process::bind_admin(config.server.admin).await?;
 
@@ -169,7 +178,7 @@ async fn serve(
         gateway.map_err(failed)
     };
     // The limit of open files is an upper bound for the number of clients.
-    let clients = process::file_limit().unwrap_or(u64::from(u32::MAX)) as usize;
+    let clients = dunlin_config::open_files::raise_limit().unwrap_or(u64::from(u32::MAX)) as usize;
     let patience =
         config.drain_delay() + config.leaving().takes(clients) + process::SHUTDOWN_PATIENCE;
     signals.end_within(patience, on_request, rest).await
@@ -177,7 +186,7 @@ async fn serve(
 
 /// The configuration of a gateway that stops without delay.
 pub(crate) fn configure(
-    clients: &config::Clients,
+    clients: &dunlin_config::Clients,
     cluster: ClusterName,
     gateway: GatewayRef,
     apps: watch::Receiver<Arc<Apps>>,
@@ -192,7 +201,7 @@ pub(crate) fn configure(
         activity_timeout: clients.activity_timeout(),
         http_idle_timeout: clients.http_idle_timeout(),
         tls: clients.tls(),
-        limits: clients.limits(process::file_limit()),
+        limits: clients.limits(dunlin_config::open_files::raise_limit()),
         outbox: clients.outbox(),
         namespaces,
         drain_delay: Duration::ZERO,
@@ -201,21 +210,6 @@ pub(crate) fn configure(
         mastodon: None,
         mode: gateway::Mode::Gateway,
     }
-}
-
-/// Opens the bus of a cluster, which connects and reconnects in the background.
-pub(crate) async fn connect(config: &config::Bus, name: String) -> Result<BusHandle, Failure> {
-    tracing::info!(servers = %config.bus, cluster = %config.cluster, "connecting to the bus");
-    let bus = NatsBus::connect(NatsOptions {
-        servers: config.bus.expose().to_owned(),
-        credentials: config.bus_creds.clone(),
-        ca: config.bus_ca.clone(),
-        certificate: config.bus_cert.clone().zip(config.bus_key.clone()),
-        tls_first: config.bus_tls_first,
-        name,
-    });
-    // An unreachable bus is not an error here; only invalid options are.
-    Ok(bus.await.map_err(|error| Exit::Config.with(error))?)
 }
 
 /// A gateway is ready while it is connected to the bus and knows the shard map, until

@@ -5,29 +5,12 @@
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-mod admin;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: follows the sources of apps"
-)]
-mod apps;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: a load generator reads the clock"
-)]
-mod bench;
-mod certs;
-mod cli;
-mod client;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: creates identities, starts the components"
 )]
 mod combined;
-mod config;
 mod dev;
-mod exit;
-mod follow;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: creates a new incarnation at each start, starts the components"
@@ -41,35 +24,23 @@ mod node;
     reason = "shell: waits for signals, with a timeout"
 )]
 mod process;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: reads random numbers from the system"
-)]
-mod random;
+mod reference;
 mod server;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: measures the runtime from a thread"
-)]
-mod telemetry;
-mod terminal;
-mod usage;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: publishes at a rate, measures delays"
-)]
-mod verify;
+#[cfg(test)]
+mod tests;
 
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use dunlin_config::environment::Variables;
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::flags::Flags;
+use dunlin_config::{Dev, Gateway, Node, Single};
+use dunlin_tools::{bench, cli, terminal, verify};
 
-use crate::config::environment::Variables;
-use crate::config::flags::Flags;
-use crate::config::{Dev, Gateway, Node, Single};
-use crate::exit::{Exit, Failure};
-
+/// The commit of this build, or `unknown`.
+const COMMIT: &str = env!("DUNLIN_COMMIT");
 /// Version, commit and wire version.
 const VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
@@ -130,11 +101,11 @@ enum Command {
     Completions(cli::completions::Options),
     /// Print a page of docs/reference.
     #[command(hide = true)]
-    Reference(cli::reference::Options),
+    Reference(reference::Options),
 }
 
 fn main() -> ExitCode {
-    let mut parser = config::environment::without_empty_variables(Cli::command());
+    let mut parser = dunlin_config::environment::without_empty_variables(Cli::command());
     let parsed = parser.try_get_matches_from_mut(std::env::args_os());
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
@@ -184,8 +155,8 @@ fn variable_of(parser: &clap::Command, error: &clap::Error) -> Option<String> {
 /// In debug builds, `DUNLIN_TEST_CLOCK_OFFSET_S` shifts the wall clock for tests.
 fn shift_clock() -> Result<(), Failure> {
     #[cfg(debug_assertions)]
-    if let Some(secs) =
-        config::environment::clock_offset_s().map_err(|problem| Exit::Config.because(problem))?
+    if let Some(secs) = dunlin_config::environment::clock_offset_s()
+        .map_err(|problem| Exit::Config.because(problem))?
     {
         proto::time::UnixTime::shift_clock(secs);
     }
@@ -215,6 +186,6 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Token(options) => cli::token::run(&options),
         Command::Config(options) => cli::config::run(&options),
         Command::Completions(options) => cli::completions::run(&options, &mut Cli::command()),
-        Command::Reference(options) => cli::reference::run(&options, Cli::command()),
+        Command::Reference(options) => reference::run(&options, Cli::command()),
     }
 }

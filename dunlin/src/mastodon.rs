@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use dunlin_config::{Clients, Server};
 use gateway::mastodon::{Mastodon, Metrics};
 use node::feed;
 use prometheus::Registry;
-
-use crate::config::{Clients, Server};
 
 pub(crate) fn of_gateway(
     config: &Server,

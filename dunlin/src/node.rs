@@ -5,6 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dunlin_admin::reporter::{NodePart, Parts};
+use dunlin_admin::telemetry::Exporter;
+use dunlin_admin::{Admin, Inspect, Nodes, Placed, Readiness, Role, journal};
+use dunlin_apps::relay::Relay;
+use dunlin_config::Node;
+use dunlin_config::environment::Variables;
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::flags::Flags;
+use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::core::serving::checkpoint::ShardCheckpoint;
@@ -17,21 +26,11 @@ use proto_bus::BusHandle;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
-use crate::admin::relay::Relay;
-use crate::admin::reporter::{NodePart, Parts};
-use crate::admin::tokens::Tokens;
-use crate::admin::{Admin, Inspect, Nodes, Placed, Readiness, Role, journal};
-use crate::config::environment::Variables;
-use crate::config::flags::Flags;
-use crate::config::{self, Node};
-use crate::exit::{Exit, Failure};
-use crate::gateway::connect;
 use crate::process::{self, Signals, report_end};
-use crate::telemetry::Exporter;
 
 pub(crate) fn run(flags: &Flags<Node>, variables: &Variables) -> Result<(), Failure> {
     let config = Node::resolve(flags)?;
-    let threads = config::threads(config.workers);
+    let threads = dunlin_config::threads(config.workers);
     process::run(&config.server.clone(), threads, variables, |tokens| {
         serve(config, tokens)
     })
@@ -42,13 +41,18 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     let (stop, shutdown) = watch::channel(false);
     let (stop_membership, membership_shutdown) = watch::channel(false);
     let bug = |error: prometheus::Error| Exit::Software.with(error);
-    let bus = connect(&config.bus, format!("node {}", config.name)).await?;
+    let bus = config.bus.connect(format!("node {}", config.name)).await?;
     let registry = Registry::new();
     let feed = crate::mastodon::of_node(&config.server, &registry).map_err(bug)?;
     let metrics = Arc::new(node::Metrics::register(&registry, bus.name()).map_err(bug)?);
     let cluster_metrics = Arc::new(node::ClusterMetrics::register(&registry).map_err(bug)?);
-    let workers = config::workers(config.workers);
-    let exporter = Exporter::new(vec![registry], Arc::clone(&bus), &[("node", workers)]);
+    let workers = dunlin_config::workers(config.workers);
+    let exporter = Exporter::new(
+        vec![registry],
+        Arc::clone(&bus),
+        &[("node", workers)],
+        crate::COMMIT,
+    );
     let exporter = Arc::new(exporter.map_err(bug)?);
     let (admin_listener, admin_address) = process::bind_admin(config.server.admin).await?;
     let membership = Membership::open(

@@ -6,19 +6,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_admin::telemetry;
+use dunlin_config::environment::{Unknown, Variables};
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::open_files;
+use dunlin_config::tokens::{TokenFile, Tokens};
 use futures_util::FutureExt;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-
-use crate::admin::tokens::{TokenFile, Tokens};
-use crate::config;
-use crate::config::environment::{Unknown, Variables};
-use crate::exit::{Exit, Failure};
-use crate::telemetry;
 
 /// Maximum time between a signal and the end of the process.
 pub(crate) const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(5);
@@ -26,7 +24,7 @@ pub(crate) const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(5);
 /// Runs a server until it stops. `threads` is the size of the main runtime; the server
 /// can start more threads.
 pub(crate) fn run<F>(
-    config: &config::Server,
+    config: &dunlin_config::Server,
     threads: usize,
     variables: &Variables,
     serve: impl FnOnce(Option<Arc<Tokens>>) -> F,
@@ -50,7 +48,7 @@ where
             None => tracing::warn!(%name, "ignoring an unknown environment variable"),
         }
     }
-    file_limit();
+    open_files::raise_limit();
     // The scheduler for one thread is cheaper. It also runs tasks in the order of their wake-ups,
     // so requests that arrive together are sent on together.
     let runtime = match threads {
@@ -188,8 +186,8 @@ const CLIENTS_WANTED: usize = 10_000;
 
 /// Warns if the limit of open files is low. Each client needs at least one file
 /// descriptor.
-pub(crate) fn warn_about_file_limit(config: &config::Clients) {
-    if let Some(limit) = file_limit() {
+pub(crate) fn warn_about_file_limit(config: &dunlin_config::Clients) {
+    if let Some(limit) = open_files::raise_limit() {
         let clients = config.room(limit as usize).clients;
         let wanted = match config.limits.connections_max as usize {
             0 => CLIENTS_WANTED,
@@ -201,24 +199,6 @@ pub(crate) fn warn_about_file_limit(config: &config::Clients) {
             );
         }
     }
-}
-
-/// Raises the limit of open files to the hard limit, and returns it. `None` means
-/// unlimited.
-pub(crate) fn file_limit() -> Option<u64> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum
-        && let Err(error) = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: maximum,
-                maximum,
-            },
-        )
-    {
-        tracing::warn!(%error, "could not raise the limit of open files");
-    }
-    getrlimit(Resource::Nofile).current
 }
 
 #[cfg(test)]

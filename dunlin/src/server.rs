@@ -1,16 +1,17 @@
 //! `dunlin server`: one process for production, with a data directory.
 
+use dunlin_config::Single;
+use dunlin_config::environment::Variables;
+use dunlin_config::exit::Failure;
+use dunlin_config::flags::Flags;
+use dunlin_config::reload::Source;
+
 use crate::combined::Combined;
-use crate::config::environment::Variables;
-use crate::config::flags::Flags;
-use crate::config::reload::Source;
-use crate::config::{self, Single};
-use crate::exit::Failure;
 use crate::process;
 
 pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
-    let threads = config::threads_beside_workers(config.clients.workers);
+    let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server, threads, variables, |tokens| async {
         process::warn_about_file_limit(&config.clients);
         let data = &config.storage.data;

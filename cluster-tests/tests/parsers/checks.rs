@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admin_core::import::{Server, variables};
-use admin_core::values;
+use config_core::import::{Server, variables};
+use config_core::values;
 use gateway_core::protocol::mastodon::Viewer;
 use gateway_core::protocol::mastodon::request::Parameters;
 use gateway_core::protocol::mastodon::session::{Opening, Session};

@@ -1,0 +1,7 @@
+//! The JSON of the admin address, which the server writes and the tools read. Members may be
+//! added, but not removed or changed. The types are separate from the ones on the bus, which may
+//! change with the protocol between processes.
+
+pub mod inspect;
+pub mod jobs;
+pub mod shards;

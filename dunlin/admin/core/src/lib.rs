@@ -1,0 +1,28 @@
+//! What the dashboard, `dunlin status` and `dunlin top` show, decided without IO or clock.
+//!
+//! ```text
+//!   each process                   the process with an open dashboard
+//!
+//!   metrics ─▶ meter ── vitals ──▶ board ───┐          ┌─▶ findings ──┐
+//!                                  map ─────┼─▶ Seen ──┼─▶ incidents ─┼─▶ overview ─▶ patch
+//!                                  journal ─┘          ├─▶ channel ───┘
+//!                                                      └─▶ plans
+//! ```
+
+pub mod api;
+pub mod board;
+pub mod channel;
+mod delays;
+pub mod escape;
+pub mod findings;
+pub mod incidents;
+pub mod journal;
+pub mod messages;
+pub mod meter;
+pub mod overview;
+pub mod patch;
+pub mod plans;
+pub mod seen;
+pub mod words;
+#[cfg(test)]
+mod world;

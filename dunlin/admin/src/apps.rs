@@ -1,0 +1,137 @@
+//! `/admin/apps`: lists apps, and changes those that the cluster stores.
+
+use apps_core::edit::{Edit, Refusal, Settings};
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::{get, post};
+use dunlin_apps::CLUSTER;
+use dunlin_config::app::AppConfig;
+use proto::catalog::{Catalog, Change, Entry};
+use proto::id::AppId;
+use serde_json::{Value, json};
+
+use super::actions::Submitted;
+use super::{Admin, NOT_A_NODE, problem};
+
+/// How often a change is made again because another one came first.
+const ATTEMPTS: usize = 50;
+const STARTING: &str = "this node is starting; try again";
+
+pub(super) fn reading() -> Router<Admin> {
+    Router::new().route("/admin/apps", get(list))
+}
+
+pub(super) fn changing() -> Router<Admin> {
+    Router::new()
+        .route("/admin/apps", post(add))
+        .route("/admin/apps/{id}/{verb}", post(change))
+}
+
+/// A gateway knows all sources. A node knows the stored apps.
+async fn list(State(admin): State<Admin>) -> Response {
+    let catalog = admin.tenants.as_ref().and_then(node::Tenants::catalog);
+    let listed = match (&admin.apps, catalog) {
+        (Some(listed), _) => listed.borrow().clone(),
+        (None, Some(catalog)) => {
+            dunlin_apps::list([(CLUSTER, &stored(&catalog).collect::<Vec<_>>())])
+        }
+        (None, None) => return problem(StatusCode::SERVICE_UNAVAILABLE, STARTING.into()),
+    };
+    Json(json!({ "apps": listed })).into_response()
+}
+
+async fn add(request: Submitted) -> Response {
+    let id = match request.body.get("id") {
+        Some(Value::String(id)) => id.clone(),
+        Some(Value::Number(id)) => id.to_string(),
+        _ => String::new(),
+    };
+    change(Path((id, "add".into())), request).await
+}
+
+async fn change(Path((id, verb)): Path<(String, String)>, request: Submitted) -> Response {
+    match perform(&id, &verb, &request).await {
+        Ok(answer) => Json(answer).into_response(),
+        Err((status, why)) => problem(
+            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
+            why,
+        ),
+    }
+}
+
+async fn perform(id: &str, verb: &str, request: &Submitted) -> Result<Value, Refusal> {
+    let tenants = request
+        .admin
+        .tenants
+        .as_ref()
+        .ok_or((404, NOT_A_NODE.to_owned()))?;
+    let id: AppId = id.parse().map_err(|error| (400, format!("id: {error}")))?;
+    let edit = Edit::of(verb, request.body.clone(), random)?;
+    for _ in 0..ATTEMPTS {
+        let catalog = tenants.catalog().ok_or((503, STARTING.to_owned()))?;
+        let (change, app) = prepare(&catalog, &id, edit.clone())?;
+        let mut own = request
+            .admin
+            .apps
+            .iter()
+            .flat_map(|listed| listed.borrow().clone());
+        let is_overridden = own.any(|it| {
+            it.source != CLUSTER
+                && (it.app.id == id || app.as_ref().is_some_and(|app| app.key == it.app.key))
+        }) || change.entry.declared.is_some();
+        if tenants.change(change).await.map_err(|why| (503, why))? {
+            request.record(format!("{} app {id}", edit.done()));
+            let key = app.map(|app| app.key);
+            return Ok(
+                json!({ "id": id, "key": key, "secret": edit.new_secret(), "overridden": is_overridden }),
+            );
+        }
+    }
+    Err((503, "other changes keep coming first; try again".into()))
+}
+
+fn prepare(
+    catalog: &Catalog,
+    id: &AppId,
+    edit: Edit,
+) -> Result<(Change, Option<AppConfig>), Refusal> {
+    let known = catalog
+        .entries
+        .get(id)
+        .and_then(|entry| entry.settings.as_ref());
+    let known =
+        known.map(|text| serde_json::from_str::<Settings>(text.0.expose()).unwrap_or_default());
+    let settings = edit.apply(known)?.map(|mut settings| {
+        settings.insert("id".into(), id.as_str().into());
+        Value::from(settings)
+    });
+    let app = settings
+        .clone()
+        .map(AppConfig::from_json)
+        .transpose()
+        .map_err(|why| (400, why))?;
+    if let Some(app) = &app
+        && let Some(other) = stored(catalog).find(|it| it.id != app.id && it.key == app.key)
+    {
+        return Err((409, format!("app {} has this key already", other.id)));
+    }
+    let store = |entry: &mut Entry| {
+        entry.settings = settings.map(|it| it.to_string().as_str().into());
+        entry.webhooks = app.as_ref().and_then(AppConfig::webhooks);
+    };
+    Ok((catalog.edit(id, store).map_err(|why| (413, why))?, app))
+}
+
+fn stored(catalog: &Catalog) -> impl Iterator<Item = AppConfig> {
+    AppConfig::stored(catalog).filter_map(|(_, app)| app.ok())
+}
+
+/// Empty if the system has no random numbers. No app is accepted with it.
+fn random(bytes: usize) -> String {
+    let mut bytes = vec![0; bytes];
+    proto::random::fill(&mut bytes)
+        .map(|()| hex::encode(bytes))
+        .unwrap_or_default()
+}

@@ -1,0 +1,193 @@
+//! `/admin/inspect/…`: the state of a server and its cluster, as JSON for scripts and
+//! for `dunlin inspect`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin_core::api::inspect::{Busiest, Channel, Events, Gateways, Nodes, OneShard, Shards};
+use axum::Router;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use futures_util::stream::{self, StreamExt};
+use proto::channel::ChannelKey;
+use proto::id::NodeId;
+use proto::inspection::{Answer, Question};
+use proto::shard::{MapUpdate, ShardId};
+use serde::Deserialize;
+
+use super::{Admin, problem};
+
+/// Maximum time for an answer; shorter than the timeout of the tools.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Most nodes that are asked at the same time. A gateway accepts twice as many questions.
+const ASKED_MAX: usize = 32;
+pub(super) fn routes() -> Router<Admin> {
+    Router::new()
+        .route(
+            "/admin/inspect/nodes",
+            get(async |State(admin): State<Admin>| ask(&admin, Question::Nodes).await),
+        )
+        .route(
+            "/admin/inspect/gateways",
+            get(async |State(admin): State<Admin>| ask(&admin, Question::Gateways).await),
+        )
+        .route(
+            "/admin/inspect/shards",
+            get(async |State(admin): State<Admin>| shards(&admin).await),
+        )
+        .route(
+            "/admin/inspect/events",
+            get(async |State(admin): State<Admin>| ask(&admin, Question::Events).await),
+        )
+        .route("/admin/inspect/channel", get(channel))
+        .route("/admin/inspect/shard", get(shard))
+        .route("/admin/inspect/busiest", get(busiest))
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Which {
+    app: Option<String>,
+    name: Option<String>,
+}
+
+impl Which {
+    pub(super) fn key(self) -> Result<ChannelKey, Box<Response>> {
+        let (Some(app), Some(name)) = (self.app, self.name) else {
+            let error = "expected the query ?app=ID&name=NAME".to_owned();
+            return Err(problem(StatusCode::BAD_REQUEST, error).into());
+        };
+        // An app or a channel with an invalid name cannot exist.
+        let not_found = |error: String| Box::new(problem(StatusCode::NOT_FOUND, error));
+        Ok(ChannelKey {
+            app: app
+                .parse()
+                .map_err(|error| not_found(format!("app: {error}")))?,
+            channel: name
+                .parse()
+                .map_err(|error| not_found(format!("name: {error}")))?,
+        })
+    }
+}
+
+async fn channel(State(admin): State<Admin>, Query(which): Query<Which>) -> Response {
+    match which.key() {
+        Ok(key) => ask(&admin, Question::Channel { key }).await,
+        Err(problem) => *problem,
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct WhichShard {
+    number: Option<String>,
+}
+
+/// Asks the owner for the state of a shard, then the cluster for its next owner, which
+/// the present owner does not decide.
+async fn shard(State(admin): State<Admin>, Query(which): Query<WhichShard>) -> Response {
+    let number = which.number.map(|number| number.parse::<u16>());
+    let Some(Ok(number)) = number else {
+        let error = "expected /admin/inspect/shard?number=N".to_owned();
+        return problem(StatusCode::BAD_REQUEST, error);
+    };
+    let shard = ShardId(number);
+    let info = match answer(&admin, Question::Shard { shard }).await {
+        Answer::Shard(info) => info,
+        other => return respond(other),
+    };
+    let moves_to = match answer(&admin, Question::Standbys).await {
+        Answer::Standbys(standbys) => standbys
+            .into_iter()
+            .find(|known| (known.shard, known.fence) == (shard, info.fence))
+            .and_then(|known| Some(known.moves_to?.to_string())),
+        _ => None,
+    };
+    Json(OneShard {
+        moves_to,
+        ..OneShard::from(info)
+    })
+    .into_response()
+}
+
+/// Asks for the shard map, then for the standbys.
+async fn shards(admin: &Admin) -> Response {
+    let map = match answer(admin, Question::Shards).await {
+        Answer::Shards(map) => map,
+        other => return respond(other),
+    };
+    match answer(admin, Question::Standbys).await {
+        Answer::Standbys(standbys) => Json(Shards::of(map, standbys)).into_response(),
+        // Without the standbys, the response contains only the map.
+        _ => Json(Shards::of(map, Vec::new())).into_response(),
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct WhichNode {
+    node: Option<String>,
+}
+
+/// Asks all nodes that own shards, or one of them, for their busiest channels.
+async fn busiest(State(admin): State<Admin>, Query(which): Query<WhichNode>) -> Response {
+    let map = match answer(&admin, Question::Shards).await {
+        Answer::Shards(map) => map,
+        other => return respond(other),
+    };
+    let mut nodes = owners(&map);
+    if let Some(name) = which.node {
+        nodes.retain(|node| node.as_str() == name);
+        if nodes.is_empty() {
+            let error = format!("node {name} owns no shards, so it has no channels");
+            return problem(StatusCode::NOT_FOUND, error);
+        }
+    }
+    Json(busiest_of(&admin, nodes).await).into_response()
+}
+
+/// The nodes that own shards.
+fn owners(map: &MapUpdate) -> BTreeSet<NodeId> {
+    let owners = map.rows.iter().filter_map(|(_, row)| map.owner(row));
+    owners.map(|owner| owner.id.clone()).collect()
+}
+
+async fn busiest_of(admin: &Admin, nodes: BTreeSet<NodeId>) -> Busiest {
+    let answers = nodes.into_iter().map(async |node| {
+        let question = Question::Busiest { node: node.clone() };
+        (node, answer(admin, question).await)
+    });
+    let answers = stream::iter(answers).buffered(ASKED_MAX).collect();
+    Busiest::of(answers.await)
+}
+
+async fn ask(admin: &Admin, question: Question) -> Response {
+    respond(answer(admin, question).await)
+}
+
+pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
+    let answer = tokio::time::timeout(PATIENCE, admin.inspector.ask(question)).await;
+    answer.unwrap_or_else(|_| {
+        Answer::Unavailable(format!("no node answered within {} s", PATIENCE.as_secs()))
+    })
+}
+
+pub(super) fn respond(answer: Answer) -> Response {
+    let unavailable = |why: String| problem(StatusCode::SERVICE_UNAVAILABLE, why);
+    match answer {
+        Answer::Unavailable(why) => unavailable(why),
+        Answer::NotOwner { owner } => unavailable(format!(
+            "the shard is moving, probably to node {}; try again",
+            owner.id
+        )),
+        Answer::Nodes(nodes) => Json(Nodes::from(nodes)).into_response(),
+        Answer::Gateways(gateways) => Json(Gateways::from(gateways)).into_response(),
+        Answer::Shards(map) => Json(Shards::of(map, Vec::new())).into_response(),
+        Answer::Standbys(_) | Answer::Busiest(_) | Answer::Latest(_) => {
+            unavailable("unexpected answer from a node".into())
+        }
+        Answer::Events(events) => Json(Events::from(events)).into_response(),
+        Answer::Channel(info) => Json(Channel::from(info)).into_response(),
+        Answer::Shard(info) => Json(OneShard::from(info)).into_response(),
+        Answer::Jobs(_) => unavailable("the node has answered another question".into()),
+    }
+}

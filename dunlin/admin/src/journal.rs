@@ -1,0 +1,167 @@
+//! Keeps the [journal](admin_core::journal) of a node: records the events of the cluster,
+//! stores them in the data directory, and gets those of the node's absence from another node.
+
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_core::journal::{Entry, Journal, Observation, Recorder};
+use admin_core::messages::Order;
+use admin_core::seen::leads;
+use node::Membership;
+use proto::id::NodeId;
+use proto::id::NodeRef;
+use proto::subject::Address;
+use proto::time::UnixTime;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::Admin;
+
+const FILE: &str = "events.jsonl";
+/// Time between two looks at the bus, and between two writes.
+const PERIOD: Duration = Duration::from_secs(1);
+/// Nodes notice an event within this time of each other, in microseconds.
+const SPREAD_US: u64 = 250_000;
+
+/// Reads the journal of a node. The node works without it, so a problem is only logged.
+pub fn load(data: &Path) -> Journal {
+    let path = data.join(FILE);
+    let bytes = std::fs::read(&path).unwrap_or_else(|error| {
+        if error.kind() != ErrorKind::NotFound {
+            tracing::warn!(file = %path.display(), %error, "could not read earlier events");
+        }
+        Vec::new()
+    });
+    let (journal, lines) = Journal::decode(&String::from_utf8_lossy(&bytes));
+    if lines > 0 {
+        tracing::warn!(file = %path.display(), lines, "skipped events that are damaged or of a later release");
+    }
+    journal
+}
+
+/// Writes the journal after each change, and for the last time at shutdown.
+pub async fn store(
+    mut journal: watch::Receiver<Journal>,
+    data: PathBuf,
+    mut shutdown: watch::Receiver<bool>,
+) {
+    let (mut pause, mut has_failed) = (Duration::ZERO, false);
+    loop {
+        let is_last = tokio::select! {
+            changed = async { sleep(pause).await; journal.changed().await } => changed.is_err(),
+            _ = shutdown.wait_for(|stop| *stop) => true,
+        };
+        if is_last && !journal.borrow().has_changed() {
+            return;
+        }
+        let (text, path) = (journal.borrow_and_update().encode(), data.join(FILE));
+        let written = spawn_blocking(move || replace(&path, &text)).await;
+        let error = written.ok().and_then(Result::err);
+        if let Some(error) = error.as_ref().filter(|_| !has_failed) {
+            tracing::warn!(%error, "could not store the events for the dashboard");
+        }
+        (pause, has_failed) = (PERIOD, error.is_some());
+    }
+}
+
+fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    let next = path.with_extension("new");
+    let mut file = std::fs::File::create(&next)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_data()?;
+    std::fs::rename(next, path)
+}
+
+/// Records events from the registration of a node until its membership ends.
+pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
+    let mut snapshots = membership.view.snapshot.clone();
+    let mut gone = Arc::clone(&snapshots.borrow().agreed.gone);
+    let mut recorder = Recorder::new(me.id.clone());
+    let last = admin
+        .journal
+        .borrow()
+        .entries()
+        .last()
+        .map(|entry| entry.at);
+    let started = UnixTime::now();
+    let mut absence = Some(UnixTime(
+        last.map_or(0, |at| at.0.saturating_add(SPREAD_US)),
+    ));
+    admin
+        .journal
+        .send_modify(|journal| journal.add(Entry::started(started, me.clone())));
+    loop {
+        let snapshot = Arc::clone(&snapshots.borrow_and_update());
+        let has_bus = admin.relay.is_connected();
+        let others = snapshot
+            .members
+            .iter()
+            .filter(|node| node.name != me.id && node.gossip == "alive");
+        if let Some(oldest) = others.min_by_key(|node| node.incarnation)
+            && let Some(after) = absence.take_if(|_| has_bus)
+        {
+            let (by, from) = (me.id.clone(), oldest.name.clone());
+            admin.relay.send(
+                Address::Orders,
+                &Order::Recall {
+                    by,
+                    from,
+                    after,
+                    before: started,
+                },
+            );
+        }
+        let seen = Observation {
+            events: &snapshot.events,
+            leader: snapshot
+                .members
+                .iter()
+                .find(|node| leads(node))
+                .map(|node| node.name.clone()),
+            one_copy: snapshot.agreed.one_copy(),
+            gateways_gone: snapshot
+                .agreed
+                .gone
+                .since(&gone)
+                .map(|gateway| gateway.id)
+                .collect(),
+            has_bus,
+        };
+        gone = Arc::clone(&snapshot.agreed.gone);
+        let silence = |node: &NodeRef| membership.silence(node);
+        admin
+            .journal
+            .send_if_modified(|journal| recorder.observe(UnixTime::now(), seen, silence, journal));
+        if let Ok(Err(_)) = timeout(PERIOD, snapshots.changed()).await {
+            return;
+        }
+    }
+}
+
+/// Takes an order that concerns journals. `me` is the name of this process, if it is a node.
+pub(super) fn receive(admin: &Admin, me: Option<&NodeId>, order: Order) {
+    match order {
+        Order::Record(entry) => admin.journal.send_modify(|journal| journal.add(entry)),
+        Order::Recall {
+            by,
+            from,
+            after,
+            before,
+        } if Some(&from) == me => {
+            let mut entries = admin.journal.borrow().entries().to_vec();
+            entries.retain(|entry| (after..before).contains(&entry.at));
+            admin
+                .relay
+                .send(Address::Orders, &Order::Recalled { to: by, entries });
+        }
+        Order::Recalled { to, entries } if Some(&to) == me => {
+            admin
+                .journal
+                .send_modify(|journal| entries.into_iter().for_each(|entry| journal.add(entry)));
+        }
+        _ => {}
+    }
+}

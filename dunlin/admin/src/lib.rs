@@ -1,0 +1,437 @@
+//! The admin address: health checks, metrics and administration. It is separate from
+//! the client address, so that a firewall can protect it. It requires tokens unless it
+//! is a loopback address.
+#![expect(missing_debug_implementations, reason = "handles of tasks")]
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actions::Change;
+use admin_core::journal::Journal;
+use admin_core::plans::Action;
+use axum::Router;
+use axum::extract::{Path, RawQuery, Request, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::{get, post};
+use dunlin_apps::Listed;
+use dunlin_apps::relay::Relay;
+use dunlin_config::Clients;
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::tokens::{Holder, Refusal, Scope, Tokens};
+use futures_util::future::BoxFuture;
+use gateway::rebinding::is_rebindable;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
+use node::{NotDecided, NotPlaced, PlacedShard};
+use proto::id::{NodeId, NodeRef};
+use proto::inspection::{Answer, Question};
+use proto::shard::ShardId;
+use reporter::Parts;
+use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tower_service::Service;
+use watcher::Watcher;
+
+use crate::telemetry::Exporter;
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: records the time of an action"
+)]
+mod actions;
+#[expect(clippy::disallowed_methods, reason = "shell: creates random keys")]
+mod apps;
+mod dashboard;
+#[expect(clippy::disallowed_methods, reason = "shell: gives orders random ids")]
+mod gateways;
+mod inspect;
+mod jobs;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: records the time of events"
+)]
+pub mod journal;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: records when a channel was opened"
+)]
+mod live;
+#[expect(clippy::disallowed_methods, reason = "shell: measures at intervals")]
+pub mod reporter;
+mod shards;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: measures the runtime from a thread"
+)]
+pub mod telemetry;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: asks for vitals at intervals"
+)]
+mod watcher;
+
+/// Maximum time to receive the head of a request, and maximum idle time of a connection.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum bytes of a request's head.
+const HEAD_BYTES_MAX: usize = 16 * 1_024;
+/// Maximum number of connections; further ones wait until one ends.
+const CONNECTIONS_MAX: usize = 256;
+/// Pause after a failed accept, for example without free file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Maximum time for pending requests at shutdown.
+const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(1);
+
+const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin address of a node";
+
+/// The kind of process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Dev,
+    Server,
+    Gateway,
+    Node,
+}
+
+/// Whether the server is ready, or the reason why not.
+pub type Readiness = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
+
+/// Answers questions about the state of the cluster.
+pub trait Inspect: Send + Sync {
+    fn ask(&self, question: Question) -> BoxFuture<'_, Answer>;
+}
+
+/// Administers the nodes of a cluster.
+pub trait Nodes: Send + Sync {
+    /// Starts to move all shards away from a node. Returns its current incarnation.
+    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>>;
+
+    /// Removes a node without shards from the cluster. Returns its last incarnation.
+    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>>;
+
+    /// Whether each shard of the cluster has a standby, or the reason why not.
+    fn protection(&self) -> Result<(), String>;
+
+    /// The places of all shards.
+    fn shards(&self) -> Vec<PlacedShard>;
+
+    /// Moves, pins or unpins a shard. Returns the shards that move, with their next owners.
+    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed>;
+
+    /// The shards that `place` would move now.
+    fn would_place(
+        &self,
+        shard: ShardId,
+        request: &PlacementRequest,
+    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable>;
+}
+
+/// The shards that move, with their next owners.
+pub type Placed = Result<Vec<(ShardId, NodeId)>, NotPlaced>;
+
+impl Inspect for gateway::Inspector {
+    fn ask(&self, question: Question) -> BoxFuture<'_, Answer> {
+        Box::pin(self.ask(question))
+    }
+}
+
+/// The handles that the admin address needs.
+#[derive(Clone)]
+pub struct Admin {
+    /// `None` allows every request; the address is then a loopback address.
+    pub tokens: Option<Arc<Tokens>>,
+    pub exporter: Arc<Exporter>,
+    pub ready: Readiness,
+    /// The response of `/admin/status`.
+    pub status: serde_json::Value,
+    pub inspector: Arc<dyn Inspect>,
+    /// `None` if this process is not a node of a cluster.
+    pub nodes: Option<Arc<dyn Nodes>>,
+    pub role: Role,
+    pub relay: Relay,
+    pub journal: watch::Sender<Journal>,
+    pub watcher: Arc<Watcher>,
+    /// Receives a message when the gateway should disconnect its clients and stop. `None`
+    /// if this process is not a gateway of a cluster.
+    pub leave: Option<mpsc::Sender<()>>,
+    /// `None` if this process has no node.
+    pub tenants: Option<node::Tenants>,
+    /// The apps of all sources. `None` if this process has no gateway.
+    pub apps: Option<watch::Receiver<Vec<Listed>>>,
+}
+
+impl Admin {
+    /// Serves, and reports the vitals of `parts`, until shutdown.
+    #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
+    pub async fn run(self, listener: TcpListener, parts: Parts, shutdown: watch::Receiver<bool>) {
+        let address = listener.local_addr().map(|address| address.to_string());
+        let reporter = tokio::spawn(reporter::run(
+            self.clone(),
+            parts,
+            address.unwrap_or_default(),
+        ));
+        accept(listener, self.routes(), shutdown).await;
+        reporter.abort();
+    }
+
+    /// Applies `metrics_names`, and serves `metrics_listen` until shutdown. `port` is that of the
+    /// clients.
+    #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
+    pub async fn export(
+        &self,
+        clients: &Clients,
+        port: u16,
+        mastodon: Option<&gateway::mastodon::Mastodon>,
+        shutdown: watch::Receiver<bool>,
+    ) -> Result<(), Failure> {
+        let names = clients.metrics_names.iter().copied().collect();
+        let _ = self.exporter.aliases.set((names, port.to_string()));
+        if let Some(mastodon) = mastodon {
+            let (exporter, ready) = (Arc::clone(&self.exporter), Arc::clone(&self.ready));
+            mastodon
+                .exporter
+                .get_or_init(|| Box::new(move || exporter.text(ready().is_ok())));
+        }
+        if let Some(address) = clients.metrics_listen {
+            let listener = TcpListener::bind(address).await.map_err(|error| {
+                Exit::Io.because(format!("could not listen on {address}: {error}; choose another address with --metrics-listen"))
+            })?;
+            let routes = Router::new()
+                .route("/", get(async || "OK"))
+                .route("/ready", get(readyz))
+                .route("/metrics", get(metrics));
+            tokio::spawn(accept(listener, routes.with_state(self.clone()), shutdown));
+        }
+        Ok(())
+    }
+
+    /// The name of this process.
+    fn name(&self) -> &str {
+        self.status["name"].as_str().unwrap_or("dev")
+    }
+
+    /// The sender of a request, if it has this scope.
+    fn admit(&self, headers: &HeaderMap, scope: Scope) -> Result<Holder, Refusal> {
+        if let Some(tokens) = &self.tokens {
+            let authorization = headers.get(AUTHORIZATION);
+            return tokens.check(authorization.and_then(|value| value.to_str().ok()), scope);
+        }
+        // Without tokens, no web page may change anything, and a page that uses DNS
+        // rebinding may not read anything.
+        if is_rebindable(headers) || scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) {
+            return Err(Refusal::Unauthorized);
+        }
+        let contents = (self.role == Role::Dev).then_some(Scope::ContentRead);
+        Ok(Holder {
+            name: "A local operator".into(),
+            scopes: [scope].into_iter().chain(contents).collect(),
+        })
+    }
+
+    fn routes(self) -> Router {
+        let metrics = Router::new()
+            .route("/metrics", get(metrics))
+            .layer(from_fn_with_state(
+                (self.clone(), Scope::MetricsRead),
+                guard,
+            ));
+        let admin = Router::new()
+            .route("/admin/status", get(status))
+            .merge(inspect::routes())
+            .merge(live::routes())
+            .merge(shards::reading())
+            .merge(apps::reading())
+            .merge(jobs::reading())
+            .layer(from_fn_with_state(
+                (self.clone(), Scope::ClusterRead),
+                guard,
+            ));
+        let changing = Router::new()
+            .merge(gateways::routes())
+            .route("/admin/nodes/{name}/drain", post(drain))
+            .route("/admin/nodes/{name}/remove", post(remove))
+            .merge(shards::changing())
+            .merge(apps::changing())
+            .merge(jobs::changing())
+            .layer(from_fn_with_state(
+                (self.clone(), Scope::ClusterAdmin),
+                guard,
+            ));
+        Router::new()
+            .route("/livez", get(async || "ok\n"))
+            .route("/readyz", get(readyz))
+            .merge(dashboard::routes())
+            .merge(metrics)
+            .merge(admin)
+            .merge(changing)
+            .with_state(self)
+    }
+}
+
+/// Serves connections until shutdown.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: waits when it cannot accept"
+)]
+async fn accept(listener: TcpListener, routes: Router, mut shutdown: watch::Receiver<bool>) {
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            _ = shutdown.wait_for(|stop| *stop) => break,
+        };
+        match accepted {
+            Ok((stream, _)) => {
+                connections.spawn(serve(stream, routes.clone(), shutdown.clone()));
+            }
+            // The client address logs a warning about missing file descriptors.
+            Err(error) => {
+                tracing::debug!(%error, "could not accept a connection to the admin address");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    let all = async { while connections.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(SHUTDOWN_PATIENCE, all).await;
+}
+
+/// Serves one connection. At shutdown, the pending request is completed.
+async fn serve(stream: TcpStream, routes: Router, mut shutdown: watch::Receiver<bool>) {
+    let service = service_fn(move |request: Request<Incoming>| {
+        let answer = routes.clone().call(request);
+        async { Ok::<_, Infallible>(answer.await.into_response()) }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection);
+    tokio::select! {
+        // A connection error concerns only its client.
+        _ = connection.as_mut() => return,
+        _ = shutdown.wait_for(|stop| *stop) => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    let _ = connection.await;
+}
+
+async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+    let query = query.unwrap_or_default();
+    let mut names = form_urlencoded::parse(query.as_bytes()).map(|(name, _)| name);
+    let nodes = admin.nodes.as_ref();
+    // Gateways have no shards to protect.
+    let nodes = nodes.filter(|_| names.any(|name| name == "protected"));
+    match (admin.ready)().and_then(|()| nodes.map_or(Ok(()), |nodes| nodes.protection())) {
+        Ok(()) => "ready\n".into_response(),
+        Err(why) => {
+            let body = format!("not ready: {why}\n");
+            (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
+        }
+    }
+}
+
+async fn metrics(State(admin): State<Admin>) -> Response {
+    let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    let ready = (admin.ready)().is_ok();
+    (headers, admin.exporter.text(ready)).into_response()
+}
+
+async fn status(State(admin): State<Admin>) -> Response {
+    Json(admin.status).into_response()
+}
+
+async fn drain(Path(name): Path<String>, change: Change) -> Response {
+    match named(&change.admin, &name) {
+        Ok((nodes, name)) => {
+            let perform = async { decided(nodes.drain(name.clone()).await, StatusCode::ACCEPTED) };
+            change.run(Action::DrainNode(name.clone()), perform).await
+        }
+        Err(problem) => *problem,
+    }
+}
+
+async fn remove(Path(name): Path<String>, change: Change) -> Response {
+    match named(&change.admin, &name) {
+        Ok((nodes, name)) => {
+            let perform = async { decided(nodes.remove(name.clone()).await, StatusCode::OK) };
+            change.run(Action::RemoveNode(name.clone()), perform).await
+        }
+        Err(problem) => *problem,
+    }
+}
+
+/// The interface to the nodes, and the name of the requested node.
+fn named<'a>(admin: &'a Admin, name: &str) -> Result<(&'a dyn Nodes, NodeId), Box<Response>> {
+    let nodes = nodes(admin)?;
+    let name = name.parse::<NodeId>();
+    let not_found = |error| Box::new(problem(StatusCode::NOT_FOUND, error));
+    let name = name.map_err(|error| not_found(format!("name: {error}")))?;
+    Ok((nodes, name))
+}
+
+/// The interface to the nodes, if this process is one.
+fn nodes(admin: &Admin) -> Result<&dyn Nodes, Box<Response>> {
+    let problem = || Box::new(problem(StatusCode::NOT_FOUND, NOT_A_NODE.to_owned()));
+    admin.nodes.as_deref().ok_or_else(problem)
+}
+
+fn decided(decided: Result<NodeRef, NotDecided>, done: StatusCode) -> Response {
+    let error = match decided {
+        Ok(NodeRef { id, incarnation }) => {
+            let body = json!({ "node": id.as_str(), "incarnation": incarnation.0 });
+            return (done, Json(body)).into_response();
+        }
+        Err(error) => error,
+    };
+    let status = match &error {
+        NotDecided::NoMember(_) => StatusCode::NOT_FOUND,
+        NotDecided::Refused(_) => StatusCode::CONFLICT,
+        NotDecided::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    problem(status, error.to_string())
+}
+
+async fn guard(
+    State((admin, scope)): State<(Admin, Scope)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let refuse = |status: StatusCode, error: String| {
+        ([(WWW_AUTHENTICATE, "Bearer")], problem(status, error)).into_response()
+    };
+    match admin.admit(request.headers(), scope) {
+        Ok(holder) => {
+            request.extensions_mut().insert(holder);
+            next.run(request).await
+        }
+        Err(Refusal::Unauthorized) => refuse(
+            StatusCode::UNAUTHORIZED,
+            "send `Authorization: Bearer TOKEN`; `dunlin token admin` creates a token".into(),
+        ),
+        Err(Refusal::Forbidden) => refuse(
+            StatusCode::FORBIDDEN,
+            format!("the token does not have the scope {}", scope.as_str()),
+        ),
+    }
+}
+
+/// An error response.
+fn problem(status: StatusCode, error: String) -> Response {
+    let body = json!({ "error": error, "status": status.as_u16() });
+    (status, Json(body)).into_response()
+}
+
+#[cfg(test)]
+mod tests;

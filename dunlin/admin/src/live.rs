@@ -1,0 +1,124 @@
+//! The routes that the dashboard, `dunlin status` and `dunlin top` read.
+//!
+//! `/admin/watch` is an event stream. It begins with `whole`, which is the same as
+//! `/admin/overview`. Each `change` is a JSON merge patch. A viewer that has missed a change
+//! gets `whole` again, so nothing waits for a slow viewer.
+
+use std::convert::Infallible;
+
+use admin_core::api::inspect::Channel;
+use admin_core::channel::ChannelFindings;
+use admin_core::findings::Findings;
+use admin_core::overview::Overview;
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
+use axum::{Extension, Router};
+use dunlin_config::tokens::{Holder, Scope};
+use futures_util::stream;
+use proto::inspection::{Answer, Excerpt, Question};
+use proto::time::Timestamp;
+use serde_json::json;
+
+use super::inspect::{Which, answer, respond};
+use super::watcher::VIEWERS_MAX;
+use super::{Admin, Role, problem};
+
+pub(super) fn routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/watch", get(watch))
+        .route(
+            "/admin/findings",
+            get(async |State(admin): State<Admin>| Json(admin.look(Findings::of).await)),
+        )
+        .route(
+            "/admin/overview",
+            get(async |State(admin): State<Admin>| Json(admin.look(Overview::of).await)),
+        )
+        .route("/admin/channel", get(channel))
+        .route("/admin/whoami", get(whoami))
+}
+
+async fn watch(State(admin): State<Admin>, headers: HeaderMap) -> Response {
+    let Some(frames) = admin.frames() else {
+        let error =
+            format!("this process already serves {VIEWERS_MAX} dashboards; use another one");
+        return problem(StatusCode::SERVICE_UNAVAILABLE, error);
+    };
+    // The stream ends when its token is removed from the file.
+    let is_allowed = move || admin.admit(&headers, Scope::ClusterRead).is_ok();
+    let events = stream::unfold(
+        (frames, None, is_allowed),
+        async |(mut frames, last, is_allowed)| {
+            let next = frames.wait_for(|frame| frame.as_ref().map(|it| it.number) > last);
+            let frame = next.await.ok()?.clone().filter(|_| is_allowed())?;
+            let text = if last.is_some_and(|last| last + 1 == frame.number) {
+                frame.change.clone()
+            } else {
+                frame.whole()
+            };
+            Some((
+                Ok::<_, Infallible>(text),
+                (frames, Some(frame.number), is_allowed),
+            ))
+        },
+    );
+    let headers = [
+        (CONTENT_TYPE, "text/event-stream"),
+        (CACHE_CONTROL, "no-store"),
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
+    (headers, Body::from_stream(events)).into_response()
+}
+
+async fn whoami(State(admin): State<Admin>, Extension(holder): Extension<Holder>) -> Response {
+    let scopes: Vec<_> = holder.scopes.iter().map(|scope| scope.as_str()).collect();
+    Json(json!({ "name": holder.name, "scopes": scopes, "tokens": admin.tokens.is_some() }))
+        .into_response()
+}
+
+/// The state of a channel, its delays and its latest publications. Gateways measure the channel
+/// for some seconds after each request.
+async fn channel(
+    State(admin): State<Admin>,
+    Extension(holder): Extension<Holder>,
+    Query(which): Query<Which>,
+) -> Response {
+    let key = match which.key() {
+        Ok(key) => key,
+        Err(problem) => return *problem,
+    };
+    let info = match answer(&admin, Question::Channel { key: key.clone() }).await {
+        Answer::Channel(info) => info,
+        other => return respond(other),
+    };
+    let judged = admin.look(|seen| {
+        // An owner without vitals may be of a release that does not know the next question.
+        let is_current = matches!(admin.role, Role::Dev | Role::Server)
+            || seen.board.nodes.contains_key(&info.owner.id);
+        (
+            ChannelFindings::of(seen.board, &key, &info.owner.id),
+            is_current,
+        )
+    });
+    let (findings, is_current) = judged.await;
+    admin.watcher.board().open(Timestamp::now(), key.clone());
+    let mut latest = None;
+    if is_current && let Answer::Latest(excerpts) = answer(&admin, Question::Latest { key }).await {
+        let row = |excerpt: Excerpt| {
+            json!({
+                "offset": excerpt.offset.0,
+                "at": excerpt.accepted_at.0 / 1_000,
+                "event": excerpt.event,
+                "bytes": excerpt.bytes,
+                "data": holder.may(Scope::ContentRead).then_some(excerpt.data),
+            })
+        };
+        latest = Some(excerpts.into_iter().map(row).collect::<Vec<_>>());
+    }
+    Json(json!({ "channel": Channel::from(info), "findings": findings, "latest": latest }))
+        .into_response()
+}

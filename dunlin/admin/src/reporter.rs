@@ -1,0 +1,257 @@
+//! Measures this process once a second, sends its vitals while a dashboard asks for them, and
+//! carries out the orders of operators. Messages about apps share its subjects, and are passed on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_core::messages::{APPS_MAX, BUSY_MAX, Order, Process, Report, Task, ToAll, Troubles};
+use admin_core::meter::{
+    Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
+};
+use apps_core::FromGateway;
+use dunlin_apps::Mail;
+use dunlin_apps::announcer::Announcer;
+use prometheus::Histogram;
+use prometheus::core::Metric;
+use proto::app::Apps;
+use proto::id::{GatewayId, NodeId};
+use proto::inspection::{Answer, Question};
+use proto::subject::Address;
+use proto::time::Timestamp;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::{Admin, journal};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// Maximum time for the list of the busiest channels. After that, the last list is sent again.
+const PATIENCE: Duration = Duration::from_millis(200);
+
+/// The parts of a process that are measured.
+#[derive(Default)]
+pub struct Parts {
+    pub node: Option<NodePart>,
+    pub gateway: Option<GatewayPart>,
+}
+
+pub struct NodePart {
+    pub name: NodeId,
+    pub metrics: Arc<node::Metrics>,
+    pub view: node::View,
+    pub feed: Option<node::feed::Metrics>,
+}
+
+pub struct GatewayPart {
+    pub name: GatewayId,
+    pub metrics: Arc<gateway::Metrics>,
+    pub inspector: gateway::Inspector,
+    pub apps: watch::Receiver<Arc<Apps>>,
+    pub follower: mpsc::Sender<Mail>,
+    pub mastodon: Option<Arc<gateway::mastodon::Mastodon>>,
+}
+
+struct Reporter {
+    admin: Admin,
+    parts: Parts,
+    process: Process,
+    cpu_seconds: Window<f64>,
+    node: NodeMeter,
+    gateway: GatewayMeter,
+    demand: Demand,
+}
+
+/// Runs until it is dropped. `address` is the admin address.
+pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
+    let mut watches = admin.relay.subscribe(Address::Watch).await;
+    let mut orders = admin.relay.subscribe(Address::Orders).await;
+    let announcer = admin
+        .tenants
+        .clone()
+        .map(|it| Announcer::start(it, admin.relay.clone()));
+    let mut reporter = Reporter {
+        admin,
+        parts,
+        process: Process {
+            version: env!("CARGO_PKG_VERSION").into(),
+            admin: address,
+            ..Process::default()
+        },
+        cpu_seconds: Window::default(),
+        node: NodeMeter::default(),
+        gateway: GatewayMeter::default(),
+        demand: Demand::default(),
+    };
+    let mut ticks = interval(PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {
+                reporter.measure(Timestamp::now());
+                reporter.report(Timestamp::now()).await;
+            }
+            message = watches.next() => match message {
+                ToAll::Watch(watch) => {
+                    let (now, is_first) = (Timestamp::now(), watch.first);
+                    reporter.demand.add(now, watch);
+                    if is_first {
+                        reporter.report(now).await;
+                    }
+                }
+                ToAll::Apps([FromGateway::Connections(from, counts)]) => {
+                    reporter.tell_follower(Mail::Connections(from, counts));
+                }
+                ToAll::Apps([message]) => if let Some(announcer) = &announcer {
+                    announcer.receive(message);
+                },
+            },
+            order = orders.next() => match order {
+                Order::Apps(page) => reporter.tell_follower(Mail::Page(page)),
+                order => reporter.obey(order),
+            },
+        }
+    }
+}
+
+impl Reporter {
+    fn measure(&mut self, now: Timestamp) {
+        let cpu = clock_gettime(ClockId::ProcessCPUTime);
+        let cpu = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
+        let (before, seconds) = self.cpu_seconds.add(now, cpu);
+        self.process.cpu_percent = (100.0 * (cpu - before) / seconds).round() as u32;
+        if let Some(NodePart { metrics, view, .. }) = &self.parts.node {
+            let totals = NodeTotals {
+                published: metrics.acks.alone.get() + metrics.acks.replicated.get(),
+                standby: durations(&metrics.replication_lag),
+                paused_seconds: metrics.paused.node.get() + metrics.paused.pair.get(),
+                one_copy: view.snapshot.borrow().agreed.one_copy() as u32,
+            };
+            self.node.measure(now, &totals);
+        }
+        if let Some(part) = &self.parts.gateway {
+            let reading = part.metrics.read();
+            let totals = GatewayTotals {
+                clients: reading.clients as u32,
+                delivered: reading.delivered,
+                delay: durations(&reading.delay),
+                troubles: Troubles {
+                    slow_clients: reading.slow_clients as u32,
+                    limited: reading.limited as u32,
+                    late_resumes: reading.late_resumes as u32,
+                    gaps_reset: reading.gaps.reset as u32,
+                    gaps_expired: reading.gaps.expired as u32,
+                },
+            };
+            self.gateway.measure(now, &totals);
+            let vitals = &mut self.gateway.vitals;
+            vitals.drains = reading.drains;
+            vitals.waiting_bytes = reading.waiting_bytes;
+            vitals.gap_in = reading.gaps.latest;
+            vitals.timings = part.metrics.tracer.exchange(self.demand.channels(now));
+            vitals
+                .timings
+                .retain(|(_, timing)| timing.arrivals + timing.sweeps > 0);
+        }
+    }
+
+    async fn report(&mut self, now: Timestamp) {
+        if !self.demand.is_watched(now) {
+            return;
+        }
+        let memory = procfs::process::Process::myself().and_then(|process| process.statm());
+        let bytes = memory.map_or(0, |memory| memory.resident * procfs::page_size());
+        self.process.memory_mb = (bytes >> 20) as u32;
+        if let Some(part) = &self.parts.gateway {
+            let mut vitals = self.gateway.vitals.clone();
+            vitals.lacks_postgres = part.mastodon.as_ref().is_some_and(|it| it.lacks_database());
+            self.gateway.vitals.timings.clear();
+            vitals.process = self.process.clone();
+            vitals.apps = part
+                .apps
+                .borrow()
+                .iter()
+                .take(APPS_MAX)
+                .map(|app| app.id.clone())
+                .collect();
+            self.admin
+                .relay
+                .send(Address::Vitals, &Report::Gateway(part.name.clone(), vitals));
+        }
+        if let Some(part) = &self.parts.node {
+            self.node.measure_shards(now, &part.metrics.publications());
+            let vitals = &mut self.node.vitals;
+            vitals.lacks_redis = part.feed.as_ref().is_some_and(|it| !it.is_connected());
+            (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();
+            vitals.process = self.process.clone();
+            let busiest = self.admin.inspector.ask(Question::Busiest {
+                node: part.name.clone(),
+            });
+            if let Ok(Answer::Busiest(busiest)) = timeout(PATIENCE, busiest).await {
+                vitals.busy = busiest.channels.into_iter().take(BUSY_MAX).collect();
+            }
+            self.admin.relay.send(
+                Address::Vitals,
+                &Report::Node(part.name.clone(), vitals.clone()),
+            );
+        }
+    }
+
+    fn tell_follower(&self, mail: Mail) {
+        if let Some(part) = &self.parts.gateway {
+            // The bus may lose it as well.
+            let _ = part.follower.try_send(mail);
+        }
+    }
+
+    fn obey(&self, order: Order) {
+        let Order::Do { id, gateway, task } = order else {
+            let me = self.parts.node.as_ref().map(|part| &part.name);
+            return journal::receive(&self.admin, me, order);
+        };
+        let Some(part) = self
+            .parts
+            .gateway
+            .as_ref()
+            .filter(|part| part.name == gateway)
+        else {
+            return;
+        };
+        let (admin, inspector) = (self.admin.clone(), part.inspector.clone());
+        // Publishing can take seconds, in which vitals must go on.
+        tokio::spawn(async move {
+            let error = match (task, &admin.leave) {
+                (Task::Drain, Some(leave)) => {
+                    // The channel is full or closed if the gateway is already stopping.
+                    let _ = leave.try_send(());
+                    None
+                }
+                (Task::Drain, None) => Some("a single server cannot be drained".into()),
+                (Task::Disconnect(user), _) => {
+                    let failed = inspector.disconnect(user).await.err();
+                    failed.map(|code| {
+                        format!(
+                            "connections of the user may still be open ({}); try again",
+                            code.as_str()
+                        )
+                    })
+                }
+            };
+            admin
+                .relay
+                .send(Address::Vitals, &Report::Done { id, error });
+        });
+    }
+}
+
+fn durations(histogram: &Histogram) -> Durations {
+    let metric = histogram.metric();
+    let histogram = metric.get_histogram();
+    let buckets = histogram.get_bucket().iter();
+    Durations {
+        buckets: buckets
+            .map(|bucket| (bucket.upper_bound(), bucket.cumulative_count()))
+            .collect(),
+        count: histogram.get_sample_count(),
+        seconds: histogram.get_sample_sum(),
+    }
+}

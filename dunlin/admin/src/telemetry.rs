@@ -1,0 +1,337 @@
+//! Logs, the metrics of the process, and the exporter that combines all metrics.
+
+mod aliases;
+mod lag;
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Instant;
+
+use admin_core::escape::{self, one_line};
+use dunlin_config::environment;
+use dunlin_config::metric_names::Names;
+use dunlin_config::values::LogFormat;
+use prometheus::core::Collector;
+use prometheus::process_collector::ProcessCollector;
+use prometheus::proto::MetricFamily;
+use prometheus::{
+    Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    Registry, TextEncoder,
+};
+use proto_bus::{BusHandle, Stats};
+use tracing::field::Field;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt;
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
+
+/// The log filter without `RUST_LOG`. Dunlin logs the problems of these libraries
+/// itself.
+const DEFAULT_FILTER: &str = "async_nats=off,openraft=off,quinn=error,quinn_proto=error,sqlx=error";
+
+/// Starts logging to stderr; stdout is for output. `RUST_LOG` sets the filter.
+///
+/// Two libraries are silent by default. The NATS client logs every attempt to
+/// connect, while the bus reports the loss of the connection once. The Raft library
+/// logs an error for every node that has not started yet.
+pub fn init(format: LogFormat, level: &str) {
+    let default = || EnvFilter::new(format!("{level},{DEFAULT_FILTER}"));
+    let (filter, problem) = match environment::log_filter().map(EnvFilter::try_new) {
+        Some(Ok(filter)) => (filter, None),
+        Some(Err(problem)) => (default(), Some(problem)),
+        None => (default(), None),
+    };
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(io::stderr)
+        .with_ansi(io::stderr().is_terminal());
+    // A second call, as in tests, has no effect.
+    let _ = match format {
+        LogFormat::Text => {
+            let fields = debug_fn(field).delimited(" ");
+            builder.fmt_fields(fields).with_target(false).try_init()
+        }
+        LogFormat::Json => builder.json().with_writer(JsonLines::default).try_init(),
+    };
+    if let Some(problem) = problem {
+        tracing::warn!("RUST_LOG is ignored: {problem}");
+    }
+}
+
+/// Writes a field of a text log line. Names and messages come from clients and other
+/// servers, so line ends and control characters are escaped.
+fn field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
+    let value = one_line(&format!("{value:?}"));
+    match field.name() {
+        "message" => write!(writer, "{value}"),
+        name if writer.has_ansi_escapes() => {
+            write!(writer, "\u{1b}[3m{name}\u{1b}[0m\u{1b}[2m=\u{1b}[0m{value}")
+        }
+        name => write!(writer, "{name}={value}"),
+    }
+}
+
+/// Writes JSON log lines to stderr, with control characters escaped.
+#[derive(Default)]
+struct JsonLines;
+
+impl Write for JsonLines {
+    /// Receives whole lines.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let safe = escape::json(String::from_utf8_lossy(line));
+        io::stderr().write_all(safe.as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Exports all metric registries of a process on one page.
+pub struct Exporter {
+    registries: Vec<Registry>,
+    /// Other servers whose names are served, and the port of the clients.
+    pub(crate) aliases: OnceLock<(Vec<Names>, String)>,
+    bus: BusHandle,
+    bus_subscriptions: IntGauge,
+    bus_connected: IntGauge,
+    bus_refused: IntGauge,
+    bus_dropped: IntCounter,
+    bus_unsent: IntCounter,
+    bus_reconnects: IntCounter,
+    ready: IntGauge,
+    scrape_duration: Histogram,
+    /// The bus counters at the last scrape. The lock serialises scrapes.
+    known: Mutex<Stats>,
+    lag: Mutex<lag::Percentiles>,
+}
+
+/// A registry whose metrics have a `role` label, for a process with several
+/// components.
+pub fn registry_of(role: &str) -> Result<Registry, prometheus::Error> {
+    Registry::new_custom(None, Some([("role".to_owned(), role.to_owned())].into()))
+}
+
+impl Exporter {
+    /// Adds the metrics of the process to the registries of the components. `workers`: their
+    /// number by role. `commit`: that of this build.
+    pub fn new(
+        mut registries: Vec<Registry>,
+        bus: BusHandle,
+        workers: &[(&str, usize)],
+        commit: &str,
+    ) -> Result<Self, prometheus::Error> {
+        let registry = Registry::new();
+        registry.register(Box::new(ProcessCollector::for_self()))?;
+        let build = IntGaugeVec::new(
+            Opts::new(
+                "dunlin_build_info",
+                "Version of this build in the labels; always 1.",
+            ),
+            &["version", "commit", "protocol"],
+        )?;
+        let wire = proto::codec::WIRE_VERSION.to_string();
+        build
+            .with_label_values(&[env!("CARGO_PKG_VERSION"), commit, &wire])
+            .set(1);
+        registry.register(Box::new(build))?;
+        let ready = IntGauge::new(
+            "dunlin_ready",
+            "Whether `/readyz` reports that this process is ready: 1 or 0.",
+        )?;
+        let number = IntGaugeVec::new(
+            Opts::new("dunlin_workers", "Workers of this process, by role."),
+            &["role"],
+        )?;
+        for (role, workers) in workers {
+            number.with_label_values(&[role]).set(*workers as i64);
+        }
+        let subscriptions = IntGaugeVec::new(
+            Opts::new(
+                "dunlin_bus_subscriptions",
+                "Bus subscriptions of this process.",
+            ),
+            &["bus"],
+        )?;
+        let connected = IntGaugeVec::new(
+            Opts::new(
+                "dunlin_bus_connected",
+                "Whether this process is connected to the bus: 1 or 0.",
+            ),
+            &["bus"],
+        )?;
+        let refused = IntGaugeVec::new(
+            Opts::new(
+                "dunlin_bus_refused_subjects",
+                "Bus subjects for which this process currently has no permission. The log names them.",
+            ),
+            &["bus"],
+        )?;
+        let counter = |name: &str, help: &str| IntCounterVec::new(Opts::new(name, help), &["bus"]);
+        let dropped = counter(
+            "dunlin_bus_dropped_total",
+            "Messages dropped because a bus subscriber in this process was too slow.",
+        )?;
+        let unsent = counter(
+            "dunlin_bus_unsent_total",
+            "Messages that this process could not send because the bus was disconnected or the send queue was full.",
+        )?;
+        let reconnects = counter(
+            "dunlin_bus_reconnects_total",
+            "Reconnects to the bus after a lost connection.",
+        )?;
+        let scrape_duration = Histogram::with_opts(
+            HistogramOpts::new(
+                "dunlin_metrics_scrape_duration_seconds",
+                "Time to create this page.",
+            )
+            .buckets(vec![0.001, 0.005, 0.025, 0.1, 0.5]),
+        )?;
+        for collector in [
+            Box::new(subscriptions.clone()) as Box<dyn Collector>,
+            Box::new(connected.clone()),
+            Box::new(refused.clone()),
+            Box::new(dropped.clone()),
+            Box::new(unsent.clone()),
+            Box::new(reconnects.clone()),
+            Box::new(scrape_duration.clone()),
+            Box::new(ready.clone()),
+            Box::new(number),
+        ] {
+            registry.register(collector)?;
+        }
+        lag::watch(&registry)?;
+        registries.push(registry);
+        Ok(Self {
+            registries,
+            aliases: OnceLock::new(),
+            bus_subscriptions: subscriptions.with_label_values(&[bus.name()]),
+            bus_connected: connected.with_label_values(&[bus.name()]),
+            bus_refused: refused.with_label_values(&[bus.name()]),
+            bus_dropped: dropped.with_label_values(&[bus.name()]),
+            bus_unsent: unsent.with_label_values(&[bus.name()]),
+            bus_reconnects: reconnects.with_label_values(&[bus.name()]),
+            bus,
+            ready,
+            scrape_duration,
+            known: Mutex::default(),
+            lag: Mutex::default(),
+        })
+    }
+
+    /// The body of `/metrics`. `ready`: the present answer of `/readyz`.
+    pub fn text(&self, ready: bool) -> String {
+        let began = Instant::now();
+        self.ready.set(i64::from(ready));
+        let mut families = self.families();
+        if let Some((names, port)) = self.aliases.get() {
+            for names in names {
+                families.extend(aliases::families(*names, &families, port));
+            }
+        }
+        let mut text = Vec::new();
+        // Encoding into memory fails only for families without metrics, which
+        // `families` leaves out.
+        let _ = TextEncoder::new().encode(&families, &mut text);
+        self.scrape_duration.observe(began.elapsed().as_secs_f64());
+        String::from_utf8(text).unwrap_or_default()
+    }
+
+    /// All metric families. Metrics with the same name from several components are
+    /// in one family, with different labels.
+    pub fn families(&self) -> Vec<MetricFamily> {
+        self.observe_bus();
+        let mut families: BTreeMap<String, MetricFamily> = BTreeMap::new();
+        for family in self.registries.iter().flat_map(Registry::gather) {
+            match families.get_mut(family.name()) {
+                Some(known) => known
+                    .mut_metric()
+                    .extend(family.get_metric().iter().cloned()),
+                None => {
+                    families.insert(family.name().to_owned(), family);
+                }
+            }
+        }
+        if let Some(lag) = families.get(lag::NAME) {
+            let mut percentiles = self.lag.lock().unwrap_or_else(PoisonError::into_inner);
+            let percentiles = percentiles.families(lag);
+            let named = percentiles.into_iter().map(|it| (it.name().to_owned(), it));
+            families.extend(named);
+        }
+        families
+            .into_values()
+            .filter(|family| !family.get_metric().is_empty())
+            .collect()
+    }
+
+    fn observe_bus(&self) {
+        let stats = self.bus.stats();
+        self.bus_subscriptions.set(stats.subscriptions as i64);
+        self.bus_connected.set(i64::from(stats.connected));
+        self.bus_refused.set(stats.refused as i64);
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        for (counter, now, before) in [
+            (&self.bus_dropped, stats.dropped, known.dropped),
+            (&self.bus_unsent, stats.unsent, known.unsent),
+            (&self.bus_reconnects, stats.reconnects, known.reconnects),
+        ] {
+            counter.inc_by(now.saturating_sub(before));
+        }
+        *known = stats;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use tracing_subscriber::fmt::MakeWriter;
+
+    use super::*;
+
+    #[derive(Clone, Default)]
+    struct Log(Arc<Mutex<Vec<u8>>>);
+
+    impl Write for Log {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().unwrap().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    impl<'a> MakeWriter<'a> for Log {
+        type Writer = Self;
+
+        fn make_writer(&'a self) -> Self {
+            self.clone()
+        }
+    }
+
+    #[test]
+    fn text_of_clients_stays_in_its_log_line() {
+        let log = Log::default();
+        let subscriber = tracing_subscriber::fmt()
+            .fmt_fields(debug_fn(field).delimited(" "))
+            .with_writer(log.clone())
+            .with_ansi(false)
+            .without_time()
+            .with_target(false)
+            .finish();
+        let name = "a\n INFO forged\u{9b}2J\u{1b}[31m";
+        tracing::subscriber::with_default(subscriber, || {
+            tracing::info!(channel = %name, event = name, count = 7, "refused {name}");
+        });
+        let written = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+        assert_eq!(
+            written,
+            " INFO refused a\\n INFO forged\\u{9b}2J\\u{1b}[31m \
+             channel=a\\n INFO forged\\u{9b}2J\\u{1b}[31m \
+             event=\"a\\n INFO forged\\u{9b}2J\\u{1b}[31m\" count=7\n"
+        );
+    }
+}

@@ -1,0 +1,306 @@
+//! The apps of a running gateway, from all their sources. An app is left out if an earlier
+//! source has its id or its key: first the configuration, then the database, then the cluster.
+#![expect(missing_debug_implementations, reason = "handles of tasks")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "shell: follows the sources of apps"
+)]
+
+pub mod announcer;
+mod database;
+pub mod relay;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use apps_core::quota::Quota;
+use apps_core::{FromGateway, Mirror, Page};
+use config_core::import::Verdict;
+use dunlin_config::Clients;
+use dunlin_config::app::AppConfig;
+use dunlin_config::reload::{Source, WithApps};
+use proto::app::Apps;
+use proto::app::changes::Changes;
+use proto::id::{AppId, GatewayId};
+use proto::subject::Address;
+use proto::time::Timestamp;
+use serde::Serialize;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::relay::Relay;
+
+/// How often a gateway shares its connections, and repeats requests while it does not serve.
+const OFTEN: Duration = Duration::from_millis(100);
+/// How often a serving gateway repeats requests.
+const SELDOM: Duration = Duration::from_secs(2);
+/// Most declarations that are sent at a time.
+const DECLARATIONS_MAX: usize = 16;
+
+/// An app with its source, for operators.
+#[derive(Debug, Clone, Serialize)]
+pub struct Listed {
+    #[serde(flatten)]
+    pub app: AppConfig,
+    pub source: &'static str,
+    /// The source whose app has the same id or key, and is served instead.
+    pub(crate) overridden_by: Option<&'static str>,
+}
+
+/// What a [`Follower`] learns.
+pub enum Mail {
+    Configured(Vec<AppConfig>),
+    Database(Vec<AppConfig>),
+    Page(Page),
+    Connections(GatewayId, BTreeMap<AppId, u32>),
+}
+
+/// Combines the sources.
+pub struct Follower {
+    pub mailbox: mpsc::Sender<Mail>,
+    pub apps: watch::Sender<Arc<Apps>>,
+    pub listed: watch::Sender<Vec<Listed>>,
+    mail: mpsc::Receiver<Mail>,
+    configured: Vec<AppConfig>,
+    /// `None` until the database has answered.
+    database: Option<Vec<AppConfig>>,
+    stored: Vec<AppConfig>,
+    alias: Option<AppId>,
+    mirror: Mirror,
+    /// The apps whose connections count for the cluster.
+    counted: Vec<AppId>,
+    /// The warnings that have been logged and still apply.
+    warned: BTreeSet<String>,
+    needs_apps: bool,
+}
+
+/// The gateway of a follower.
+pub struct Served {
+    pub name: GatewayId,
+    pub door: gateway::Door,
+    pub ready: watch::Receiver<bool>,
+    pub metrics: Arc<gateway::Metrics>,
+}
+
+impl Follower {
+    /// Begins with the apps of the configuration. `alias` is a second id for the first one.
+    pub fn new(clients: &Clients, alias: Option<AppId>) -> Self {
+        if clients.are_apps_replaced {
+            tracing::warn!(
+                "--app or DUNLIN_APPS replaces all [[apps]] of the configuration file, so their settings are ignored; use only one of the two"
+            );
+        }
+        for (name, (verdict, why)) in &clients.foreign {
+            match verdict {
+                Verdict::Taken | Verdict::NotNeeded => {
+                    tracing::info!(%name, "variable {}: {why}", verdict.as_str())
+                }
+                _ => tracing::warn!(%name, "variable {}: {why}", verdict.as_str()),
+            }
+        }
+        let (mailbox, mail) = mpsc::channel(1_024);
+        if let Some(url) = clients.apps_database.clone() {
+            tokio::spawn(database::follow(
+                url,
+                clients.apps_table.clone(),
+                mailbox.clone(),
+            ));
+        }
+        let mut follower = Self {
+            mailbox,
+            apps: watch::Sender::default(),
+            listed: watch::Sender::default(),
+            mail,
+            configured: clients.apps.clone(),
+            database: clients.apps_database.is_none().then(Vec::new),
+            stored: Vec::new(),
+            alias,
+            mirror: Mirror::default(),
+            counted: Vec::new(),
+            warned: BTreeSet::new(),
+            needs_apps: !clients.mastodon,
+        };
+        let first = follower.combine();
+        follower.apps.send_replace(Arc::new(first));
+        follower
+    }
+
+    /// Follows the configuration file and the other sources until the process ends.
+    pub fn start<C: WithApps>(self, source: Source<C>, relay: Relay, served: Served) {
+        tokio::spawn(follow_file(
+            source,
+            self.mailbox.clone(),
+            Arc::clone(&served.metrics),
+        ));
+        tokio::spawn(self.run(relay, served));
+    }
+
+    async fn run(mut self, relay: Relay, served: Served) {
+        let send = |message: FromGateway| {
+            relay
+                .is_connected()
+                .then(|| relay.send(Address::Watch, &[message]))
+        };
+        let mut quota = Quota::default();
+        let (mut ask_at, mut share_at) = (Instant::now(), Instant::now());
+        loop {
+            let asks = self.mirror.is_behind() || self.mirror.declarations().next().is_some();
+            tokio::select! {
+                Some(mail) = self.mail.recv() => match mail {
+                    Mail::Connections(from, _) if from == served.name => {}
+                    Mail::Connections(from, counts) => quota.receive(Timestamp::now(), from, counts),
+                    mail => if self.take(mail) {
+                        self.publish(&served);
+                        served.door.share(quota.elsewhere(Timestamp::now(), &self.counted));
+                        ask_at = Instant::now();
+                    } else if !asks {
+                        // The other pages are probably on their way.
+                        ask_at = Instant::now() + OFTEN;
+                    }
+                },
+                () = sleep_until(ask_at), if asks => {
+                    ask_at = Instant::now() + if *served.ready.borrow() { SELDOM } else { OFTEN };
+                    let wanted = self.mirror.is_behind().then_some(FromGateway::Wanted);
+                    for message in wanted.into_iter().chain(self.mirror.declarations().take(DECLARATIONS_MAX)) {
+                        send(message);
+                    }
+                }
+                () = sleep_until(share_at), if !self.counted.is_empty() => {
+                    share_at = Instant::now() + OFTEN;
+                    let mut here = served.door.share(quota.elsewhere(Timestamp::now(), &self.counted));
+                    // The clients of a stopping gateway need room at the others.
+                    here.retain(|_, _| *served.ready.borrow());
+                    if quota.is_due(Timestamp::now(), &here) {
+                        send(FromGateway::Connections(served.name.clone(), here));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns whether a source has changed.
+    fn take(&mut self, mail: Mail) -> bool {
+        match mail {
+            Mail::Configured(apps) => self.configured = apps,
+            Mail::Database(apps) => self.database = Some(apps),
+            Mail::Connections(..) => return false,
+            Mail::Page(page) => {
+                if !self.mirror.receive(page) {
+                    return false;
+                }
+                let apps = self
+                    .mirror
+                    .catalog()
+                    .into_iter()
+                    .flat_map(AppConfig::stored);
+                let apps = apps.filter_map(|(id, app)| {
+                    let app = app.inspect_err(|why| tracing::error!(app = %id, %why, "this gateway cannot use the stored settings of an app; upgrade it"));
+                    app.ok().or_else(|| self.stored.iter().find(|known| known.id == *id).cloned())
+                });
+                self.stored = apps.collect();
+            }
+        }
+        true
+    }
+
+    fn publish(&mut self, served: &Served) {
+        let (new, old) = (self.combine(), Arc::clone(&self.apps.borrow()));
+        let changes = Changes::between(&old, &new);
+        if changes != Changes::default() {
+            tracing::info!("changes of apps: {changes}");
+        }
+        if *old != new {
+            served.metrics.add_apps(&new);
+            self.apps.send_replace(Arc::new(new));
+        }
+    }
+
+    fn combine(&mut self) -> Apps {
+        let database = self.database.as_deref().unwrap_or_default();
+        let listed = list([
+            ("configuration", &self.configured),
+            ("database", database),
+            (CLUSTER, &self.stored),
+        ]);
+        let served = || listed.iter().filter(|it| it.overridden_by.is_none());
+        if self.database.is_some() {
+            let own = |it: &Listed| {
+                (
+                    it.app.id.clone(),
+                    it.app.webhooks().filter(|_| it.source != CLUSTER),
+                )
+            };
+            self.mirror.want(served().map(own).collect());
+        }
+        self.counted = served()
+            .filter(|it| it.app.counts_for_cluster())
+            .map(|it| it.app.id.clone())
+            .collect();
+        let catalog = self.mirror.catalog();
+        let mut apps = Apps::new(served().map(|it| {
+            let mut app = it.app.app();
+            // Until then there may be an owner that would publish the report.
+            app.reports_cache_misses &= catalog.is_some_and(|it| it.version > 0);
+            app
+        }));
+        apps.is_partial = catalog.is_none()
+            || self.database.is_none()
+            || self.mirror.declarations().next().is_some();
+        let overridden = |it: &Listed| {
+            Some(format!(
+                "app {} of the {} is not served: the {} has an app with the same id or key, and wins",
+                it.app.id, it.source, it.overridden_by?
+            ))
+        };
+        let none = "there are no apps yet: run `dunlin apps add` or `dunlin import`, set --app ID:KEY:SECRET, or add [[apps]] to the configuration file";
+        let warnings = listed
+            .iter()
+            .filter_map(overridden)
+            .chain((self.needs_apps && listed.is_empty() && !apps.is_partial).then(|| none.into()));
+        let before = std::mem::replace(&mut self.warned, warnings.collect());
+        self.warned
+            .difference(&before)
+            .for_each(|warning| tracing::warn!("{warning}"));
+        self.listed.send_replace(listed);
+        self.alias.iter().cloned().fold(apps, Apps::with_alias)
+    }
+}
+
+/// Sends the apps of the configuration file whenever it changes.
+async fn follow_file<C: WithApps>(
+    mut source: Source<C>,
+    mailbox: mpsc::Sender<Mail>,
+    metrics: Arc<gateway::Metrics>,
+) {
+    loop {
+        let apps = source.changed().await;
+        metrics.count_config_reload(apps.is_some());
+        if let Some(apps) = apps {
+            let _ = mailbox.send(Mail::Configured(apps)).await;
+        }
+    }
+}
+
+/// The source of the apps that `dunlin apps` stores.
+pub const CLUSTER: &str = "cluster";
+
+/// The apps of these sources, of which the first has precedence.
+pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<Listed> {
+    let (mut ids, mut keys, mut listed) = (HashMap::new(), HashMap::new(), Vec::new());
+    for (source, apps) in sources {
+        for app in apps {
+            let overridden_by = ids.get(&app.id).or(keys.get(&app.key)).copied();
+            if overridden_by.is_none() {
+                ids.insert(&app.id, source);
+                keys.insert(&app.key, source);
+            }
+            listed.push(Listed {
+                app: app.clone(),
+                source,
+                overridden_by,
+            });
+        }
+    }
+    listed
+}

@@ -1,0 +1,384 @@
+//! The configuration of an app.
+
+use std::time::Duration;
+
+use proto::app::AppLimits;
+use proto::app::Rate;
+use proto::app::origin::Allowed;
+use proto::app::{
+    App, Bounds, CLIENT_EVENTS_PER_S_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_LIMIT, Secret,
+};
+use proto::catalog::Catalog;
+use proto::id::AppId;
+use proto::presence::USERS_MAX;
+use proto::webhook::{Hidden, Kind, Webhooks};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::Value;
+
+use super::app_argument::AppText;
+use super::webhook::WebhookConfig;
+use super::written;
+use crate::exit::{Exit, Failure};
+
+/// An app is a tenant with its own key, secret and channels.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AppConfig {
+    /// Id in the paths of the HTTP API. Some backend libraries accept only digits.
+    #[serde(deserialize_with = "written::text")]
+    #[schemars(with = "String")]
+    pub id: AppId,
+    /// Public key that clients connect with, as a part of the URL.
+    #[serde(deserialize_with = "written::text")]
+    pub key: String,
+    /// Secret for signing subscriptions and API requests. Only backends and the server may know it.
+    #[serde(deserialize_with = "written::secret", serialize_with = "mask")]
+    #[schemars(with = "String")]
+    pub secret: Secret,
+    /// A second secret that is valid while backends change to `secret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    previous_secret: Option<Masked>,
+    /// Whether the app accepts connections and requests. Clients of a disabled app receive an error.
+    #[serde(deserialize_with = "written::boolean", default = "yes")]
+    pub enabled: bool,
+    /// Origins of the pages that may connect, such as `https://example.com`, or `*` for all. `https://*.example.com` matches subdomains, `http://localhost:*` any port, `example.com` any scheme and port, `null` pages without an origin, and `file://` pages of Cordova.
+    #[serde(
+        deserialize_with = "written::list",
+        serialize_with = "as_text",
+        default = "any_origin"
+    )]
+    #[schemars(with = "Vec<String>")]
+    pub(crate) allowed_origins: Vec<Allowed>,
+    /// Maximum connections in `connections_scope`; 0 means no limit. Further connections are refused with code 4004 or status 503.
+    #[serde(deserialize_with = "written::count", default)]
+    pub connections_max: u32,
+    /// Where `connections_max` counts: at each `gateway`, or in the whole `cluster`, which is the default for apps of `dunlin apps` and of a database.
+    #[serde(deserialize_with = "written::word", default)]
+    connections_scope: ConnectionsScope,
+    /// Maximum new connections per second at each gateway, with a burst of twice as many. 0 means no limit, which lets all clients reconnect together after an outage. Further connections are refused with status 429.
+    #[serde(deserialize_with = "written::count", default)]
+    pub(crate) connects_per_s: u32,
+    /// Maximum requests to the HTTP API per second at each gateway, with a burst of twice as many. 0 means no limit, which is the default because only backends with the app's secret can send requests. Further requests are refused with status 429.
+    #[serde(deserialize_with = "written::count", default)]
+    pub(crate) api_requests_per_s: u32,
+    /// Maximum publications of backends per second at each gateway, with a burst of twice as many. An event counts once for each of its channels. 0 means no limit. Further publications are refused with status 429.
+    #[serde(deserialize_with = "written::count", default)]
+    pub(crate) publishes_per_s: u32,
+    /// Maximum bytes of data in an event, 1 to 409600.
+    #[serde(deserialize_with = "written::bytes", default = "payload_default")]
+    pub(crate) payload_bytes_max: usize,
+    /// Maximum bytes of a channel name, 1 to 200.
+    #[serde(deserialize_with = "written::bytes", default = "channel_bytes_default")]
+    pub(crate) channel_bytes_max: usize,
+    /// Maximum bytes of an event name, 1 to 200.
+    #[serde(deserialize_with = "written::bytes", default = "event_bytes_default")]
+    pub(crate) event_bytes_max: usize,
+    /// Maximum channels of an event, 1 to 100.
+    #[serde(
+        deserialize_with = "written::count",
+        default = "event_channels_default"
+    )]
+    pub(crate) event_channels_max: usize,
+    /// Maximum events in a batch, 1 to 10.
+    #[serde(deserialize_with = "written::count", default = "batch_events_default")]
+    pub(crate) batch_events_max: usize,
+    /// Maximum users in a presence channel, 1 to 10000. Larger channels need a namespace with `presence = "count"`.
+    #[serde(deserialize_with = "written::count", default = "users_default")]
+    pub(crate) users_max: u32,
+    /// Maximum bytes of a user's `user_info`, 0 to 2048.
+    #[serde(deserialize_with = "written::bytes", default = "user_info_default")]
+    pub(crate) user_info_bytes_max: usize,
+    /// Whether clients may send client events (`client-…`) in private and presence channels that they are subscribed to, except encrypted channels. `dunlin dev` enables them for apps that are not in the file.
+    #[serde(deserialize_with = "written::boolean", default)]
+    pub client_events: bool,
+    /// Whether to count subscribers. Clients then receive `pusher:subscription_count` events, and backends can request the count with `info`.
+    #[serde(deserialize_with = "written::boolean", default)]
+    pub(crate) subscription_count: bool,
+    /// Maximum client events per second of each client, with a burst of twice as many. 0 means no limit. Further events are refused with error 4301.
+    #[serde(deserialize_with = "written::count", default = "client_events_default")]
+    pub(crate) client_events_per_s: u32,
+    /// Seconds in which a client must sign in or subscribe to a channel that needs a signature. 0 means that this is not required. Other clients are disconnected with code 4009.
+    #[serde(deserialize_with = "written::seconds", default)]
+    pub(crate) user_authentication_timeout_s: u32,
+    /// The endpoints that receive webhooks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    webhooks: Vec<WebhookConfig>,
+}
+
+/// A secret that is printed as `***`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Masked(
+    #[serde(deserialize_with = "written::secret", serialize_with = "mask")] pub(super) Secret,
+);
+
+/// Where the connections of an app are counted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum ConnectionsScope {
+    #[default]
+    Gateway,
+    Cluster,
+}
+
+impl AppConfig {
+    pub(super) fn new(id: &str, key: &str, secret: Secret) -> Result<Self, Failure> {
+        Ok(Self {
+            id: id
+                .parse()
+                .map_err(|error| Exit::Usage.because(format!("--app: {error}")))?,
+            key: key.into(),
+            secret,
+            enabled: true,
+            previous_secret: None,
+            connections_scope: ConnectionsScope::default(),
+            webhooks: Vec::new(),
+            allowed_origins: any_origin(),
+            connections_max: 0,
+            connects_per_s: 0,
+            api_requests_per_s: 0,
+            publishes_per_s: 0,
+            payload_bytes_max: PAYLOAD_BYTES_DEFAULT,
+            channel_bytes_max: channel_bytes_default(),
+            event_bytes_max: event_bytes_default(),
+            event_channels_max: event_channels_default(),
+            batch_events_max: batch_events_default(),
+            users_max: users_default(),
+            user_info_bytes_max: user_info_default(),
+            client_events: false,
+            subscription_count: false,
+            client_events_per_s: CLIENT_EVENTS_PER_S_DEFAULT,
+            user_authentication_timeout_s: 0,
+        })
+    }
+
+    /// Reads the apps of a flag or variable.
+    pub(crate) fn from_text(text: &AppText) -> Result<Vec<Self>, Failure> {
+        let apps = text.parse_all()?.into_iter();
+        apps.map(|app| Self::new(&app.id, &app.key, app.secret))
+            .collect()
+    }
+
+    /// Reads and checks an app of the cluster or of a database.
+    pub fn from_json(mut settings: Value) -> Result<Self, String> {
+        if let Some(settings) = settings.as_object_mut() {
+            settings
+                .entry("connections_scope")
+                .or_insert("cluster".into());
+        }
+        let app: Self =
+            serde_path_to_error::deserialize(settings).map_err(|error| error.to_string())?;
+        app.check().map_err(|(_, message)| message)?;
+        Ok(app)
+    }
+
+    /// The apps that a cluster stores.
+    pub fn stored(catalog: &Catalog) -> impl Iterator<Item = (&AppId, Result<Self, String>)> {
+        let read = |text: &Hidden| {
+            Self::from_json(serde_json::from_str(text.0.expose()).unwrap_or_default())
+        };
+        catalog
+            .entries
+            .iter()
+            .filter_map(move |(id, entry)| Some((id, read(entry.settings.as_ref()?))))
+    }
+
+    /// The error has a text on the invalid line of a file, and the message.
+    pub(super) fn check(&self) -> Result<(), (String, String)> {
+        for (name, value) in [("key", self.key.as_str()), ("secret", self.secret.expose())] {
+            if value.is_empty() {
+                return Err((format!("{name} ="), format!("{name}: must not be empty")));
+            }
+        }
+        if let Some(odd) = self.key.chars().find(|c| !is_allowed_in_url(*c)) {
+            let message = format!(
+                "key: {odd:?} is not allowed, because clients connect to /app/KEY; use letters, digits and - . _ ~"
+            );
+            return Err((self.key.clone(), message));
+        }
+        if let Some((name, least, most)) = self.out_of_bounds() {
+            return Err((name.into(), format!("{name}: expected {least} to {most}")));
+        }
+        self.webhooks
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, webhook)| {
+                webhook
+                    .check()
+                    .map_err(|(key, why)| (key.into(), format!("webhooks[{at}].{key}: {why}")))
+            })
+    }
+
+    /// What nodes need for the webhooks of this app, if it has any.
+    pub fn webhooks(&self) -> Option<Webhooks> {
+        let mut endpoints = Vec::new();
+        for webhook in &self.webhooks {
+            endpoints.push(webhook.endpoint(&endpoints));
+        }
+        let secrets = self
+            .previous_secret()
+            .into_iter()
+            .chain([Hidden(self.secret.clone())])
+            .collect();
+        (!endpoints.is_empty()).then(|| Webhooks {
+            key: self.key.as_str().into(),
+            secrets,
+            endpoints,
+        })
+    }
+
+    /// Whether gateways have to share their numbers of connections.
+    pub fn counts_for_cluster(&self) -> bool {
+        self.connections_max > 0 && self.connections_scope == ConnectionsScope::Cluster
+    }
+
+    /// An empty value counts as not set: everybody could sign with it.
+    fn previous_secret(&self) -> Option<Hidden> {
+        self.previous_secret
+            .clone()
+            .filter(|it| !it.0.expose().is_empty())
+            .map(|it| Hidden(it.0))
+    }
+
+    /// The first key whose value is outside its range, with the minimum and maximum.
+    fn out_of_bounds(&self) -> Option<(&'static str, usize, usize)> {
+        let most = Bounds::default();
+        [
+            (
+                "payload_bytes_max",
+                self.payload_bytes_max,
+                1,
+                PAYLOAD_BYTES_LIMIT,
+            ),
+            (
+                "channel_bytes_max",
+                self.channel_bytes_max,
+                1,
+                most.channel_bytes_max,
+            ),
+            (
+                "event_bytes_max",
+                self.event_bytes_max,
+                1,
+                most.event_bytes_max,
+            ),
+            (
+                "event_channels_max",
+                self.event_channels_max,
+                1,
+                most.event_channels_max,
+            ),
+            (
+                "batch_events_max",
+                self.batch_events_max,
+                1,
+                most.batch_events_max,
+            ),
+            ("users_max", self.users_max as usize, 1, USERS_MAX),
+            (
+                "user_info_bytes_max",
+                self.user_info_bytes_max,
+                0,
+                most.user_info_bytes_max,
+            ),
+        ]
+        .into_iter()
+        .find(|(_, value, least, most)| !(least..=most).contains(&value))
+        .map(|(name, _, least, most)| (name, least, most))
+    }
+
+    pub fn app(&self) -> App {
+        let mut app = App::new(self.id.clone(), &self.key, self.secret.expose());
+        app.enabled = self.enabled;
+        app.previous_secret = self.previous_secret();
+        app.reports_cache_misses = self
+            .webhooks
+            .iter()
+            .any(|it| it.events.contains(&Kind::CacheMiss));
+        app.allowed_origins.clone_from(&self.allowed_origins);
+        // 0 means no limit.
+        let rate = |per_s: u32| {
+            (per_s > 0).then(|| Rate {
+                burst: per_s.saturating_mul(2),
+                per_s,
+            })
+        };
+        app.limits = AppLimits {
+            connections_max: (self.connections_max > 0).then_some(self.connections_max),
+            connects: rate(self.connects_per_s),
+            requests: rate(self.api_requests_per_s),
+            publishes: rate(self.publishes_per_s),
+        };
+        app.payload_bytes_max = self.payload_bytes_max;
+        app.bounds = Bounds {
+            channel_bytes_max: self.channel_bytes_max,
+            event_bytes_max: self.event_bytes_max,
+            event_channels_max: self.event_channels_max,
+            batch_events_max: self.batch_events_max,
+            users_max: (self.users_max < users_default()).then_some(self.users_max),
+            user_info_bytes_max: self.user_info_bytes_max,
+        };
+        app.client_events = self.client_events;
+        app.subscription_count = self.subscription_count;
+        app.client_event_rate = rate(self.client_events_per_s);
+        let patience = u64::from(self.user_authentication_timeout_s);
+        app.authentication_timeout = (patience > 0).then(|| Duration::from_secs(patience));
+        app
+    }
+}
+
+fn as_text<S: Serializer>(origins: &[Allowed], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(origins.iter().map(ToString::to_string))
+}
+
+fn mask<S: Serializer>(_: &Secret, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str("***")
+}
+
+fn yes() -> bool {
+    true
+}
+
+fn any_origin() -> Vec<Allowed> {
+    vec![Allowed::Any]
+}
+
+fn payload_default() -> usize {
+    PAYLOAD_BYTES_DEFAULT
+}
+
+fn client_events_default() -> u32 {
+    CLIENT_EVENTS_PER_S_DEFAULT
+}
+
+fn channel_bytes_default() -> usize {
+    Bounds::default().channel_bytes_max
+}
+
+fn event_bytes_default() -> usize {
+    Bounds::default().event_bytes_max
+}
+
+fn event_channels_default() -> usize {
+    Bounds::default().event_channels_max
+}
+
+fn batch_events_default() -> usize {
+    Bounds::default().batch_events_max
+}
+
+fn users_default() -> u32 {
+    USERS_MAX as u32
+}
+
+fn user_info_default() -> usize {
+    Bounds::default().user_info_bytes_max
+}
+
+/// Whether a key can have this character in the path `/app/KEY`. Browsers encode spaces and
+/// letters such as ä, and the gateway decodes them.
+fn is_allowed_in_url(c: char) -> bool {
+    !c.is_control() && !"/\\?#%".contains(c)
+}

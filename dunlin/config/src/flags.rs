@@ -1,0 +1,95 @@
+//! The flags and variables of a server command. They overrule the file.
+
+use std::marker::PhantomData;
+use std::path::PathBuf;
+
+use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
+
+use super::app::AppConfig;
+use super::file::File;
+use super::keys::ServerKeys;
+use crate::exit::{Exit, Failure};
+
+/// A group of keys, read from flags.
+pub trait Group {
+    fn add_flags(&self, command: Command) -> Command;
+
+    /// Replaces the values for which there is a flag or a variable.
+    fn overrule(&mut self, flags: &ArgMatches) -> Result<(), Error>;
+}
+
+impl<K: Args> Group for K {
+    fn add_flags(&self, command: Command) -> Command {
+        K::augment_args(command)
+    }
+
+    fn overrule(&mut self, flags: &ArgMatches) -> Result<(), Error> {
+        self.update_from_arg_matches(flags)
+    }
+}
+
+/// The configuration of a server command.
+pub trait Config {
+    /// The groups of keys that the command has as flags, in the order of its help.
+    fn groups(file: &mut File) -> Vec<&mut dyn Group>;
+}
+
+/// The flags of the command with the configuration `C`.
+#[derive(Debug, Clone)]
+pub struct Flags<C> {
+    matches: ArgMatches,
+    config: PhantomData<C>,
+}
+
+impl<C: Config> Flags<C> {
+    /// The file that `--config` names.
+    pub(super) fn file(&self) -> Result<Option<PathBuf>, Failure> {
+        let server = ServerKeys::from_arg_matches(&self.matches);
+        Ok(server.map_err(|error| Exit::Usage.with(error))?.config)
+    }
+
+    /// Reads the file, and replaces its values by flags and variables.
+    pub(super) fn over_file(&self) -> Result<File, Failure> {
+        let mut file = File::read(self.file()?.as_deref())?;
+        for group in C::groups(&mut file) {
+            let overruled = group.overrule(&self.matches);
+            overruled.map_err(|error| Exit::Usage.with(error))?;
+        }
+        if let Some(Err(error)) = &file.bus.bus {
+            return Err(Exit::Usage.because(format!("--bus: {error}")));
+        }
+        if !file.clients.app.is_empty() {
+            file.are_apps_replaced = !file.sections.apps.is_empty();
+            let apps = file.clients.app.iter().map(AppConfig::from_text);
+            file.sections.apps = apps.collect::<Result<Vec<_>, _>>()?.concat();
+        }
+        Ok(file)
+    }
+}
+
+impl<C> FromArgMatches for Flags<C> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        Ok(Self {
+            matches: matches.clone(),
+            config: PhantomData,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        self.matches = matches.clone();
+        Ok(())
+    }
+}
+
+impl<C: Config> Args for Flags<C> {
+    fn augment_args(command: Command) -> Command {
+        let mut file = File::default();
+        let groups = C::groups(&mut file);
+        let add = |command, group: &&mut dyn Group| group.add_flags(command);
+        groups.iter().fold(command, add)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}

@@ -1,0 +1,325 @@
+//! The top-level keys of the configuration, each declared once: clap reads it as a
+//! flag and as a variable, and serde reads it from the file.
+//!
+//! The first paragraph of a description is what `-h` prints. A default in brackets
+//! is for the command line; the reference page has a column for it.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::id::NodeId;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::app_argument::AppText;
+use super::values::{self, List, LogFormat};
+use super::{BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, written};
+use crate::metric_names::Names;
+
+/// Keys of all servers.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct ServerKeys {
+    /// Configuration file (TOML); see docs/reference/config.md.
+    #[arg(long, env = "DUNLIN_CONFIG", value_name = "FILE", value_parser = values::path())]
+    #[serde(skip)]
+    pub config: Option<PathBuf>,
+    /// Address for health checks, metrics and administration [default: 127.0.0.1:9601; of a node 127.0.0.1:9611].
+    ///
+    /// A port alone means this port on 127.0.0.1. Any address that is not a loopback address needs `admin_token_file`.
+    #[arg(long, env = "DUNLIN_ADMIN", value_name = "IP:PORT", value_parser = values::by(admin_address))]
+    #[serde(deserialize_with = "written::admin")]
+    #[schemars(with = "Option<String>")]
+    pub admin: Option<SocketAddr>,
+    /// File with the tokens that the admin address accepts, one per line; `dunlin token admin` creates them.
+    ///
+    /// The file is read again when it changes.
+    #[arg(long, env = "DUNLIN_ADMIN_TOKEN_FILE", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub admin_token_file: Option<PathBuf>,
+    /// Log format: `text` or `json` [default: text].
+    #[arg(long, env = "DUNLIN_LOG", value_name = "FORMAT", value_parser = values::word::<LogFormat>(), ignore_case = true)]
+    #[serde(deserialize_with = "written::log_format")]
+    #[schemars(with = "Option<String>")]
+    pub log: Option<LogFormat>,
+    /// Number of workers, up to 64; 0 means one per core [default: 0].
+    ///
+    /// In a gateway, a worker is a thread that serves connections. In a node, it is a task that serves a part of the shards. Everything else in the process shares at most as many threads, or two.
+    #[arg(long, env = "DUNLIN_WORKERS", value_name = "N", value_parser = values::within(values::count::<u8>, 0..=64))]
+    #[serde(deserialize_with = "written::count")]
+    pub workers: Option<u8>,
+    /// Serve Mastodon's streaming API instead of apps [default: false].
+    ///
+    /// Mastodon's variables set Redis, PostgreSQL and the address for clients. In a cluster, all nodes need this too. See docs/migrate/mastodon.md.
+    #[arg(long, env = "DUNLIN_MASTODON", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub mastodon: Option<bool>,
+}
+
+/// Keys of servers with clients.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct ClientKeys {
+    /// Address for clients and backends [default: 0.0.0.0:6001; of `dev` 127.0.0.1:6001].
+    ///
+    /// Port 0 takes any free port.
+    #[arg(long, env = "DUNLIN_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub listen: Option<SocketAddr>,
+    /// An app; replaces the apps of the configuration file.
+    ///
+    /// Can be repeated, or contain several apps with commas or line ends between them. They win over apps of a database or of the cluster with the same id or key. `dunlin dev` has a default app.
+    #[arg(
+        long = "app",
+        env = "DUNLIN_APPS",
+        value_name = "ID:KEY:SECRET",
+        hide_env_values = true,
+        value_parser = values::text::<AppText>()
+    )]
+    #[serde(skip)]
+    pub app: Vec<AppText>,
+    /// Database with further apps, in a table of Soketi's layout: `postgres://USER:PASSWORD@HOST/NAME` or `mysql://…`.
+    ///
+    /// The table is read every two seconds. Its apps stay while the database is away.
+    #[arg(long, env = "DUNLIN_APPS_DATABASE", value_name = "URL", hide_env_values = true, value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub apps_database: Option<String>,
+    /// Name of the table in `apps_database` [default: apps].
+    #[arg(long, env = "DUNLIN_APPS_TABLE", value_name = "NAME", value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub apps_table: Option<String>,
+    /// Another address for metrics and health checks, which needs no token [default: not set].
+    ///
+    /// If it has the port 9601, the default port of `admin` is 9602.
+    #[arg(long, env = "DUNLIN_METRICS_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub metrics_listen: Option<SocketAddr>,
+    /// Servers whose metric names are served beside Dunlin's: `soketi`, `sockudo`.
+    #[arg(long, env = "DUNLIN_METRICS_NAMES", value_name = "NAMES", value_parser = values::text::<List<Names>>())]
+    #[serde(deserialize_with = "written::lists")]
+    #[schemars(with = "Vec<String>")]
+    pub metrics_names: Vec<List<Names>>,
+    /// Seconds of silence after which the server pings a WebSocket client, 1 to 3600 [default: 120].
+    ///
+    /// A client that does not answer within 30 s is disconnected.
+    #[arg(long, env = "DUNLIN_ACTIVITY_TIMEOUT_S", value_name = "SECONDS", value_parser = values::within(values::seconds::<u64>, 1..=3_600))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) activity_timeout_s: Option<u64>,
+    /// Seconds after which an HTTP connection without requests is closed, 1 to 86400 [default: 620].
+    ///
+    /// Must be longer than the idle timeout of the load balancer: 60 s at AWS, 600 s at Google.
+    #[arg(long, env = "DUNLIN_HTTP_IDLE_TIMEOUT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u64>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) http_idle_timeout_s: Option<u64>,
+    /// Maximum bytes queued for one client, at least 65536 [default: 1048576].
+    ///
+    /// A client that exceeds the limit is disconnected. Member lists and publications that a client missed and receives on resuming do not count.
+    #[arg(long, env = "DUNLIN_OUTBOX_BYTES_MAX", value_name = "BYTES", value_parser = values::by(values::bytes::<usize>))]
+    #[serde(deserialize_with = "written::bytes")]
+    pub(crate) outbox_bytes_max: Option<usize>,
+    /// Maximum seconds that a message may be queued for one client, 1 to 3600 [default: 20].
+    ///
+    /// A client that has not read the message by then is disconnected. Member lists and publications that a client missed and receives on resuming do not count.
+    #[arg(long, env = "DUNLIN_OUTBOX_AGE_MAX_S", value_name = "SECONDS", value_parser = values::within(values::seconds::<u64>, 1..=3_600))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) outbox_age_max_s: Option<u64>,
+    /// Maximum bytes queued for all clients of a gateway, at least `outbox_bytes_max` [default: 268435456].
+    ///
+    /// When the limit is exceeded, the clients with the longest queues are disconnected.
+    #[arg(long, env = "DUNLIN_OUTBOX_BYTES_TOTAL_MAX", value_name = "BYTES", value_parser = values::by(values::bytes::<usize>))]
+    #[serde(deserialize_with = "written::bytes")]
+    pub(crate) outbox_bytes_total_max: Option<usize>,
+    /// Size of the kernel's send buffer for one client, 4096 to 16777216 bytes [default: 65536].
+    ///
+    /// Messages for a client that does not read fill this buffer first, then the queue of the gateway.
+    #[arg(long, env = "DUNLIN_SEND_BUFFER_BYTES", value_name = "BYTES", value_parser = values::by(values::bytes::<usize>))]
+    #[serde(deserialize_with = "written::bytes")]
+    pub(crate) send_buffer_bytes: Option<usize>,
+    /// Certificate for the client address, with its intermediate certificates (PEM); clients and backends then connect with TLS.
+    ///
+    /// The file is read again when it changes.
+    #[arg(long, env = "DUNLIN_TLS_CERT", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// Private key of `tls_cert` (PEM).
+    #[arg(long, env = "DUNLIN_TLS_KEY", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// Proxies in front of the gateway: addresses or networks such as `10.0.0.0/8,fd00::1`, or `none` [default: not set].
+    ///
+    /// The gateway trusts the `X-Forwarded-For` header of these proxies and applies the limits per address. Without this setting, limits per address are off.
+    #[arg(long, env = "DUNLIN_TRUSTED_PROXIES", value_name = "CIDR", value_parser = values::text::<TrustedProxies>())]
+    #[serde(deserialize_with = "written::joined")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) trusted_proxies: Option<TrustedProxies>,
+}
+
+/// Keys of servers in a cluster.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct BusKeys {
+    /// Name of the cluster on the bus; several clusters can share a bus [default: dunlin].
+    #[arg(long, env = "DUNLIN_CLUSTER", value_name = "NAME", value_parser = values::text::<NodeId>())]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub cluster: Option<NodeId>,
+    /// NATS servers, separated by commas: `nats://HOST:PORT`, or `tls://HOST:PORT` to require TLS [default: nats://127.0.0.1:4222].
+    ///
+    /// A URL can contain `USER:PASSWORD@` or `TOKEN@`, which then applies to all servers.
+    #[arg(
+        long,
+        env = "DUNLIN_BUS",
+        value_name = "URL",
+        hide_env_values = true,
+        value_parser = values::by(BusServers::or_why_not)
+    )]
+    #[serde(deserialize_with = "written::bus")]
+    #[schemars(with = "Option<String>")]
+    pub bus: Option<Result<BusServers, InvalidServers>>,
+    /// Credentials for the bus (a NATS `.creds` file).
+    #[arg(long, env = "DUNLIN_BUS_CREDS", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub bus_creds: Option<PathBuf>,
+    /// Certificate authorities for the bus (PEM), instead of the ones of the system; enables TLS.
+    #[arg(long, env = "DUNLIN_BUS_CA", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub bus_ca: Option<PathBuf>,
+    /// Client certificate for the bus (PEM), for NATS servers that verify clients; enables TLS.
+    #[arg(long, env = "DUNLIN_BUS_CERT", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub bus_cert: Option<PathBuf>,
+    /// Private key of `bus_cert` (PEM).
+    #[arg(long, env = "DUNLIN_BUS_KEY", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub bus_key: Option<PathBuf>,
+    /// Start TLS before the first message of the NATS server, for servers with `handshake_first`; enables TLS [default: false].
+    #[arg(
+        long,
+        env = "DUNLIN_BUS_TLS_FIRST",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = values::by(values::boolean)
+    )]
+    #[serde(deserialize_with = "written::boolean")]
+    pub bus_tls_first: Option<bool>,
+    /// Name of this process, unique among the gateways and nodes of the cluster [default: the name of the host; of a gateway, with the port of `listen`].
+    #[arg(long, env = "DUNLIN_NAME", value_name = "NAME", value_parser = values::text::<NodeId>())]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub name: Option<NodeId>,
+}
+
+/// Keys of gateways in a cluster.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct GatewayKeys {
+    /// Seconds for which a stopping gateway still accepts clients, 0 to 3600 [default: 5].
+    ///
+    /// During this time `/readyz` reports that the gateway is stopping, so that load balancers notice it.
+    #[arg(long, env = "DUNLIN_DRAIN_DELAY_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u64>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) drain_delay_s: Option<u64>,
+    /// Seconds over which a stopping gateway disconnects its clients, 0 to 3600 [default: 10].
+    ///
+    /// 0 disconnects them as fast as `drain_per_s` allows.
+    #[arg(long, env = "DUNLIN_DRAIN_WINDOW_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u64>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) drain_window_s: Option<u64>,
+    /// Maximum number of clients that a stopping gateway disconnects per second, at least 1 [default: 1000].
+    ///
+    /// With many clients, stopping therefore takes longer than `drain_window_s`.
+    #[arg(long, env = "DUNLIN_DRAIN_PER_S", value_name = "N", value_parser = values::by(values::count::<u32>))]
+    #[serde(deserialize_with = "written::count")]
+    pub(crate) drain_per_s: Option<u32>,
+}
+
+/// Keys of servers with a data directory.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct StorageKeys {
+    /// Directory for the state that must survive a restart, used by this process only. Required.
+    #[arg(long, env = "DUNLIN_DATA", value_name = "DIR", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub data: Option<PathBuf>,
+    /// Acknowledge a publication only when it is on disk, so that it survives a crash or a power cut [default: false].
+    ///
+    /// The same as `ack = "disk"` for all channels, except those with `ack = "owner"`. Give all nodes of a cluster the same value.
+    #[arg(long, env = "DUNLIN_DURABLE", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub durable: Option<bool>,
+}
+
+/// Keys of nodes.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct NodeKeys {
+    /// Seconds for which the cluster waits for a node that has the only copy of a shard on its disk, as after a power cut [default: 600].
+    ///
+    /// Applies if any channel is durable; with only webhooks, up to 60 s of it apply. The shard is not served meanwhile. Afterwards its channels begin without history on another node.
+    #[arg(long, env = "DUNLIN_DISK_WAIT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u32>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub disk_wait_s: Option<u32>,
+    /// Address for connections from other nodes (QUIC, which uses UDP) [default: 127.0.0.1:7601].
+    #[arg(long, env = "DUNLIN_QUIC", value_name = "IP:PORT", value_parser = values::by(listen_address))]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub quic: Option<SocketAddr>,
+    /// Address at which other nodes reach this node [default: the address of `quic`].
+    #[arg(long, env = "DUNLIN_QUIC_ADVERTISE", value_name = "HOST:PORT", value_parser = values::text::<HostPort>())]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub quic_advertise: Option<HostPort>,
+    /// Nodes of the cluster to join: a list of `HOST:PORT`. One reachable node is enough.
+    #[arg(
+        long,
+        env = "DUNLIN_JOIN",
+        value_name = "HOST:PORT",
+        value_parser = values::text::<List<HostPort>>()
+    )]
+    #[serde(deserialize_with = "written::lists")]
+    #[schemars(with = "Vec<String>")]
+    pub join: Vec<List<HostPort>>,
+    /// Form a new cluster as soon as this number of new nodes have found each other, 1 to 7.
+    ///
+    /// All of them need the same number. If a cluster exists already, the node joins it instead.
+    #[arg(long, env = "DUNLIN_BOOTSTRAP_EXPECT", value_name = "N", value_parser = values::within(values::count::<u8>, 1..=7))]
+    #[serde(deserialize_with = "written::count")]
+    pub bootstrap_expect: Option<u8>,
+    /// Location of the node, such as a rack or a data centre: up to 64 of the characters A-Z a-z 0-9 _ -.
+    #[arg(long, env = "DUNLIN_ZONE", value_name = "TEXT", value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub zone: Option<String>,
+    /// Make this node a witness: it votes, but owns no shards [default: false].
+    #[arg(
+        long,
+        env = "DUNLIN_WITNESS",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = values::by(values::boolean)
+    )]
+    #[serde(deserialize_with = "written::boolean")]
+    pub witness: Option<bool>,
+    /// Maximum seconds that a stopping node takes to hand its shards to other nodes, 0 to 3600 [default: 20].
+    ///
+    /// With 0 the node stops at once, and other nodes take over its shards.
+    #[arg(long, env = "DUNLIN_DRAIN_TIMEOUT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u64>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) drain_timeout_s: Option<u64>,
+    /// Directory with `ca.crt`, `NAME.crt` and `NAME.key`, which `dunlin certs` creates. `tls.crt`
+    /// and `tls.key` are used if the node has no files of its own. Changed files are read again.
+    /// Required.
+    #[arg(long, env = "DUNLIN_CERTS", value_name = "DIR", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub certs: Option<PathBuf>,
+}
+
+fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map_err(|_| LISTEN.to_owned())
+}

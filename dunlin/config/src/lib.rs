@@ -1,0 +1,673 @@
+//! The configuration. Flags override the environment, which overrides the file, which
+//! overrides the defaults. No other crate reads configuration.
+//!
+//! [`flags`] replaces values of the [`mod@file`]. Then each command takes the keys that it
+//! uses, adds its defaults and checks the result.
+#![expect(missing_debug_implementations, reason = "some types hold secrets")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub use address::{BusServers, HostPort, InvalidServers, admin as admin_address};
+use address::{LISTEN, TrustedProxies};
+use app::AppConfig;
+use config_core::import::Verdict;
+use file::{File, LimitsConfig, NamespaceConfig};
+use flags::{Config, Flags, Group};
+use gateway::core::admission::{self, AddressLimits};
+use gateway::core::connection;
+use gateway::core::leaving::Pace;
+use gateway::core::workers::WORKERS_MAX;
+use gateway::{OutboxLimits, tls};
+use open_files::Room;
+use proto::app::Rate;
+use proto::app::Secret;
+use proto::id::{GatewayId, NodeId};
+use proto::namespace::Namespaces;
+use proto::subject::ClusterName;
+use proto_bus::{BusHandle, NatsBus, NatsOptions};
+use schemars::JsonSchema;
+use serde::Serialize;
+pub use single::Single;
+use single::Storage;
+use values::LogFormat;
+use webhook::SecretUrl;
+
+use crate::exit::{Exit, Failure};
+use crate::metric_names::Names;
+
+mod address;
+pub mod app;
+pub mod app_argument;
+pub mod environment;
+pub mod exit;
+pub mod file;
+pub mod flags;
+pub mod foreign;
+mod keys;
+mod mastodon;
+pub mod metric_names;
+pub mod node_name;
+pub mod open_files;
+pub mod reference;
+pub mod reload;
+mod single;
+#[cfg(test)]
+mod tests;
+#[expect(clippy::disallowed_methods, reason = "shell: creates random tokens")]
+pub mod tokens;
+pub mod values;
+pub mod webhook;
+mod written;
+
+/// Settings of all servers.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct Server {
+    #[schemars(with = "String")]
+    pub admin: SocketAddr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admin_token_file: Option<PathBuf>,
+    #[schemars(with = "String")]
+    pub log: LogFormat,
+    pub mastodon: bool,
+    #[serde(skip)]
+    pub instance: Option<mastodon::Instance>,
+}
+
+/// Settings of servers with clients.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct Clients {
+    #[schemars(with = "String")]
+    pub listen: SocketAddr,
+    pub workers: u8,
+    pub(crate) activity_timeout_s: u64,
+    pub(crate) http_idle_timeout_s: u64,
+    pub(crate) outbox_bytes_max: usize,
+    pub(crate) outbox_age_max_s: u64,
+    pub(crate) outbox_bytes_total_max: usize,
+    pub(crate) send_buffer_bytes: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tls_key: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) trusted_proxies: Option<TrustedProxies>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub apps_database: Option<SecretUrl>,
+    pub apps_table: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub metrics_listen: Option<SocketAddr>,
+    #[schemars(with = "Vec<String>")]
+    pub metrics_names: BTreeSet<Names>,
+    #[serde(skip)]
+    pub foreign: BTreeMap<String, (Verdict, String)>,
+    #[serde(skip)]
+    pub are_apps_replaced: bool,
+    #[serde(skip)]
+    pub mastodon: bool,
+    pub limits: LimitsConfig,
+    pub apps: Vec<AppConfig>,
+}
+
+/// Settings of servers in a cluster.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct Bus {
+    #[schemars(with = "String")]
+    pub cluster: ClusterName,
+    #[schemars(with = "String")]
+    pub bus: BusServers,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bus_creds: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bus_ca: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bus_cert: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bus_key: Option<PathBuf>,
+    pub bus_tls_first: bool,
+}
+
+/// `dunlin dev`.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct Dev {
+    #[serde(flatten)]
+    pub server: Server,
+    #[serde(flatten)]
+    pub clients: Clients,
+    namespaces: Vec<NamespaceConfig>,
+}
+
+/// `dunlin gateway`.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct Gateway {
+    #[schemars(with = "String")]
+    pub name: GatewayId,
+    #[serde(flatten)]
+    pub bus: Bus,
+    #[serde(flatten)]
+    pub server: Server,
+    #[serde(flatten)]
+    pub clients: Clients,
+    pub(crate) drain_delay_s: u64,
+    pub(crate) drain_window_s: u64,
+    pub(crate) drain_per_s: u32,
+    namespaces: Vec<NamespaceConfig>,
+}
+
+/// `dunlin node`.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct Node {
+    /// Valid in a certificate.
+    #[schemars(with = "String")]
+    pub name: NodeId,
+    #[serde(flatten)]
+    pub bus: Bus,
+    #[serde(flatten)]
+    pub server: Server,
+    #[serde(flatten)]
+    pub storage: Storage,
+    pub disk_wait_s: u32,
+    #[schemars(with = "String")]
+    pub quic: SocketAddr,
+    /// `None` means the actual address of `quic`, whose port is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub quic_advertise: Option<HostPort>,
+    #[schemars(with = "Vec<String>")]
+    pub join: Vec<HostPort>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap_expect: Option<u8>,
+    pub zone: String,
+    pub witness: bool,
+    pub(crate) drain_timeout_s: u64,
+    pub certs: PathBuf,
+    pub workers: u8,
+    namespaces: Vec<NamespaceConfig>,
+}
+
+impl Server {
+    fn from_file(file: &File, port: u16) -> Result<Self, String> {
+        let is_taken = file
+            .clients
+            .metrics_listen
+            .is_some_and(|it| it.port() == port);
+        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port + u16::from(is_taken)));
+        let admin = file.server.admin.unwrap_or(default);
+        if file.server.admin_token_file.is_none() && !admin.ip().is_loopback() {
+            return Err(format!(
+                "other machines can reach the admin address {admin}, so it needs tokens. Create one with `dunlin token admin --scope cluster:admin,metrics:read --file FILE` \
+                 and set --admin-token-file to the file, or use a loopback address",
+            ));
+        }
+        let mastodon = file.server.mastodon.unwrap_or_default();
+        Ok(Self {
+            mastodon,
+            instance: mastodon.then(mastodon::Instance::read).transpose()?,
+            admin,
+            admin_token_file: file.server.admin_token_file.clone(),
+            log: file.server.log.unwrap_or_default(),
+        })
+    }
+}
+
+/// The client port of Soketi and Sockudo, so that existing clients can connect.
+const CLIENT_PORT: u16 = 6001;
+
+impl Clients {
+    fn from_file(file: &File, ip: Ipv4Addr, server: &Server) -> Result<Self, String> {
+        let default = server
+            .instance
+            .as_ref()
+            .map_or((ip, CLIENT_PORT).into(), |it| it.listen);
+        let listen = file.clients.listen.unwrap_or(default);
+        if listen == server.admin && listen.port() != 0 {
+            return Err(format!(
+                "listen and admin are both {listen}; use different addresses",
+            ));
+        }
+        if file.clients.tls_cert.is_some() != file.clients.tls_key.is_some() {
+            let (given, missing) = match file.clients.tls_cert {
+                Some(_) => ("tls_cert", "tls_key"),
+                None => ("tls_key", "tls_cert"),
+            };
+            return Err(format!(
+                "{given} is set and {missing} is not; TLS needs both"
+            ));
+        }
+        let outbox = OutboxLimits::default();
+        let outbox_bytes_max = file.clients.outbox_bytes_max.unwrap_or(outbox.bytes_max);
+        let outbox_bytes_total_max = file
+            .clients
+            .outbox_bytes_total_max
+            .unwrap_or(outbox_bytes_max.max(outbox.total_bytes_max));
+        if outbox_bytes_total_max < outbox_bytes_max {
+            return Err(format!(
+                "outbox_bytes_total_max: {outbox_bytes_total_max} bytes for all clients must not be less than outbox_bytes_max, {outbox_bytes_max} bytes for one client",
+            ));
+        }
+        Ok(Self {
+            listen,
+            workers: file.server.workers.unwrap_or_default(),
+            activity_timeout_s: file.clients.activity_timeout_s.unwrap_or(120),
+            http_idle_timeout_s: file.clients.http_idle_timeout_s.unwrap_or(620),
+            outbox_bytes_max,
+            outbox_age_max_s: file
+                .clients
+                .outbox_age_max_s
+                .unwrap_or(outbox.age_max.as_secs()),
+            outbox_bytes_total_max,
+            send_buffer_bytes: file
+                .clients
+                .send_buffer_bytes
+                .unwrap_or(outbox.send_buffer_bytes),
+            tls_cert: file.clients.tls_cert.clone(),
+            tls_key: file.clients.tls_key.clone(),
+            trusted_proxies: file.clients.trusted_proxies.clone(),
+            apps_database: file
+                .clients
+                .apps_database
+                .as_deref()
+                .map(database)
+                .transpose()?,
+            apps_table: table(file.clients.apps_table.as_deref().unwrap_or("apps"))?,
+            metrics_listen: file.clients.metrics_listen,
+            metrics_names: file
+                .clients
+                .metrics_names
+                .iter()
+                .flat_map(|list| list.0.clone())
+                .chain(server.mastodon.then_some(Names::Mastodon))
+                .collect(),
+            mastodon: server.mastodon,
+            foreign: file.foreign.clone(),
+            are_apps_replaced: file.are_apps_replaced,
+            limits: file.sections.limits.clone(),
+            apps: file.sections.apps.clone(),
+        })
+    }
+
+    /// The certificate and key files, if clients connect with TLS.
+    pub fn tls(&self) -> Option<tls::Files> {
+        let (certificate, key) = self.tls_cert.clone().zip(self.tls_key.clone())?;
+        Some(tls::Files { certificate, key })
+    }
+
+    /// The scheme of the client address.
+    pub fn scheme(&self) -> &'static str {
+        if self.tls_cert.is_some() {
+            "https"
+        } else {
+            "http"
+        }
+    }
+
+    /// The connections that are possible with a limit of open files.
+    pub fn room(&self, files: usize) -> Room {
+        Room::of(
+            files,
+            match self.tls_cert {
+                // One for the client, and a socket pair to the worker.
+                Some(_) => 3,
+                None => 1,
+            },
+        )
+    }
+
+    /// The limits for clients in a process with this limit of open files, or none.
+    pub fn limits(&self, files: Option<u64>) -> gateway::Limits {
+        let files = files.map_or(usize::MAX, |files| files as usize);
+        let limits = &self.limits;
+        let room = self.room(files);
+        // Without free files the kernel would refuse connections without a message.
+        let most = match limits.connections_max as usize {
+            0 => room.clients,
+            most => most.min(room.clients),
+        };
+        let connects = Rate {
+            burst: limits.connects_per_ip_per_s.saturating_mul(10),
+            per_s: limits.connects_per_ip_per_s,
+        };
+        let of_address = self.trusted_proxies.as_ref().map(|_| AddressLimits {
+            connections_max: limits.connections_per_ip_max,
+            connects,
+        });
+        let trusted_proxies = self.trusted_proxies.clone();
+        gateway::Limits {
+            admission: admission::Limits {
+                connections_max: most,
+                files_max: room.clients,
+                refusals_max: room.refusals,
+                of_address,
+            },
+            trusted_proxies: trusted_proxies.map(|proxies| proxies.0).unwrap_or_default(),
+            requests_max: room.requests,
+            connection: connection::Limits::new(
+                limits.subscriptions_max,
+                limits.subscribes_per_s,
+                limits.messages_per_s,
+            ),
+        }
+    }
+
+    /// The actual number of workers, also on machines with more cores than a gateway can use.
+    pub fn workers(&self) -> usize {
+        workers(self.workers).min(WORKERS_MAX)
+    }
+
+    pub fn outbox(&self) -> OutboxLimits {
+        OutboxLimits {
+            bytes_max: self.outbox_bytes_max,
+            age_max: Duration::from_secs(self.outbox_age_max_s),
+            total_bytes_max: self.outbox_bytes_total_max,
+            send_buffer_bytes: self.send_buffer_bytes,
+        }
+    }
+
+    pub fn http_idle_timeout(&self) -> Duration {
+        Duration::from_secs(self.http_idle_timeout_s)
+    }
+
+    pub fn activity_timeout(&self) -> Duration {
+        Duration::from_secs(self.activity_timeout_s)
+    }
+}
+
+impl Bus {
+    /// Opens the bus of a cluster, which connects and reconnects in the background.
+    pub async fn connect(&self, name: String) -> Result<BusHandle, Failure> {
+        tracing::info!(servers = %self.bus, cluster = %self.cluster, "connecting to the bus");
+        let bus = NatsBus::connect(NatsOptions {
+            servers: self.bus.expose().to_owned(),
+            credentials: self.bus_creds.clone(),
+            ca: self.bus_ca.clone(),
+            certificate: self.bus_cert.clone().zip(self.bus_key.clone()),
+            tls_first: self.bus_tls_first,
+            name,
+        });
+        // An unreachable bus is not an error here; only invalid options are.
+        Ok(bus.await.map_err(|error| Exit::Config.with(error))?)
+    }
+
+    fn from_file(file: &File) -> Result<Self, String> {
+        let cluster = file
+            .bus
+            .cluster
+            .clone()
+            .map_or_else(|| "dunlin".parse(), Ok);
+        if file.bus.bus_cert.is_some() != file.bus.bus_key.is_some() {
+            return Err("bus_cert and bus_key: set both or neither".into());
+        }
+        let bus = file.bus.bus.clone();
+        let bus = bus.unwrap_or_else(|| "nats://127.0.0.1:4222".parse());
+        Ok(Self {
+            cluster: cluster.map_err(|error| error.to_string())?,
+            bus: bus.map_err(|error| error.to_string())?,
+            bus_creds: file.bus.bus_creds.clone(),
+            bus_ca: file.bus.bus_ca.clone(),
+            bus_cert: file.bus.bus_cert.clone(),
+            bus_key: file.bus.bus_key.clone(),
+            bus_tls_first: file.bus.bus_tls_first.unwrap_or_default(),
+        })
+    }
+}
+
+impl Config for Dev {
+    fn groups(file: &mut File) -> Vec<&mut dyn Group> {
+        vec![&mut file.server, &mut file.clients]
+    }
+}
+
+impl Dev {
+    /// Combines and checks the file, the environment and the flags.
+    pub fn resolve(flags: &Flags<Self>) -> Result<Self, Failure> {
+        let mut file = flags.over_file()?;
+        if !file.clients.app.is_empty() {
+            for app in &mut file.sections.apps {
+                app.client_events = true;
+            }
+        }
+        if file.sections.apps.is_empty() {
+            // The default app of Soketi and Sockudo.
+            let mut app = AppConfig::new("app-id", "app-key", Secret::new("app-secret"))?;
+            app.client_events = true;
+            file.sections.apps.push(app);
+        }
+        checked(&file, Self::from_file)
+    }
+
+    fn from_file(file: &File) -> Result<Self, String> {
+        let server = Server::from_file(file, 9601)?;
+        Ok(Self {
+            clients: Clients::from_file(file, Ipv4Addr::LOCALHOST, &server)?,
+            server,
+            namespaces: file.sections.namespaces.clone(),
+        })
+    }
+
+    /// A second id for the first app: the libraries for Python and Ruby, and `forURL` of
+    /// the one for Node.js, accept only digits.
+    pub const NUMERIC_ID: &str = "1";
+
+    /// The default client address of `dunlin dev`.
+    pub fn default_listen() -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, CLIENT_PORT).into()
+    }
+
+    pub fn namespaces(&self) -> Namespaces {
+        namespaces(&self.namespaces)
+    }
+}
+
+impl Config for Gateway {
+    fn groups(file: &mut File) -> Vec<&mut dyn Group> {
+        vec![
+            &mut file.bus,
+            &mut file.server,
+            &mut file.clients,
+            &mut file.gateway,
+        ]
+    }
+}
+
+impl Gateway {
+    /// Combines and checks the file, the environment and the flags.
+    pub fn resolve(flags: &Flags<Self>) -> Result<Self, Failure> {
+        let mut file = flags.over_file()?;
+        file.add_foreign()
+            .map_err(|why| Exit::Config.because(why))?;
+        checked(&file, Self::from_file)
+    }
+
+    fn from_file(file: &File) -> Result<Self, String> {
+        let server = Server::from_file(file, 9601)?;
+        let clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server)?;
+        let name = file.bus.name.clone().or_else(|| {
+            // Several gateways on one machine can have port 0; the process id
+            // distinguishes them.
+            let number = match clients.listen.port() {
+                0 => std::process::id(),
+                port => port.into(),
+            };
+            environment::gateway_name(number)
+        });
+        let name = name.ok_or_else(no_host_name)?;
+        Ok(Self {
+            name: name
+                .as_str()
+                .parse()
+                .map_err(|error| format!("name: {error}"))?,
+            bus: Bus::from_file(file)?,
+            server,
+            clients,
+            drain_delay_s: file.gateway.drain_delay_s.unwrap_or(5),
+            drain_window_s: file.gateway.drain_window_s.unwrap_or(10),
+            drain_per_s: file.gateway.drain_per_s.unwrap_or(1_000),
+            namespaces: file.sections.namespaces.clone(),
+        })
+    }
+
+    /// A gateway uses only the setting for slow clients.
+    pub fn namespaces(&self) -> Namespaces {
+        namespaces(&self.namespaces)
+    }
+
+    /// How long a stopping gateway accepts clients.
+    pub fn drain_delay(&self) -> Duration {
+        Duration::from_secs(self.drain_delay_s)
+    }
+
+    /// How fast a stopping gateway disconnects its clients.
+    pub fn leaving(&self) -> Pace {
+        Pace {
+            window: Duration::from_secs(self.drain_window_s),
+            per_s: self.drain_per_s,
+        }
+    }
+}
+
+impl Config for Node {
+    fn groups(file: &mut File) -> Vec<&mut dyn Group> {
+        vec![
+            &mut file.bus,
+            &mut file.server,
+            &mut file.storage,
+            &mut file.node,
+        ]
+    }
+}
+
+impl Node {
+    /// Combines and checks the file, the environment and the flags.
+    pub fn resolve(flags: &Flags<Self>) -> Result<Self, Failure> {
+        let file = flags.over_file()?;
+        checked(&file, Self::from_file)
+    }
+
+    fn from_file(file: &File) -> Result<Self, String> {
+        let name = file.bus.name.clone().or_else(environment::node_name);
+        let name = name.ok_or_else(no_host_name)?;
+        node_name::check(&name).map_err(|error| format!("name: {error}"))?;
+        let storage = Storage::from_file(file, "node")?;
+        let certs = file
+            .node
+            .certs
+            .clone()
+            .filter(|path| !path.as_os_str().is_empty());
+        let certs = certs.ok_or(
+            "a node needs certificates: create them with `dunlin certs` and set their directory with --certs DIR",
+        )?;
+        let quic = file.node.quic.unwrap_or((Ipv4Addr::LOCALHOST, 7601).into());
+        let bound = (quic.port() != 0).then(|| HostPort::from(quic));
+        let quic_advertise = file.node.quic_advertise.clone().or(bound);
+        let is_unreachable = match &quic_advertise {
+            Some(address) => address.is_unspecified(),
+            None => quic.ip().is_unspecified(),
+        };
+        if is_unreachable {
+            return Err(format!(
+                "other nodes cannot connect to {}: set --quic-advertise HOST:PORT to the address at which they reach \
+                 this node",
+                quic_advertise.map_or_else(|| quic.to_string(), |address| address.to_string()),
+            ));
+        }
+        Ok(Self {
+            name,
+            bus: Bus::from_file(file)?,
+            server: Server::from_file(file, 9611)?,
+            storage,
+            disk_wait_s: file.node.disk_wait_s.unwrap_or(600),
+            quic,
+            quic_advertise,
+            join: file
+                .node
+                .join
+                .iter()
+                .flat_map(|list| list.0.clone())
+                .collect(),
+            bootstrap_expect: file.node.bootstrap_expect,
+            zone: file.node.zone.clone().unwrap_or_default(),
+            witness: file.node.witness.unwrap_or_default(),
+            drain_timeout_s: file.node.drain_timeout_s.unwrap_or(20),
+            certs,
+            workers: file.server.workers.unwrap_or_default(),
+            namespaces: file.sections.namespaces.clone(),
+        })
+    }
+}
+
+impl Node {
+    pub fn drain_timeout(&self) -> Duration {
+        Duration::from_secs(self.drain_timeout_s)
+    }
+
+    pub fn namespaces(&self) -> Namespaces {
+        namespaces(&self.namespaces).durable_by_default(self.storage.durable)
+    }
+}
+
+fn database(text: &str) -> Result<SecretUrl, String> {
+    let is_known =
+        |url: &SecretUrl| ["postgres", "postgresql", "mysql", "mariadb"].contains(&url.0.scheme());
+    let expected = "apps_database: expected postgres://USER:PASSWORD@HOST/NAME or mysql://…, with special characters as %XX";
+    text.parse()
+        .ok()
+        .filter(is_known)
+        .ok_or_else(|| expected.into())
+}
+
+fn table(name: &str) -> Result<String, String> {
+    let is_valid = name
+        .chars()
+        .all(|c| c.is_alphanumeric() || "_-.".contains(c));
+    is_valid
+        .then(|| name.into())
+        .ok_or_else(|| "apps_table: expected letters, digits and _ - .".into())
+}
+
+fn no_host_name() -> String {
+    "the name of this host contains no valid characters: set a name with --name".into()
+}
+
+/// Checks the values of all sources together, then takes the keys of a command.
+fn checked<T>(file: &File, take: impl FnOnce(&File) -> Result<T, String>) -> Result<T, Failure> {
+    let checked = file.check().map_err(|(_, message)| message);
+    checked
+        .and_then(|()| take(file))
+        .map_err(|problem| Exit::Config.because(problem))
+}
+
+/// The configuration as TOML. Secrets are masked by their serialisation.
+pub fn to_toml(config: &impl Serialize) -> Result<String, Failure> {
+    toml::to_string(config).map_err(|error| Exit::Software.with(error))
+}
+
+/// Size of the main runtime of a gateway, which has separate worker threads for clients.
+/// The main runtime answers HTTP requests and exchanges messages with nodes. More threads
+/// than half of the workers would only wake each other.
+pub fn threads_beside_workers(configured: u8) -> usize {
+    (workers(configured).min(workers(0)) / 2).max(1)
+}
+
+/// Size of the main runtime of a node, whose workers are tasks. More threads than cores would
+/// only wake each other. But with one thread, a long task delays the beats and echoes of a node
+/// that is short of CPU, and the node loses its standbys.
+pub fn threads(configured: u8) -> usize {
+    workers(configured).min(workers(0)).max(2)
+}
+
+/// The number of workers; 0 means one per core.
+pub fn workers(configured: u8) -> usize {
+    match configured {
+        0 => std::thread::available_parallelism().map_or(1, usize::from),
+        workers => usize::from(workers),
+    }
+}
+
+fn namespaces(rules: &[NamespaceConfig]) -> Namespaces {
+    Namespaces::new(rules.iter().map(NamespaceConfig::namespace).collect())
+}

@@ -1,0 +1,266 @@
+//! The variables of Mastodon's streaming server. Errors never contain their values.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::num::NonZeroU32;
+use std::path::Path;
+use std::str::FromStr;
+
+use config_core::import::variables;
+use node::feed::Address;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use sqlx::ConnectOptions;
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use url::Url;
+
+use super::file::read_text;
+use super::{environment, values};
+
+/// The settings of a Mastodon instance.
+#[derive(Debug, Clone)]
+pub struct Instance {
+    pub gateway: gateway::mastodon::Config,
+    pub redis: Address,
+    pub listen: SocketAddr,
+    pub log_level: &'static str,
+}
+
+struct Variables(BTreeMap<String, String>);
+
+impl Instance {
+    /// Reads the environment, over `.env.production` in the working directory.
+    pub(super) fn read() -> Result<Self, String> {
+        let outer = Variables(environment::all());
+        let name = if outer.is_development() {
+            ".env"
+        } else {
+            ".env.production"
+        };
+        let text = Path::new(name)
+            .exists()
+            .then(|| read_text(Path::new(name)))
+            .transpose();
+        let mut all = variables::read(
+            &text
+                .map_err(|why| format!("{name}: {why}"))?
+                .unwrap_or_default(),
+            &outer.0,
+        );
+        all.extend(outer.0);
+        Variables(all).instance()
+    }
+}
+
+impl Variables {
+    fn instance(&self) -> Result<Instance, String> {
+        let host = self
+            .get("BIND")
+            .map_or(Ipv4Addr::LOCALHOST.to_string(), |it| {
+                it.replace(['[', ']'], "")
+            });
+        let addresses = (host, self.number("PORT")?.unwrap_or(4_000)).to_socket_addrs();
+        Ok(Instance {
+            listen: addresses
+                .ok()
+                .and_then(Iterator::min)
+                .ok_or("BIND: expected an address of this machine")?,
+            gateway: gateway::mastodon::Config {
+                database: self.database()?,
+                pool: self.number("DB_POOL")?.map_or(10, NonZeroU32::get),
+                socket: self.get("SOCKET").map(Into::into),
+            },
+            redis: self.redis()?,
+            log_level: match self.get("LOG_LEVEL").map(str::to_lowercase).as_deref() {
+                Some("silent") => "off",
+                Some("fatal" | "error") => "error",
+                Some("warn") => "warn",
+                Some("debug" | "trace") => "debug",
+                _ => "info",
+            },
+        })
+    }
+
+    fn database(&self) -> Result<PgConnectOptions, String> {
+        let mut options = match self.get("DATABASE_URL") {
+            Some(url) => self.database_of_url(url)?,
+            None => self.database_of_parts()?,
+        };
+        if let Some(file) = self.get("NODE_EXTRA_CA_CERTS") {
+            options = options.ssl_root_cert(file);
+        }
+        Ok(options)
+    }
+
+    /// Of the variables `DB_…`, only the password applies, if the URL has none.
+    fn database_of_url(&self, url: &str) -> Result<PgConnectOptions, String> {
+        let expected = "DATABASE_URL: expected postgres://USER:PASSWORD@HOST/NAME, with special characters as %XX";
+        let mut url = Url::parse(&url.replace("@/", "@localhost/"))
+            .ok()
+            .filter(|it| it.scheme().starts_with("postg"))
+            .ok_or(expected)?;
+        let mut query: BTreeMap<String, String> = url.query_pairs().into_owned().collect();
+        let tls = query.remove("sslmode").or(query.remove("ssl"));
+        let has_password = url.password().is_some() || query.contains_key("password");
+        url.query_pairs_mut().clear().extend_pairs(query);
+        let mut options = PgConnectOptions::from_url(&url).map_err(|_| expected)?;
+        if let Some(password) = self.get("DB_PASS").filter(|_| !has_password) {
+            options = options.password(password);
+        }
+        Ok(options.ssl_mode(ssl_mode(tls.as_deref())))
+    }
+
+    fn database_of_parts(&self) -> Result<PgConnectOptions, String> {
+        let mut options = if self.is_development() {
+            PgConnectOptions::new().database("mastodon_development")
+        } else {
+            PgConnectOptions::new()
+                .host("localhost")
+                .username("mastodon")
+                .database("mastodon_production")
+        };
+        if let Some(host) = self.get("DB_HOST") {
+            options = options.host(host);
+        }
+        if let Some(port) = self.number("DB_PORT")? {
+            options = options.port(port);
+        }
+        if let Some(user) = self.get("DB_USER") {
+            options = options.username(user);
+        }
+        if let Some(password) = self.get("DB_PASS") {
+            options = options.password(password);
+        }
+        if let Some(name) = self.get("DB_NAME") {
+            options = options.database(name);
+        }
+        Ok(options.ssl_mode(ssl_mode(self.get("DB_SSLMODE"))))
+    }
+
+    fn redis(&self) -> Result<Address, String> {
+        if let Some(url) = self.get("REDIS_URL") {
+            return Address::new(url, &[], "").map_err(|error| {
+                format!("REDIS_URL: expected redis://, rediss:// or unix://: {error}")
+            });
+        }
+        let (user, password) = (self.get("REDIS_USER"), self.get("REDIS_PASSWORD"));
+        let server = redis_url(
+            [user, password],
+            self.get("REDIS_HOST").unwrap_or("127.0.0.1"),
+            self.number("REDIS_PORT")?.unwrap_or(6_379),
+        );
+        let server = format!("{server}/{}", self.number("REDIS_DB")?.unwrap_or(0_u32));
+        let (list, master) = self
+            .get("REDIS_SENTINELS")
+            .zip(self.get("REDIS_SENTINEL_MASTER"))
+            .unwrap_or_default();
+        let login = [
+            self.get("REDIS_SENTINEL_USERNAME").or(user),
+            self.get("REDIS_SENTINEL_PASSWORD").or(password),
+        ];
+        let port = self.number("REDIS_SENTINEL_PORT")?.unwrap_or(26_379);
+        let sentinels: Vec<String> = list
+            .split([',', ' '])
+            .filter(|it| !it.is_empty())
+            .map(|it| redis_url(login, it, port))
+            .collect();
+        Address::new(&server, &sentinels, master)
+            .map_err(|error| format!("REDIS_HOST or REDIS_SENTINELS: {error}"))
+    }
+
+    /// Mastodon's image sets `NODE_ENV=production`, so a Compose file for it need not.
+    fn is_development(&self) -> bool {
+        self.get("NODE_ENV") == Some("development")
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        Some(values::clean(self.0.get(name)?)).filter(|it| !it.is_empty())
+    }
+
+    fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+        self.get(name)
+            .map(|it| {
+                it.parse()
+                    .map_err(|_| format!("{name}: not a valid number"))
+            })
+            .transpose()
+    }
+}
+
+/// As in Mastodon, and unlike libpq, `require` verifies the certificate.
+fn ssl_mode(name: Option<&str>) -> PgSslMode {
+    match name {
+        None | Some("disable" | "0" | "false") => PgSslMode::Disable,
+        Some("no-verify") => PgSslMode::Require,
+        Some(_) => PgSslMode::VerifyFull,
+    }
+}
+
+/// `host` may have its own port.
+fn redis_url(login: [Option<&str>; 2], host: &str, port: u16) -> String {
+    let [user, password] =
+        login.map(|it| utf8_percent_encode(it.unwrap_or_default(), NON_ALPHANUMERIC));
+    let place = match host.trim_matches(['[', ']']).parse() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) if host.contains(':') => host.into(),
+        Err(_) => format!("{host}:{port}"),
+    };
+    format!("redis://{user}:{password}@{place}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(lines: &str) -> Result<String, String> {
+        let it = Variables(variables::read(
+            &lines.replace(';', "\r\n"),
+            &BTreeMap::new(),
+        ))
+        .instance()?;
+        let database = it.gateway.database.to_url_lossy().to_string();
+        Ok(format!(
+            "{} {} {:?}",
+            it.listen,
+            database.split('&').next().unwrap(),
+            it.redis
+        ))
+    }
+
+    #[test]
+    fn variables_mean_what_they_mean_to_mastodon() {
+        for (lines, expected) in [
+            (
+                "DB_PASS=",
+                "127.0.0.1:4000 postgres://mastodon@localhost:5432/mastodon_production?sslmode=disable 127.0.0.1:6379",
+            ),
+            (
+                "BIND=[::1];PORT=\"1\";DB_HOST=db;DB_PORT=2;DB_USER=u;DB_PASS=p@;DB_NAME=n;DB_SSLMODE=require;REDIS_HOST=::1;REDIS_PASSWORD=/#",
+                "[::1]:1 postgres://u:p%40@db:2/n?sslmode=verify-full ::1:6379",
+            ),
+            (
+                "DATABASE_URL=postgresql://u@h/n?sslmode=no-verify;DB_PASS=p;DB_HOST=x;REDIS_URL=unix:///r;REDIS_PORT=x",
+                "127.0.0.1:4000 postgres://u:p@h:5432/n?sslmode=require /r",
+            ),
+            (
+                "DATABASE_URL=postgres://u:q@h/n;DB_PASS=p;DB_SSLMODE=require;REDIS_SENTINELS=a, b:1;REDIS_SENTINEL_MASTER=m",
+                "127.0.0.1:4000 postgres://u:q@h:5432/n?sslmode=disable m of sentinel a:26379",
+            ),
+        ] {
+            assert_eq!(read(lines).unwrap(), expected);
+        }
+        for name in [
+            "PORT",
+            "DB_POOL",
+            "DB_PORT",
+            "REDIS_DB",
+            "REDIS_URL",
+            "DATABASE_URL",
+        ] {
+            let error = read(&format!("{name}=secret")).unwrap_err();
+            assert!(
+                error.starts_with(name) && !error.contains("secret"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The limit of open files, and the connections that fit into it.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Raises the limit of open files to the hard limit, and returns it. `None` means
+/// unlimited.
+pub fn raise_limit() -> Option<u64> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    if current != maximum
+        && let Err(error) = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: maximum,
+                maximum,
+            },
+        )
+    {
+        tracing::warn!(%error, "could not raise the limit of open files");
+    }
+    getrlimit(Resource::Nofile).current
+}
+
+/// How many connections of each kind fit into the limit of open files.
+pub struct Room {
+    /// Connections of clients.
+    pub clients: usize,
+    /// Connections of backends, and new connections without a request.
+    pub(super) requests: usize,
+    /// Connections that are accepted only to send an error.
+    pub(super) refusals: usize,
+}
+
+impl Room {
+    /// File descriptors for other purposes: listeners, epoll, the bus, logs.
+    pub(super) const RESERVED_FILES: usize = 64;
+
+    pub(super) fn of(files: usize, of_a_client: usize) -> Self {
+        let requests = (files / 16).clamp(16, 4_096);
+        let refusals = requests / 4;
+        let others = Self::RESERVED_FILES + requests + refusals * of_a_client;
+        Self {
+            clients: (files.saturating_sub(others) / of_a_client).max(1),
+            requests,
+            refusals,
+        }
+    }
+}

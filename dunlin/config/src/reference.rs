@@ -1,0 +1,150 @@
+//! Generates the reference page of the configuration from its types.
+
+use std::fmt::Write as _;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::file::File;
+use super::{Dev, Gateway, Node, Single};
+
+/// Defaults that are described in words: command, key, description.
+const IN_WORDS: [(&str, &str, &str); 12] = [
+    ("server", "apps", "none"),
+    ("server", "data", "required"),
+    ("server", "limits", "see below"),
+    (
+        "dev",
+        "apps",
+        "id `app-id`, key `app-key`, secret `app-secret`",
+    ),
+    ("gateway", "apps", "none"),
+    (
+        "gateway",
+        "name",
+        "the host's name and the port of `listen`",
+    ),
+    ("dev", "limits", "see below"),
+    ("gateway", "limits", "see below"),
+    ("node", "name", "the host's name"),
+    ("node", "data", "required"),
+    ("node", "certs", "required"),
+    ("node", "quic_advertise", "`quic`"),
+];
+
+/// The keys of a command, with their defaults.
+struct Column {
+    command: &'static str,
+    keys: Value,
+    defaults: Value,
+}
+
+impl Column {
+    fn of<T: JsonSchema + Serialize>(command: &'static str, example: Result<T, String>) -> Self {
+        let defaults = example.map(|example| serde_json::to_value(example).unwrap_or_default());
+        Self {
+            command,
+            keys: schemars::schema_for!(T).to_value()["properties"].take(),
+            defaults: defaults.unwrap_or_default(),
+        }
+    }
+
+    fn cell(&self, key: &str) -> String {
+        if self.keys.get(key).is_none() {
+            return "–".into();
+        }
+        let in_words = IN_WORDS
+            .iter()
+            .find(|(command, word, _)| (*command, *word) == (self.command, key));
+        match (in_words, &self.defaults[key]) {
+            (Some((_, _, words)), _) => (*words).to_owned(),
+            (None, Value::Null) => "none".to_owned(),
+            (None, value) => format!("`{value}`"),
+        }
+    }
+}
+
+/// The page.
+pub fn page() -> String {
+    let schema = schemars::schema_for!(File).to_value();
+    let mut page = String::from(
+        "# Configuration\n\nFlags override environment variables, which override the file, which overrides the defaults. \
+         The file is in TOML format; set its path with `--config` or `DUNLIN_CONFIG`. The key `some_key` has the flag `--some-key` and the variable \
+         `DUNLIN_SOME_KEY`. Apps have `--app` and `DUNLIN_APPS`. Limits and namespaces can only be set in the file. \
+         `dunlin config`, `dunlin config server`, `dunlin config gateway` and `dunlin config node` print the effective configuration, with masked secrets.\n\n\
+         All commands can use the same file: a command checks the keys of other commands, and then ignores them. \
+         An unknown key or an invalid value is an error, which names the file, the line, the key and the expected value (exit code 78).\n\n\
+         Changes of `[[apps]]` and of the files for tokens and certificates apply [without a restart](../operating/maintenance.md#change-apps-and-tokens); \
+         all other changes need one.\n\n\
+         **Values** have the same format in flags, variables and the file. White space, line ends and quotes around a value are ignored. An empty \
+         variable or key counts as not set. A time is a number of seconds, or has a unit: `30s`, `5m`, `2h`, `1d`. A size is a number of \
+         bytes, or has a unit: `64k`, `10MB`, `1GiB`. k, M and G are always powers of 1024. The items of a list are separated by commas, spaces or line ends. \
+         In the file, a number can be in quotes, and a text can be a number.\n\n\
+         ## Top level\n\nThe columns `dev`, `server`, `gateway` and `node` contain the default of each command, or – if the command does not use the key.\n",
+    );
+    let columns = columns();
+    page.push_str(
+        "\n| key | dev | server | gateway | node | meaning |\n|---|---|---|---|---|---|\n",
+    );
+    for (key, property) in schema["properties"].as_object().into_iter().flatten() {
+        let cells: Vec<String> = columns.iter().map(|column| column.cell(key)).collect();
+        let _ = writeln!(
+            page,
+            "| `{key}` | {} | {} |",
+            cells.join(" | "),
+            meaning(property)
+        );
+    }
+    for (section, definition) in [
+        ("`[[apps]]`", "AppConfig"),
+        ("`[[apps.webhooks]]`", "WebhookConfig"),
+        ("`[limits]`", "LimitsConfig"),
+        ("`[[namespaces]]`", "NamespaceConfig"),
+    ] {
+        let schema = &schema["$defs"][definition];
+        let _ = write!(page, "\n## {section}\n\n{}\n", meaning(schema));
+        section_table(&mut page, schema);
+    }
+    page
+}
+
+fn columns() -> [Column; 4] {
+    let required = "apps = [{ id = \"a\", key = \"k\", secret = \"s\" }]\nname = \"n\"\ndata = \"d\"\ncerts = \"c\"\n";
+    let file = File::parse(required).unwrap_or_default();
+    [
+        Column::of("dev", Dev::from_file(&file)),
+        Column::of("server", Single::from_file(&file)),
+        Column::of("gateway", Gateway::from_file(&file)),
+        Column::of("node", Node::from_file(&file)),
+    ]
+}
+
+fn meaning(schema: &Value) -> String {
+    let text = schema["description"].as_str().unwrap_or_default();
+    let text = text.replace("\n\n", " ").replace('\n', " ");
+    // The page has columns for the defaults.
+    match (text.find(" [default: "), text.find(']')) {
+        (Some(start), Some(end)) if start < end => text[..start].to_owned() + &text[end + 1..],
+        _ => text,
+    }
+}
+
+fn section_table(page: &mut String, schema: &Value) {
+    page.push_str("\n| key | default | meaning |\n|---|---|---|\n");
+    let required = schema["required"].as_array();
+    let is_required = |key: &str| {
+        required
+            .into_iter()
+            .flatten()
+            .any(|name| name.as_str() == Some(key))
+    };
+    for (key, property) in schema["properties"].as_object().into_iter().flatten() {
+        let default = match &property["default"] {
+            _ if is_required(key) => "required".to_owned(),
+            Value::Null => "none".to_owned(),
+            value => format!("`{value}`"),
+        };
+        let _ = writeln!(page, "| `{key}` | {default} | {} |", meaning(property));
+    }
+}

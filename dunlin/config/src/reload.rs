@@ -1,0 +1,183 @@
+//! Reads the configuration file again when it changes, and returns the new apps.
+//! All other settings apply after a restart: the log names those that have changed.
+
+use std::collections::BTreeMap;
+
+use proto_bus::files::Watched;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::app::AppConfig;
+use super::flags::{Config, Flags};
+use super::{Clients, Dev, Gateway, Single};
+use crate::exit::{Exit, Failure};
+
+/// The configuration of a server with apps.
+pub trait WithApps: Config + Clone + Serialize + Send + Sync + 'static {
+    /// Combines and checks the file, the environment and the flags.
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure>;
+
+    /// The settings with the apps.
+    fn clients(&self) -> &Clients;
+
+    /// The value of `bus` with its passwords.
+    fn bus(&self) -> Option<&str> {
+        None
+    }
+}
+
+impl WithApps for Dev {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+
+    fn clients(&self) -> &Clients {
+        &self.clients
+    }
+}
+
+impl WithApps for Single {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+
+    fn clients(&self) -> &Clients {
+        &self.clients
+    }
+}
+
+impl WithApps for Gateway {
+    fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
+        Self::resolve(flags)
+    }
+
+    fn clients(&self) -> &Clients {
+        &self.clients
+    }
+
+    fn bus(&self) -> Option<&str> {
+        Some(self.bus.bus.expose())
+    }
+}
+
+/// Where the configuration of a running server comes from.
+pub struct Source<C> {
+    flags: Flags<C>,
+    /// `None`: there is no file.
+    file: Option<Watched>,
+    /// The settings with which the server was started, except the apps.
+    started: Settings,
+    /// The settings that the log has named as needing a restart.
+    reported: Vec<String>,
+}
+
+/// All settings except the apps, by name. They contain passwords, so only the names are logged.
+type Settings = BTreeMap<String, Value>;
+
+impl<C: WithApps> Source<C> {
+    /// Reads the configuration for the first time.
+    pub fn open(flags: &Flags<C>) -> Result<(C, Self), Failure> {
+        let file = flags.file()?.map(|file| Watched::new([file]));
+        let config = C::read(flags)?;
+        let source = Self {
+            flags: flags.clone(),
+            file,
+            started: settings(&config)?,
+            reported: Vec::new(),
+        };
+        Ok((config, source))
+    }
+
+    /// Waits until the file changes, and returns its apps, or `None` if the new file is invalid.
+    /// Never returns without a file.
+    pub async fn changed(&mut self) -> Option<Vec<AppConfig>> {
+        match &mut self.file {
+            Some(file) => file.changed().await,
+            None => std::future::pending().await,
+        }
+        let read = C::read(&self.flags)
+            .and_then(|config| Ok((config.clients().apps.clone(), settings(&config)?)));
+        match read {
+            Ok((apps, settings)) => {
+                tracing::info!("the configuration file has changed");
+                let fixed = differing(&self.started, &settings);
+                if !fixed.is_empty() && fixed != self.reported {
+                    let names = fixed.join(", ");
+                    tracing::warn!(
+                        "these settings differ from the configuration file until this process is restarted: {names}"
+                    );
+                }
+                self.reported = fixed;
+                Some(apps)
+            }
+            Err(Failure { error, .. }) => {
+                tracing::error!(
+                    "the configuration file has changed and cannot be used, so the apps stay as they are: {error:#}"
+                );
+                None
+            }
+        }
+    }
+}
+
+/// The settings of a configuration. Those in `[limits]` have names of their own.
+fn settings<C: WithApps>(config: &C) -> Result<Settings, Failure> {
+    let all = serde_json::to_value(config).map_err(|error| Exit::Software.with(error))?;
+    let mut settings = Settings::new();
+    let Value::Object(all) = all else {
+        return Ok(settings);
+    };
+    for (name, value) in all {
+        match value {
+            _ if name == "apps" => {}
+            Value::Object(section) => {
+                let section = section.into_iter();
+                settings.extend(section.map(|(key, value)| (format!("{name}.{key}"), value)));
+            }
+            value => {
+                settings.insert(name, value);
+            }
+        }
+    }
+    // The serialised value does not contain the passwords.
+    if let Some(bus) = config.bus() {
+        settings.insert("bus".into(), bus.into());
+    }
+    Ok(settings)
+}
+
+/// The names of the settings that differ.
+fn differing(one: &Settings, other: &Settings) -> Vec<String> {
+    let names = one.keys().chain(other.keys());
+    let mut names: Vec<&String> = names
+        .filter(|name| one.get(*name) != other.get(*name))
+        .collect();
+    names.sort_unstable();
+    names.dedup();
+    names.into_iter().cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file::File;
+    use super::*;
+
+    #[test]
+    fn settings_that_need_a_restart_are_named() {
+        let app =
+            |secret: &str| format!("[[apps]]\nid = \"a\"\nkey = \"k\"\nsecret = \"{secret}\"\n");
+        let settings = |text: &str| {
+            let file = File::parse(&format!("name = \"g\"\n{text}")).expect("valid");
+            settings(&Gateway::from_file(&file).unwrap()).unwrap()
+        };
+        let before = settings(&format!("bus = \"nats://u:one@a\"\n{}", app("s")));
+        let same = settings(&format!("bus = \"nats://u:one@a\"\n{}", app("other")));
+        assert_eq!(differing(&before, &same), [""; 0], "only an app differs");
+        let after = settings(&format!(
+            "bus = \"nats://u:two@a\"\ntls_cert = \"a\"\ntls_key = \"b\"\n{}[limits]\nmessages_per_s = 7\n",
+            app("s")
+        ));
+        let names = ["bus", "limits.messages_per_s", "tls_cert", "tls_key"];
+        assert_eq!(differing(&before, &after), names);
+    }
+}

@@ -1,0 +1,99 @@
+//! `dunlin bench`: a load generator. It compares the cost of the server with the cost of
+//! the bare system calls, measured on the same machine in the same run.
+//!
+//! A scenario uses a [`setup`] (the measured server), [`crowd`]s (processes with many
+//! subscribers) and a [`pace`] (the rate of publishing), and fills a [`report`].
+
+mod bus;
+mod compare;
+mod crowd;
+mod dialect;
+mod fanout;
+mod flood;
+mod floor;
+mod frames;
+mod idle;
+mod pace;
+mod process;
+mod publish;
+mod report;
+mod setup;
+mod slow;
+mod storm;
+mod subscribers;
+mod victim;
+mod wide;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use dunlin_config::exit::{Exit, Failure};
+use report::Report;
+
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true)]
+pub struct Options {
+    #[command(subcommand)]
+    scenario: Option<Scenario>,
+    /// Compare two files with the JSON output of earlier runs, one run per line.
+    ///
+    /// Prints each figure of both files and their ratio. If a file has several runs of a scenario, it
+    /// uses the median.
+    #[arg(long, num_args = 2, value_names = ["A.json", "B.json"])]
+    compare: Option<Vec<PathBuf>>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Scenario {
+    /// Measure latency and CPU time per delivery, with many subscribers in few channels.
+    Fanout(fanout::Options),
+    /// Measure CPU time per delivery, with many channels of few subscribers.
+    Many(fanout::ManyOptions),
+    /// Measure the maximum number of deliveries per second without losses.
+    Flood(flood::Options),
+    /// Measure how much a large channel delays the messages of small channels.
+    Victim(victim::Options),
+    /// Measure the memory of idle connections, and how much is freed when they close.
+    Idle(idle::Options),
+    /// Measure reconnects after all connections were dropped at once.
+    Storm(storm::Options),
+    /// Measure how much subscribers that do not read delay the other subscribers.
+    Slow(slow::Options),
+    /// Measure latency, rate and CPU time of publishing, over HTTP or over the bus.
+    Publish(Box<publish::Options>),
+    /// Measure what a publication costs a node and the bus if many gateways follow its channel.
+    Wide(Box<wide::Options>),
+    /// The process of a crowd of subscribers.
+    #[command(hide = true)]
+    Subscribers(subscribers::Options),
+    /// The receiving process of the floor measurement.
+    #[command(hide = true)]
+    Sink(floor::SinkOptions),
+}
+
+pub fn run(options: &Options) -> Result<(), Failure> {
+    if let Some(files) = &options.compare {
+        return compare::run(files);
+    }
+    match &options.scenario {
+        Some(Scenario::Fanout(options)) => print(&fanout::run(options)?),
+        Some(Scenario::Many(options)) => print(&fanout::run_many(options)?),
+        Some(Scenario::Flood(options)) => print(&flood::run(options)?),
+        Some(Scenario::Victim(options)) => print(&victim::run(options)?),
+        Some(Scenario::Idle(options)) => print(&idle::run(options)?),
+        Some(Scenario::Storm(options)) => print(&storm::run(options)?),
+        Some(Scenario::Slow(options)) => print(&slow::run(options)?),
+        Some(Scenario::Publish(options)) => return publish::run(options),
+        Some(Scenario::Wide(options)) => print(&wide::run(options)?),
+        Some(Scenario::Subscribers(options)) => return subscribers::run(options),
+        Some(Scenario::Sink(options)) => return floor::sink(options),
+        None => return Err(Exit::Usage.because("expected a scenario, or --compare A.json B.json")),
+    }
+    Ok(())
+}
+
+/// Prints the table to stderr for people, and the JSON to stdout for programs.
+fn print(report: &Report) {
+    eprintln!("{}", report.table());
+    println!("{}", report.json());
+}

@@ -1,0 +1,107 @@
+//! Controls a process with many subscribers.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use dunlin_config::app_argument::AppArgument;
+
+use super::process::Helper;
+use super::setup::Setup;
+use super::subscribers::{Opened, Received};
+
+/// Maximum wait for deliveries after the last publication.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Time between two reads of the delivery count.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// The subscribers of a crowd.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Followers<'a> {
+    /// A part of the channel names.
+    pub(super) run: &'a str,
+    pub(super) channels: u32,
+    /// Number of subscribers of all channels together; each subscribes to one.
+    pub(super) count: usize,
+    /// Whether the subscribers stop reading after they have subscribed.
+    pub(super) stalled: bool,
+}
+
+/// A process with subscribers, whose connections close when this is dropped.
+pub(super) struct Crowd {
+    helper: Helper,
+    /// Figures of opening the first connections.
+    pub(super) opened: Opened,
+}
+
+impl Crowd {
+    /// Starts the process, and waits until all clients have subscribed.
+    pub(super) fn start(setup: &Setup, followers: Followers<'_>) -> anyhow::Result<Self> {
+        let AppArgument { id, key, secret } = &setup.app;
+        let mut arguments = [
+            "bench",
+            "subscribers",
+            "--protocol",
+            &setup.dialect.name(),
+            "--run",
+            followers.run,
+            "--channels",
+            &followers.channels.to_string(),
+            "--count",
+            &followers.count.to_string(),
+            "--url",
+            &setup.subscribe_at.to_string(),
+        ]
+        .map(str::to_owned)
+        .to_vec();
+        if followers.stalled {
+            arguments.push("--stalled".into());
+        }
+        // In the environment, because every user of the machine can read arguments.
+        let app = ("DUNLIN_APP", format!("{id}:{key}:{}", secret.expose()));
+        let mut helper = Helper::start(&arguments, [app])?;
+        let opened = serde_json::from_str(&helper.line()?);
+        Ok(Self {
+            helper,
+            opened: opened.context("the subscribers did not start")?,
+        })
+    }
+
+    fn ask(&mut self, what: &str) -> anyhow::Result<String> {
+        self.helper.ask(what)?;
+        self.helper.line()
+    }
+
+    /// The figures so far.
+    pub(super) fn received(&mut self) -> anyhow::Result<Received> {
+        Ok(serde_json::from_str(&self.ask("report")?)?)
+    }
+
+    /// The number of deliveries so far, which is cheaper than all figures.
+    pub(super) fn count(&mut self) -> anyhow::Result<u64> {
+        Ok(self.ask("count")?.parse()?)
+    }
+
+    /// Resets the figures.
+    pub(super) fn reset(&mut self) -> anyhow::Result<()> {
+        self.ask("reset").map(drop)
+    }
+
+    /// Resets all connections at once.
+    pub(super) fn drop_all(&mut self) -> anyhow::Result<()> {
+        self.ask("drop").map(drop)
+    }
+
+    /// Opens all connections again, and waits until the clients have subscribed.
+    pub(super) fn open_all(&mut self) -> anyhow::Result<Opened> {
+        Ok(serde_json::from_str(&self.ask("open")?)?)
+    }
+
+    /// Waits until all expected messages have arrived, or for [`PATIENCE`].
+    pub(super) fn wait_for(&mut self, expected: u64) -> anyhow::Result<Received> {
+        let deadline = Instant::now() + PATIENCE;
+        while self.count()? < expected && Instant::now() < deadline {
+            std::thread::sleep(ASK_EVERY);
+        }
+        self.received()
+    }
+}

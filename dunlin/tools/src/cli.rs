@@ -1,0 +1,100 @@
+//! The command-line tools, one file each, and the arguments that they share.
+
+use clap::Args;
+
+pub mod apps;
+pub mod certs;
+pub mod completions;
+pub mod config;
+pub mod import;
+pub mod inspect;
+pub mod jobs;
+pub mod nodes;
+pub mod publish;
+pub mod shards;
+pub mod status;
+pub mod subscribe;
+mod table;
+pub mod token;
+pub mod top;
+
+use dunlin_config::app_argument::{AppArgument, AppText};
+use dunlin_config::exit::{Exit, Failure};
+
+use crate::client::Server;
+use crate::terminal::note;
+
+/// A runtime for one tool.
+pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.map_err(|error| Exit::Software.with(error))
+}
+
+#[expect(clippy::disallowed_methods, reason = "shell: tools have deadlines")]
+pub fn now() -> proto::time::Timestamp {
+    proto::time::Timestamp::now()
+}
+
+#[expect(clippy::disallowed_methods, reason = "shell: tools wait for servers")]
+pub(crate) async fn wait(duration: std::time::Duration) {
+    tokio::time::sleep(duration).await;
+}
+
+/// The app whose credentials a tool uses.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AppOption {
+    /// Credentials of the app to use.
+    #[arg(
+        long,
+        env = "DUNLIN_APP",
+        value_name = "ID:KEY:SECRET",
+        default_value = "app-id:app-key:app-secret",
+        hide_env_values = true
+    )]
+    app: AppText,
+}
+
+impl AppOption {
+    /// See [`AppText::parse`]. Warns about white space around the app: other programs
+    /// that read the same variable may treat it as a part of the id.
+    pub(crate) fn parse(&self) -> Result<AppArgument, Failure> {
+        if self.app.is_padded() {
+            note("ignoring white space around the value of --app or DUNLIN_APP");
+        }
+        self.app.parse()
+    }
+}
+
+/// The server that a tool connects to, and the app.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ServerArguments {
+    /// Client address of the server: http://HOST:PORT, https://HOST:PORT or HOST:PORT. For a
+    /// certificate authority that this machine does not trust, set SSL_CERT_FILE to its file.
+    #[arg(
+        long,
+        env = "DUNLIN_URL",
+        value_name = "URL",
+        default_value = "http://127.0.0.1:6001"
+    )]
+    url: Server,
+    #[command(flatten)]
+    app: AppOption,
+}
+
+/// A server and an app that it serves.
+#[derive(Debug, Clone)]
+pub(crate) struct Target {
+    pub(crate) url: Server,
+    pub(crate) app: AppArgument,
+}
+
+impl ServerArguments {
+    pub(crate) fn target(&self) -> Result<Target, Failure> {
+        Ok(Target {
+            url: self.url.clone(),
+            app: self.app.parse()?,
+        })
+    }
+}

@@ -1,0 +1,612 @@
+//! `dunlin inspect`: requests the state of a server or its cluster from an admin
+//! address. Prints tables for people, or the JSON of the response with `--json`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io::{ErrorKind, Write};
+
+use admin_core::api::inspect::{
+    Busiest, Channel, Event, Events, Gateways, Nodes, OneShard, Ref, Shard, Shards,
+};
+use anyhow::{Context, anyhow};
+use clap::{Args, Subcommand};
+use dunlin_config::environment;
+use dunlin_config::exit::{Exit, Failure};
+use hyper::StatusCode;
+use proto::channel::ChannelName;
+use proto::error::ErrorCode;
+use proto::id::{AppId, NodeId};
+use proto::mastodon;
+use serde::de::DeserializeOwned;
+
+use super::table::Table;
+use crate::client::{Connection, Server, code, problem};
+use crate::terminal::{json, one_line};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(subcommand)]
+    question: Question,
+}
+
+#[derive(Debug, Subcommand)]
+enum Question {
+    /// Show the shards of each node, and how many have no standby or are moving.
+    Shards {
+        /// Print a row for each shard.
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        at: At,
+    },
+    /// Show one shard: its state, what it is waiting for, the lag of its standbys, and its leases.
+    Shard {
+        /// Number of the shard.
+        number: u16,
+        #[command(flatten)]
+        at: At,
+    },
+    /// List the nodes of the cluster.
+    Nodes {
+        #[command(flatten)]
+        at: At,
+    },
+    /// List the gateways that nodes receive beats from.
+    Gateways {
+        #[command(flatten)]
+        at: At,
+    },
+    /// List events of nodes and shards since the queried node started, newest first.
+    ///
+    /// Events are starts, drains and losses of nodes, and moves and takeovers of shards.
+    Events {
+        #[command(flatten)]
+        at: At,
+    },
+    /// List the channels with the highest load in the last 10 s, and why they are hot.
+    ///
+    /// Each publication adds 1 to the load of its channel, 1 for each gateway that follows the
+    /// channel, and 1 for each KiB.
+    Busiest {
+        /// List only the channels of this node.
+        #[arg(long, value_name = "NAME")]
+        node: Option<NodeId>,
+        #[command(flatten)]
+        at: At,
+    },
+    /// Show one channel: its owner, its position, its history, and the gateways that follow it.
+    Channel {
+        /// Name of the channel. For Mastodon, its name in Redis, such as timeline:public.
+        #[arg(value_parser = channel)]
+        name: (ChannelName, Option<AppId>),
+        /// Id of the app.
+        #[arg(long, value_name = "ID", default_value = "app-id")]
+        app: AppId,
+        #[command(flatten)]
+        at: At,
+    },
+}
+
+/// A channel, and its app if the name implies one.
+fn channel(text: &str) -> Result<(ChannelName, Option<AppId>), String> {
+    match text.strip_prefix("timeline:").and_then(mastodon::channel) {
+        Some(name) => Ok((name, Some(mastodon::app()))),
+        None => Ok((text.parse().map_err(|why| format!("{why}"))?, None)),
+    }
+}
+
+/// The server to query, and the output format.
+#[derive(Debug, Args)]
+pub(super) struct At {
+    /// Admin address of a gateway or node: HOST:PORT, or a URL. If it requires a token, set
+    /// DUNLIN_ADMIN_TOKEN to a token with the scope cluster:read.
+    #[arg(
+        long,
+        env = "DUNLIN_ADMIN_URL",
+        value_name = "ADDRESS",
+        default_value = "http://127.0.0.1:9601"
+    )]
+    admin: Server,
+    /// Print the response as JSON.
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+pub fn run(options: &Options) -> Result<(), Failure> {
+    let text = match &options.question {
+        Question::Shards { all, at } => {
+            let all = *all;
+            at.ask("shards", move |shards| print_shards(&shards, all))
+        }
+        Question::Shard { number, at } => at.ask(&format!("shard?number={number}"), |shard| {
+            print_shard(&shard)
+        }),
+        Question::Nodes { at } => at.ask("nodes", |nodes| print_nodes(&nodes)),
+        Question::Gateways { at } => at.ask("gateways", |gateways| print_gateways(&gateways)),
+        Question::Events { at } => at.ask("events", |events| print_events(&events)),
+        Question::Busiest { node, at } => {
+            // Names of nodes need no escapes.
+            let query = node.as_ref().map(|node| format!("?node={node}"));
+            let question = format!("busiest{}", query.unwrap_or_default());
+            at.ask(&question, |busiest| print_busiest(&busiest))
+        }
+        Question::Channel { name, app, at } => {
+            let (name, app) = (&name.0, name.1.as_ref().unwrap_or(app));
+            let mut query = form_urlencoded::Serializer::new(String::from("channel?"));
+            query
+                .append_pair("app", app.as_str())
+                .append_pair("name", name.as_str());
+            at.ask(&query.finish(), |channel| print_channel(&channel))
+        }
+    };
+    print(&text?)
+}
+
+/// Prints to stdout. A closed pipe, as from `head`, is not an error.
+pub(super) fn print(text: &str) -> Result<(), Failure> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(Exit::Io.because(format!("could not write to stdout: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl At {
+    /// Requests `/admin/inspect/{question}`, and returns the text to print.
+    pub(super) fn ask<T: DeserializeOwned>(
+        &self,
+        question: &str,
+        print: impl FnOnce(T) -> String,
+    ) -> Result<String, Failure> {
+        let text = self.fetch(question)?;
+        if self.json {
+            return Ok(format!("{}\n", json(text.trim_end())));
+        }
+        Ok(print(self.understand(&text)?))
+    }
+
+    pub(super) fn fetch(&self, question: &str) -> Result<String, Failure> {
+        self.read(&format!("/admin/inspect/{question}"))
+    }
+
+    /// Requests the state below any path.
+    pub(super) fn read(&self, path: &str) -> Result<String, Failure> {
+        let (status, text) = super::runtime()?
+            .block_on(self.get(path))
+            .map_err(|error| Exit::Unavailable.with(error))?;
+        if status != StatusCode::OK {
+            return Err(Exit::Unavailable.because(self.refused(status, &text)));
+        }
+        Ok(text)
+    }
+
+    pub(super) fn understand<T: DeserializeOwned>(&self, text: &str) -> Result<T, Failure> {
+        let answer = serde_json::from_str(text).with_context(|| {
+            format!(
+                "could not read the response of {}; does it have another version?",
+                self.admin
+            )
+        });
+        answer.map_err(|error| Exit::Unavailable.with(error))
+    }
+
+    async fn get(&self, path: &str) -> anyhow::Result<(StatusCode, String)> {
+        let token = environment::admin_token();
+        let mut connection = self.connect().await?;
+        connection.get_with_token(path, token.as_ref()).await
+    }
+
+    /// Requests a change, and returns the response.
+    pub(super) fn change(&self, path: &str) -> Result<String, Failure> {
+        let (status, text) = self.post(path)?;
+        if !status.is_success() {
+            return Err(Exit::Unavailable.because(self.refused(status, &text)));
+        }
+        Ok(text)
+    }
+
+    /// Requests a change, and returns the response with its status.
+    pub(super) fn post(&self, path: &str) -> Result<(StatusCode, String), Failure> {
+        self.post_body(path, String::new())
+    }
+
+    /// Requests a change with a body, and returns the answer to its success.
+    pub(super) fn submit(
+        &self,
+        path: &str,
+        body: &serde_json::Value,
+    ) -> Result<serde_json::Value, Failure> {
+        let (status, text) = self.post_body(path, body.to_string())?;
+        match status {
+            StatusCode::OK => self.understand(&text),
+            StatusCode::BAD_REQUEST => Err(Exit::Usage.because(problem(status, &text))),
+            _ => Err(Exit::Unavailable.because(self.refused(status, &text))),
+        }
+    }
+
+    fn post_body(&self, path: &str, body: String) -> Result<(StatusCode, String), Failure> {
+        let changing = async {
+            let token = environment::admin_token();
+            let mut connection = self.connect().await?;
+            connection.post_with_token(path, token.as_ref(), body).await
+        };
+        let changed = super::runtime()?.block_on(changing);
+        changed.map_err(|error: anyhow::Error| Exit::Unavailable.with(error))
+    }
+
+    async fn connect(&self) -> anyhow::Result<Connection> {
+        self.admin.connect().await.map_err(|error| {
+            anyhow!(
+                "{error:#}; is a server running there? Set its admin address with --admin or DUNLIN_ADMIN_URL"
+            )
+        })
+    }
+
+    /// Describes an error response.
+    pub(super) fn refused(&self, status: StatusCode, text: &str) -> String {
+        let server = &self.admin;
+        let why = problem(status, text);
+        match status {
+            StatusCode::UNAUTHORIZED => format!(
+                "{server} requires a valid token in the environment variable DUNLIN_ADMIN_TOKEN; \
+                 `dunlin token admin --scope cluster:read` creates one: {why}"
+            ),
+            StatusCode::FORBIDDEN => {
+                format!("{server} does not allow this with the token in DUNLIN_ADMIN_TOKEN: {why}")
+            }
+            StatusCode::NOT_FOUND
+                if !text.starts_with('{') || code(text) == Some(ErrorCode::UnknownRoute) =>
+            {
+                format!(
+                    "{server} cannot answer this request: is it the admin address of a Dunlin server with this version?"
+                )
+            }
+            StatusCode::CONFLICT => format!("{server} refused the request: {why}"),
+            _ => format!("{server} returned an error: {why}"),
+        }
+    }
+}
+
+fn print_shards(answer: &Shards, all: bool) -> String {
+    let mut text = format!(
+        "cluster {}, map version {}, {} shards\n\n",
+        one_line(&answer.cluster),
+        answer.version,
+        answer.shards.len()
+    );
+    let no_owner = Ref {
+        id: String::new(),
+        incarnation: 0,
+    };
+    if all {
+        let mut table = Table::new(&[
+            "shard",
+            "node",
+            "incarnation",
+            "fence",
+            "standbys",
+            "moves to",
+        ]);
+        for shard in &answer.shards {
+            let owner = shard.owner.as_ref().unwrap_or(&no_owner);
+            let standbys = match &shard.standbys {
+                Some(standbys) => standbys.join(" "),
+                None => "?".into(),
+            };
+            let moves_to = shard.moves_to.as_deref().unwrap_or_default();
+            table.row([
+                &shard.shard,
+                &owner.id,
+                &owner.incarnation,
+                &shard.fence,
+                &standbys,
+                &moves_to,
+            ]);
+        }
+        let _ = write!(text, "{table}");
+        return text;
+    }
+    let mut owned: BTreeMap<&Ref, Vec<&Shard>> = BTreeMap::new();
+    for shard in &answer.shards {
+        let owner = shard.owner.as_ref().unwrap_or(&no_owner);
+        owned.entry(owner).or_default().push(shard);
+    }
+    let mut table = Table::new(&[
+        "node",
+        "incarnation",
+        "shards",
+        "lowest fence",
+        "highest fence",
+        "without standby",
+        "to another owner",
+    ]);
+    for (owner, shards) in owned {
+        let fences = shards.iter().map(|shard| shard.fence);
+        let lowest = fences.clone().min().unwrap_or_default();
+        let highest = fences.max().unwrap_or_default();
+        let is_bare = |shard: &&&Shard| shard.standbys.as_ref().is_some_and(Vec::is_empty);
+        let moves = |shard: &&&Shard| shard.moves_to.is_some();
+        table.row([
+            &owner.id,
+            &owner.incarnation,
+            &shards.len(),
+            &lowest,
+            &highest,
+            &shards.iter().filter(is_bare).count(),
+            &shards.iter().filter(moves).count(),
+        ]);
+    }
+    let _ = write!(text, "{table}");
+    text
+}
+
+/// Shards move in small batches. Adds up the moves between two nodes until something else happens.
+fn sum_up_moves(events: &[Event]) -> Vec<Event> {
+    let mut rows: Vec<Event> = Vec::new();
+    for event in events {
+        let earlier = rows.iter_mut().rev();
+        let mut moves = earlier.take_while(|row| row.kind == "moved" && event.kind == "moved");
+        match moves.find(|row| row.from == event.from && row.to == event.to) {
+            Some(row) => row.shards += event.shards,
+            None => rows.push(event.clone()),
+        }
+    }
+    rows
+}
+
+fn print_events(answer: &Events) -> String {
+    let mut table = Table::new(&["at", "what", "from", "to", "shards"]);
+    for event in &sum_up_moves(&answer.events) {
+        let node = |node: &Option<Ref>| {
+            let node = node.as_ref();
+            node.map(|node| format!("{} ({})", node.id, node.incarnation))
+                .unwrap_or_default()
+        };
+        let shards = match event.shards {
+            0 => String::new(),
+            shards => shards.to_string(),
+        };
+        let what = match event.kind.as_str() {
+            "struck" => "removed".into(),
+            kind => kind.replace('_', " "),
+        };
+        table.row([
+            &event.at,
+            &what,
+            &node(&event.from),
+            &node(&event.to),
+            &shards,
+        ]);
+    }
+    table.to_string()
+}
+
+pub(super) fn print_nodes(answer: &Nodes) -> String {
+    let mut table = Table::new(&[
+        "node",
+        "incarnation",
+        "address",
+        "zone",
+        "role",
+        "witness",
+        "gossip",
+        "shards",
+        "version",
+    ]);
+    for node in &answer.nodes {
+        let incarnation = node.incarnation.map(|n| n.to_string()).unwrap_or_default();
+        table.row([
+            &node.name,
+            &incarnation,
+            &node.address,
+            &node.zone,
+            &node.role,
+            &yes_or_no(node.witness),
+            &node.gossip,
+            &node.shards,
+            &node.version,
+        ]);
+    }
+    table.to_string()
+}
+
+fn yes_or_no(value: bool) -> &'static str {
+    if value { "yes" } else { "no" }
+}
+
+fn print_gateways(answer: &Gateways) -> String {
+    let mut table = Table::new(&[
+        "gateway",
+        "incarnation",
+        "heard ms ago",
+        "map version",
+        "connections",
+    ]);
+    for gateway in &answer.gateways {
+        table.row([
+            &gateway.name,
+            &gateway.incarnation,
+            &gateway.heard_ms,
+            &gateway.map_version,
+            &gateway.connections,
+        ]);
+    }
+    table.to_string()
+}
+
+fn print_shard(answer: &OneShard) -> String {
+    let mut lines = vec![
+        ("shard", answer.shard.to_string()),
+        ("owner", process(&answer.owner)),
+        ("fence", answer.fence.to_string()),
+        ("state", answer.state.clone()),
+    ];
+    if let Some(waits_for) = &answer.waits_for {
+        let waits = format!(
+            "for {waits_for}, since {} ms, with {} effects held back",
+            answer.waits_ms, answer.held
+        );
+        lines.push(("waits", waits));
+    }
+    lines.push((
+        "lease",
+        match answer.node_lease_ms {
+            None => "not needed: this is the only node".into(),
+            Some(0) => "expired".into(),
+            Some(left) => format!("valid for another {left} ms"),
+        },
+    ));
+    if let Some(moves_to) = &answer.moves_to {
+        lines.push(("moves to", moves_to.clone()));
+    }
+    lines.push((
+        "channels",
+        format!(
+            "{}, followed by gateways {} times",
+            answer.channels, answer.interest
+        ),
+    ));
+    let mut text = labelled(lines);
+    if answer.standbys.is_empty() {
+        let _ = writeln!(text, "standbys none");
+        return text;
+    }
+    let mut table = Table::new(&[
+        "standby",
+        "incarnation",
+        "state",
+        "lag records",
+        "lag ms",
+        "lease ms",
+    ]);
+    for standby in &answer.standbys {
+        let lag_ms = standby.lag_ms.map_or("?".into(), |ms| ms.to_string());
+        let state = standby.state.replace('_', " ");
+        table.row([
+            &standby.node.id,
+            &standby.node.incarnation,
+            &state,
+            &standby.lag_records,
+            &lag_ms,
+            &standby.lease_ms,
+        ]);
+    }
+    let _ = write!(text, "\n{table}");
+    text
+}
+
+fn print_busiest(answer: &Busiest) -> String {
+    let mut table = Table::new(&[
+        "channel",
+        "app",
+        "node",
+        "per s",
+        "gateways",
+        "subscribers",
+        "mean bytes",
+        "link",
+        "% of node",
+        "reason",
+    ]);
+    for channel in &answer.channels {
+        let subscribers = channel.subscribers.map_or("?".into(), |it| it.to_string());
+        let reason = match channel.reason.as_deref() {
+            Some("publications") => "many publications",
+            Some("gateways") => "many gateways",
+            Some("size") => "large messages",
+            Some("subscribers") => "many subscribers",
+            Some(other) => other,
+            None => "",
+        };
+        table.row([
+            &channel.channel,
+            &channel.app,
+            &channel.node,
+            &format_args!("{:.1}", channel.publications_per_s),
+            &channel.gateways,
+            &subscribers,
+            &channel.mean_bytes,
+            &channel.link,
+            &format_args!("{:.1}", channel.load_ratio * 100.0),
+            &reason,
+        ]);
+    }
+    let mut nodes = answer.nodes.iter();
+    let is_complete = nodes.all(|node| node.problem.is_none() && node.period_ms > 0);
+    let mut text = match (answer.channels.is_empty(), is_complete) {
+        (false, _) => table.to_string(),
+        (true, true) => "no publications in the last 10 s\n".to_owned(),
+        (true, false) => "no publications are known\n".to_owned(),
+    };
+    for node in &answer.nodes {
+        let name = one_line(&node.name);
+        if let Some(problem) = &node.problem {
+            let problem = one_line(problem);
+            let _ = writeln!(text, "\nwithout the channels of node {name}: {problem}");
+        } else if node.period_ms == 0 {
+            let _ = writeln!(
+                text,
+                "\nwithout the channels of node {name}: it has just started; try again in 10 s"
+            );
+        }
+    }
+    text
+}
+
+/// One line for each name and value.
+fn labelled(lines: Vec<(&str, String)>) -> String {
+    let mut text = String::new();
+    for (name, value) in lines {
+        let _ = writeln!(text, "{name:<8} {}", one_line(&value));
+    }
+    text
+}
+
+fn process(process: &Ref) -> String {
+    format!("{} (incarnation {})", process.id, process.incarnation)
+}
+
+fn print_channel(answer: &Channel) -> String {
+    let mut lines = vec![
+        ("channel", answer.channel.clone()),
+        ("app", answer.app.clone()),
+        ("shard", answer.shard.to_string()),
+        ("owner", process(&answer.owner)),
+        ("fence", answer.fence.to_string()),
+    ];
+    if let Some(state) = &answer.state {
+        lines.extend([
+            ("epoch", state.epoch.clone()),
+            ("offset", state.offset.to_string()),
+            (
+                "kept",
+                format!(
+                    "{} publications, from offset {}",
+                    state.kept, state.earliest
+                ),
+            ),
+            ("ack", state.ack.clone()),
+        ]);
+    } else {
+        let none = "none: the channel has no subscribers and no history in this app; --app selects another";
+        lines.push(("state", none.to_owned()));
+    }
+    let mut text = labelled(lines);
+    let followers = answer
+        .state
+        .as_ref()
+        .map(|state| state.followers.as_slice());
+    if let Some(followers @ [_, ..]) = followers {
+        let mut table = Table::new(&["gateway", "incarnation", "subscribers last reported"]);
+        for follower in followers {
+            let Ref { id, incarnation } = &follower.gateway;
+            table.row([id, incarnation, &follower.subscribers]);
+        }
+        let _ = write!(text, "\n{table}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests;

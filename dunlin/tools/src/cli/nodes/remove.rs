@@ -1,0 +1,178 @@
+//! `dunlin nodes remove`: removes nodes from the cluster, if necessary after they have
+//! stopped and other nodes have taken over their shards.
+
+use std::time::Duration;
+
+use admin_core::api::inspect::Nodes;
+use clap::Args;
+use dunlin_config::exit::{Exit, Failure};
+use hyper::StatusCode;
+use proto::id::NodeId;
+use serde_json::json;
+
+use crate::cli::inspect::{At, print};
+use crate::client::problem;
+use crate::terminal::{self, note};
+
+/// How often to try again.
+const POLL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(super) struct Remove {
+    /// Names of the nodes.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<NodeId>,
+    /// Seconds to wait until the nodes have stopped, other nodes have taken over their shards, and
+    /// the server can be reached; 0 does not wait.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait_s: u64,
+    #[command(flatten)]
+    at: At,
+}
+
+/// The result of an attempt to remove a node.
+#[derive(Debug, PartialEq, Eq)]
+enum Attempt {
+    /// The node is removed. Contains the response.
+    Removed(String),
+    /// There is no member with this name.
+    NoMember,
+    /// The state of the cluster does not allow it yet.
+    Refused(String),
+    /// There was no decision.
+    Undecided(String),
+}
+
+impl Attempt {
+    /// Reads a response. `why` is the description of an error.
+    fn of(status: StatusCode, text: String, why: String) -> Self {
+        let is_no_member = || problem(status, &text).contains("is not a member of the cluster");
+        match status {
+            status if status.is_success() => Self::Removed(text),
+            // The response is also 404 if the server is not a node.
+            StatusCode::NOT_FOUND if is_no_member() => Self::NoMember,
+            StatusCode::CONFLICT => Self::Refused(why),
+            _ => Self::Undecided(why),
+        }
+    }
+}
+
+impl Remove {
+    /// Removes the nodes, and prints a line or a JSON object for each one.
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let runtime = crate::cli::runtime()?;
+        let until = crate::cli::now() + Duration::from_secs(self.wait_s);
+        let mut left = self.names.clone();
+        let mut has_noted = false;
+        while let Some(failure) = self.remove_all(&mut left)? {
+            if crate::cli::now() >= until {
+                return Err(failure);
+            }
+            if !has_noted {
+                let (seconds, why) = (self.wait_s, &failure.error);
+                note(format_args!("waiting for up to {seconds} s: {why:#}"));
+                has_noted = true;
+            }
+            runtime.block_on(crate::cli::wait(POLL));
+        }
+        Ok(())
+    }
+
+    /// Tries to remove each node once. Returns why some are left.
+    fn remove_all(&self, left: &mut Vec<NodeId>) -> Result<Option<Failure>, Failure> {
+        let running = match self.wait_s {
+            0 => Ok(Vec::new()),
+            _ => self.running(),
+        };
+        let (mut reasons, mut is_decided) = (Vec::new(), true);
+        for name in std::mem::take(left) {
+            let attempt = match &running {
+                Ok(running) => self.remove(&name, running),
+                Err(why) => Attempt::Undecided(why.clone()),
+            };
+            is_decided &= !matches!(attempt, Attempt::Undecided(_));
+            match attempt {
+                Attempt::Removed(text) => print(&self.removed(&name, &text))?,
+                Attempt::NoMember => print(&self.no_member(&name))?,
+                Attempt::Refused(why) | Attempt::Undecided(why) => {
+                    reasons.push(why);
+                    left.push(name);
+                }
+            }
+        }
+        if left.is_empty() {
+            return Ok(None);
+        }
+        reasons.dedup();
+        // The previous release has only one exit code for one name.
+        let is_simple = self.names.len() == 1 && self.wait_s == 0;
+        let exit = if is_decided && !is_simple {
+            Exit::Data
+        } else {
+            Exit::Unavailable
+        };
+        Ok(Some(exit.because(reasons.join("; "))))
+    }
+
+    fn remove(&self, name: &NodeId, running: &[String]) -> Attempt {
+        if running.iter().any(|running| running == name.as_str()) {
+            return Attempt::Refused(format!("node {name} still runs; stop it"));
+        }
+        match self.at.post(&format!("/admin/nodes/{name}/remove")) {
+            Ok((status, text)) => {
+                let why = self.at.refused(status, &text);
+                Attempt::of(status, text, why)
+            }
+            Err(failure) => Attempt::Undecided(format!("{:#}", failure.error)),
+        }
+    }
+
+    /// The nodes that have not stopped, as far as the others know.
+    fn running(&self) -> Result<Vec<String>, String> {
+        let nodes = self.at.fetch("nodes");
+        let nodes = nodes.and_then(|text| self.at.understand::<Nodes>(&text));
+        let nodes = nodes.map_err(|failure| format!("{:#}", failure.error))?;
+        let running = nodes.nodes.into_iter().filter(|node| node.gossip != "down");
+        Ok(running.map(|node| node.name).collect())
+    }
+
+    fn removed(&self, name: &NodeId, text: &str) -> String {
+        if self.at.json {
+            return format!("{}\n", terminal::json(text.trim_end()));
+        }
+        format!("removed node {name}; if it is started again, it joins again\n")
+    }
+
+    fn no_member(&self, name: &NodeId) -> String {
+        if self.at.json {
+            return format!(
+                "{}\n",
+                json!({ "incarnation": null, "node": name.as_str() })
+            );
+        }
+        format!("node {name} is not a member of the cluster\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_member_is_as_good_as_removed() {
+        let attempt = |status: u16, text: &str| {
+            let status = StatusCode::from_u16(status).unwrap();
+            Attempt::of(status, text.to_owned(), "why".into())
+        };
+        let removed = r#"{"incarnation":4,"node":"n"}"#;
+        assert_eq!(attempt(200, removed), Attempt::Removed(removed.into()));
+        let missing = r#"{"error":"node n is not a member of the cluster","status":404}"#;
+        assert_eq!(attempt(404, missing), Attempt::NoMember);
+        let gateway = r#"{"error":"this process is not a node of a cluster; use the admin address of a node","status":404}"#;
+        let undecided = || Attempt::Undecided("why".into());
+        assert_eq!(attempt(404, gateway), undecided());
+        assert_eq!(attempt(404, ""), undecided());
+        assert_eq!(attempt(503, missing), undecided());
+        assert_eq!(attempt(409, missing), Attempt::Refused("why".into()));
+    }
+}

@@ -1,0 +1,12 @@
+//! Output for people. Text from other machines is [escaped](admin_core::escape) first.
+
+use std::fmt::Display;
+use std::io::Write as _;
+
+pub(crate) use admin_core::escape::{json, one_line, printable};
+
+/// Prints a message for people to stderr. A closed stderr is not an error.
+pub fn note(message: impl Display) {
+    let text = printable(&message.to_string());
+    let _ = writeln!(std::io::stderr(), "dunlin: {text}");
+}
