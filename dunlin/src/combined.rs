@@ -5,11 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_admin::reporter::{GatewayPart, NodePart, Parts};
-use dunlin_admin::telemetry::{self, Exporter};
-use dunlin_admin::{Admin, Role};
+use dunlin_admin::reporter::Parts;
+use dunlin_admin::{Readiness, Role};
 use dunlin_apps::relay::Relay;
-use dunlin_apps::{Follower, Served};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::reload::{Source, WithApps};
 use dunlin_config::tokens::Tokens;
@@ -22,11 +20,14 @@ use proto::namespace::Namespaces;
 use proto::random;
 use proto::shard::{SHARDS_DEFAULT, ShardMap};
 use proto::time::UnixTime;
-use proto_bus::{BusHandle, MemoryBus};
+use proto_bus::MemoryBus;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
-use crate::process::{self, Signals, report_end};
+use crate::process::{Signals, report_end};
+use crate::roles::gateway::Options;
+use crate::roles::node::Prepared;
+use crate::roles::{self, Host};
 
 /// Time for publications that were accepted before the stop began.
 const LAST_PUBLICATIONS: Duration = Duration::from_millis(100);
@@ -61,162 +62,65 @@ impl<C: WithApps> Combined<'_, C> {
         let mut signals = Signals::listen()?;
         let (stop, shutdown) = watch::channel(false);
         let (stop_node, node_shutdown) = watch::channel(false);
-        let bus: BusHandle = Arc::new(MemoryBus::default());
-        let clients = config.clients();
-        let follower = Follower::new(
-            clients,
-            data.is_none()
-                .then(|| Dev::NUMERIC_ID.parse().expect("a valid id")),
-        );
-        let apps = follower.apps.subscribe();
-        let bug = |error: prometheus::Error| Exit::Software.with(error);
-
-        let registries = [
-            telemetry::registry_of("gateway").map_err(bug)?,
-            telemetry::registry_of("node").map_err(bug)?,
-            prometheus::Registry::new(),
-        ];
-        let mastodon = crate::mastodon::of_gateway(self.server, &registries[2]).map_err(bug)?;
-        let feed = crate::mastodon::of_node(self.server, &registries[2]).map_err(bug)?;
-        let gateway_metrics =
-            gateway::Metrics::register(&registries[0], bus.name(), &apps.borrow());
-        let gateway_metrics = Arc::new(gateway_metrics.map_err(bug)?);
-        let node_metrics =
-            Arc::new(node::Metrics::register(&registries[1], bus.name()).map_err(bug)?);
+        let (map, me, of_gateway) = identities(data.as_ref());
+        let (clients, cluster) = (config.clients(), map.cluster);
+        let relay = Relay {
+            bus: Arc::new(MemoryBus::default()),
+            cluster: me.id.clone(),
+        };
         let workers = dunlin_config::threads_beside_workers(clients.workers);
         let of_roles = [("gateway", clients.workers()), ("node", workers)];
-        let exporter = Exporter::new(
-            registries.into(),
-            Arc::clone(&bus),
-            &of_roles,
-            crate::COMMIT,
-        );
-        let exporter = Arc::new(exporter.map_err(bug)?);
-        let (admin_listener, admin_address) = process::bind_admin(self.server.admin).await?;
-
-        let (map, me, of_gateway) = identities(data.as_ref());
-        let cluster = map.cluster;
+        let host = Host::open(self.server, self.tokens, relay, &of_roles).await?;
+        let admin_address = host.admin_address;
         let tenants =
-            Tenants::alone(map, member(&me), data.clone()).map_err(crate::node::failed)?;
-        let view = tenants.view.clone();
-        let mut common = crate::gateway::configure(
-            clients,
-            me.id.clone(),
-            of_gateway.clone(),
-            apps.clone(),
-            namespaces.clone(),
-        );
-        common.mastodon.clone_from(&mastodon);
-        let (role, gateway_config) = match data {
+            Tenants::alone(map, member(&me), data.clone()).map_err(roles::node::failed)?;
+        let prepared = Prepared::new(&host, tenants.clone(), namespaces.clone(), workers)?;
+
+        let mut options = Options::new(of_gateway, namespaces.clone());
+        let role = if data.is_some() {
             // Clients stay until the channels are saved.
-            Some(_) => (
-                Role::Server,
-                gateway::Config {
-                    mode: Mode::Server,
-                    drain_delay: Duration::MAX,
-                    ..common
-                },
-            ),
-            None => (
-                Role::Dev,
-                gateway::Config {
-                    playground: Some(admin_address),
-                    ..common
-                },
-            ),
+            (options.mode, options.drain_delay) = (Mode::Server, Duration::MAX);
+            Role::Server
+        } else {
+            options.has_playground = true;
+            options.alias = Some(Dev::NUMERIC_ID.parse().expect("a valid id"));
+            Role::Dev
         };
-        let gateway = gateway::start(
-            gateway_config,
-            Arc::clone(&bus),
-            Arc::clone(&gateway_metrics),
-            shutdown.clone(),
-        );
-        let gateway = gateway.await.map_err(crate::gateway::failed)?;
-        let (address, hurry) = (gateway.address, Arc::clone(&gateway.hurry));
-        let mut serves = gateway.ready.clone();
-        let is_ready = serves.clone();
-        let parts = Parts {
-            node: Some(NodePart {
-                feed: feed.as_ref().map(|it| it.metrics.clone()),
-                name: me.id.clone(),
-                metrics: Arc::clone(&node_metrics),
-                view: view.clone(),
-            }),
-            gateway: Some(GatewayPart {
-                mastodon: mastodon.clone(),
-                name: of_gateway.id.clone(),
-                metrics: Arc::clone(&gateway_metrics),
-                inspector: gateway.inspector.clone(),
-                apps,
-                follower: follower.mailbox.clone(),
-            }),
-        };
-        let admin = Admin {
-            tokens: self.tokens,
-            exporter,
-            ready: Arc::new(move || {
-                let why_not = "the gateway does not serve clients yet, or is stopping";
-                is_ready.borrow().then_some(()).ok_or(why_not.into())
-            }),
-            status: json!({
-                "version": env!("CARGO_PKG_VERSION"),
-                "commit": env!("DUNLIN_COMMIT"),
-                "mode": me.id.as_str(),
-                "name": me.id.as_str(),
-                "cluster": cluster.to_string(),
-                "listen": address.to_string(),
-            }),
-            inspector: Arc::new(gateway.inspector.clone()),
-            nodes: None,
-            role,
-            relay: Relay {
-                bus: Arc::clone(&bus),
-                cluster: me.id.clone(),
-            },
-            journal: watch::Sender::default(),
-            watcher: Arc::default(),
-            tenants: Some(tenants.clone()),
-            apps: Some(follower.listed.subscribe()),
-            leave: None,
-        };
-        admin
-            .export(
-                clients,
-                gateway.address.port(),
-                mastodon.as_deref(),
-                shutdown.clone(),
-            )
+        let started = roles::gateway::start(&host, clients, source, options, shutdown.clone());
+        let started = started.await?;
+        let (address, hurry) = (started.gateway.address, Arc::clone(&started.gateway.hurry));
+        let mut serves = started.gateway.ready.clone();
+
+        let status = json!({
+            "mode": me.id.as_str(),
+            "name": me.id.as_str(),
+            "cluster": cluster.to_string(),
+            "listen": address.to_string(),
+        });
+        let inspector = Arc::new(started.gateway.inspector.clone());
+        let mut admin = host.admin(role, status, readiness(serves.clone()), inspector);
+        admin.tenants = Some(tenants);
+        started
+            .attach(&mut admin, clients, shutdown.clone())
             .await?;
-        let served = Served {
-            name: of_gateway.id,
-            door: gateway.door.clone(),
-            ready: gateway.ready.clone(),
-            metrics: gateway_metrics,
+        let parts = Parts {
+            node: Some(prepared.part(me.id.clone())),
+            gateway: Some(started.part),
         };
-        follower.start(source, admin.relay.clone(), served);
-        let admin = tokio::spawn(admin.run(admin_listener, parts, shutdown));
+        let admin = host.serve(admin, parts, shutdown);
 
         // The node starts second: clients wait at the open port while the data is read, and the
         // gateway receives the node's first beat.
         let saved = match &data {
-            Some(data) => data.take_saved(&namespaces).map_err(crate::node::failed)?,
+            Some(data) => data.take_saved(&namespaces).map_err(roles::node::failed)?,
             None => Saved::default(),
         };
         // The log of a durable server has everything already.
         let checkpoint = data.as_ref().filter(|_| !namespaces.has_only_durable());
-        let node_config = node::Config {
-            feed,
-            cluster: me.id.clone(),
-            node: me,
-            namespaces,
-            workers,
-        };
-        let node = node::start(node_config, view, saved, bus, node_metrics, node_shutdown);
-        let node = node.await.map_err(|error| Exit::Unavailable.with(error))?;
-        tenants.serve(node.inspector.clone());
+        let node = prepared.start(me, saved, node_shutdown).await?;
         let shards = node.workers.clone();
         let (ended, mut first_ended) = mpsc::channel::<()>(1);
-        let gateway = tokio::spawn(report_end(gateway.join(), ended.clone()));
+        let gateway = tokio::spawn(report_end(started.gateway.join(), ended.clone()));
         let node = tokio::spawn(report_end(node.join(), ended));
         let by_signal = tokio::select! {
             by_signal = signals.or_first_end(&mut first_ended) => by_signal,
@@ -245,11 +149,16 @@ impl<C: WithApps> Combined<'_, C> {
             let _ = stop_node.send(true);
             let node = node.await.map_err(|error| Exit::Software.with(error))?;
             let _ = admin.await;
-            gateway.map_err(crate::gateway::failed)?;
+            gateway.map_err(roles::gateway::failed)?;
             node.map_err(|error| Exit::Software.with(error))
         };
         signals.end(by_signal, rest).await
     }
+}
+
+fn readiness(serves: watch::Receiver<bool>) -> Readiness {
+    let why_not = "the gateway does not serve clients yet, or is stopping";
+    Arc::new(move || serves.borrow().then_some(()).ok_or(why_not.into()))
 }
 
 async fn save(checkpoint: Option<&Single>, shards: &node::Workers) -> Result<(), String> {

@@ -39,7 +39,7 @@ fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
         return process::greet(&format!(
             "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     http://{admin}   dashboard\n",
             env!("CARGO_PKG_VERSION"),
-            crate::mastodon::place(&config.server, &config.clients, clients)
+            crate::roles::gateway::place(&config.server, &config.clients, clients)
         ));
     }
     if !clients.ip().is_loopback() {

@@ -16,7 +16,6 @@ mod dev;
     reason = "shell: creates a new incarnation at each start, starts the components"
 )]
 mod gateway;
-mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
 #[expect(
@@ -25,6 +24,8 @@ mod node;
 )]
 mod process;
 mod reference;
+#[expect(clippy::disallowed_methods, reason = "shell: starts the admin address")]
+mod roles;
 mod server;
 #[cfg(test)]
 mod tests;

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dunlin_admin::reporter::{NodePart, Parts};
-use dunlin_admin::telemetry::Exporter;
+use dunlin_admin::reporter::Parts;
 use dunlin_admin::{Admin, Inspect, Nodes, Placed, Readiness, Role, journal};
 use dunlin_apps::relay::Relay;
 use dunlin_config::Node;
@@ -18,7 +17,6 @@ use futures_util::future::BoxFuture;
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::core::serving::checkpoint::ShardCheckpoint;
 use node::{Membership, NotDecided, PlacedShard, membership};
-use prometheus::Registry;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
@@ -27,6 +25,8 @@ use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
 use crate::process::{self, Signals, report_end};
+use crate::roles::Host;
+use crate::roles::node::{Prepared, cluster_metrics, failed};
 
 pub(crate) fn run(flags: &Flags<Node>, variables: &Variables) -> Result<(), Failure> {
     let config = Node::resolve(flags)?;
@@ -40,24 +40,17 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     let mut signals = Signals::listen()?;
     let (stop, shutdown) = watch::channel(false);
     let (stop_membership, membership_shutdown) = watch::channel(false);
-    let bug = |error: prometheus::Error| Exit::Software.with(error);
     let bus = config.bus.connect(format!("node {}", config.name)).await?;
-    let registry = Registry::new();
-    let feed = crate::mastodon::of_node(&config.server, &registry).map_err(bug)?;
-    let metrics = Arc::new(node::Metrics::register(&registry, bus.name()).map_err(bug)?);
-    let cluster_metrics = Arc::new(node::ClusterMetrics::register(&registry).map_err(bug)?);
+    let relay = Relay {
+        bus: Arc::clone(&bus),
+        cluster: config.bus.cluster.clone(),
+    };
     let workers = dunlin_config::workers(config.workers);
-    let exporter = Exporter::new(
-        vec![registry],
-        Arc::clone(&bus),
-        &[("node", workers)],
-        crate::COMMIT,
-    );
-    let exporter = Arc::new(exporter.map_err(bug)?);
-    let (admin_listener, admin_address) = process::bind_admin(config.server.admin).await?;
+    let host = Host::open(&config.server, tokens, relay, &[("node", workers)]).await?;
+    let admin_address = host.admin_address;
     let membership = Membership::open(
         membership_config(&config),
-        cluster_metrics,
+        cluster_metrics(&host)?,
         membership_shutdown,
     );
     let membership = Arc::new(membership.map_err(failed)?);
@@ -73,41 +66,24 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         node: Arc::default(),
         drains: Arc::default(),
     };
-    let relay = Relay {
-        bus: Arc::clone(&bus),
-        cluster: config.bus.cluster.clone(),
-    };
     let tenants = node::Tenants::of(&membership);
+    let prepared = Prepared::new(&host, tenants.clone(), config.namespaces(), workers)?;
+    let status = json!({
+        "mode": "node",
+        "name": config.name.as_str(),
+        "cluster_name": config.bus.cluster.as_str(),
+        "bus": config.bus.bus.to_string(),
+        "quic": membership.address,
+    });
+    let ready = readiness(&inside, bus, shutdown.clone());
     let admin = Admin {
-        tokens,
-        exporter,
-        ready: readiness(&inside, Arc::clone(&bus), shutdown.clone()),
-        status: json!({
-            "version": env!("CARGO_PKG_VERSION"),
-            "commit": env!("DUNLIN_COMMIT"),
-            "mode": "node",
-            "name": config.name.as_str(),
-            "cluster_name": config.bus.cluster.as_str(),
-            "bus": config.bus.bus.to_string(),
-            "quic": membership.address,
-        }),
-        inspector: Arc::new(inside.clone()),
         nodes: Some(Arc::new(inside.clone())),
-        role: Role::Node,
-        relay,
         journal: watch::Sender::new(journal::load(&config.storage.data)),
-        watcher: Arc::default(),
-        leave: None,
-        tenants: Some(tenants.clone()),
-        apps: None,
+        tenants: Some(tenants),
+        ..host.admin(Role::Node, status, ready, Arc::new(inside.clone()))
     };
     let parts = Parts {
-        node: Some(NodePart {
-            feed: feed.as_ref().map(|it| it.metrics.clone()),
-            name: config.name.clone(),
-            metrics: Arc::clone(&metrics),
-            view: membership.view.clone(),
-        }),
+        node: Some(prepared.part(config.name.clone())),
         gateway: None,
     };
     let stored = tokio::spawn(journal::store(
@@ -115,7 +91,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         config.storage.data.clone(),
         shutdown.clone(),
     ));
-    let serving = tokio::spawn(admin.clone().run(admin_listener, parts, shutdown.clone()));
+    let serving = host.serve(admin.clone(), parts, shutdown.clone());
     let lived = tokio::select! {
         _ = signals.next() => Ok(None),
         registered = membership.registered() => registered.map(Some),
@@ -127,19 +103,10 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         Err(error) => Err(failed(error)),
         Ok(Some(me)) => {
             tokio::spawn(journal::record(admin, Arc::clone(&membership), me.clone()));
-            let node_config = node::Config {
-                feed,
-                cluster: config.bus.cluster.clone(),
-                node: me.clone(),
-                namespaces: config.namespaces(),
-                workers,
-            };
-            let view = membership.view.clone();
             let kept = membership.take_saved().map_err(failed)?;
-            match node::start(node_config, view, kept, bus, metrics, shutdown).await {
-                Err(error) => Err(Exit::Unavailable.with(error)),
+            match prepared.start(me.clone(), kept, shutdown).await {
+                Err(failure) => Err(failure),
                 Ok(node) => {
-                    tenants.serve(node.inspector.clone());
                     inside.serve(node.inspector.clone());
                     let workers = node.workers.clone();
                     running = Some(tokio::spawn(report_end(node.join(), ended)));
@@ -324,17 +291,4 @@ fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -
             None => Err("the node has registered and is starting".into()),
         }
     })
-}
-
-/// The exit code for an error of the membership.
-pub(crate) fn failed(error: membership::Error) -> Failure {
-    let exit = match error {
-        membership::Error::Listen { .. }
-        | membership::Error::Store(_)
-        | membership::Error::Failed(_) => Exit::Io,
-        membership::Error::Tls(_)
-        | membership::Error::OtherNode { .. }
-        | membership::Error::Refused(_) => Exit::Config,
-    };
-    exit.with(error)
 }

@@ -2,7 +2,6 @@
 //! limit of open files, handles signals, and stops in time.
 
 use std::io::Write;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::open_files;
 use dunlin_config::tokens::{TokenFile, Tokens};
 use futures_util::FutureExt;
-use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -74,17 +72,6 @@ where
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
-}
-
-/// Listens on the admin address. Returns the actual address, because the port can be 0.
-pub(crate) async fn bind_admin(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure> {
-    let listener = TcpListener::bind(address).await.map_err(|error| {
-        Exit::Io.because(format!(
-            "could not listen on {address}: {error}; choose another address with --admin"
-        ))
-    })?;
-    let bound = listener.local_addr().unwrap_or(address);
-    Ok((listener, bound))
 }
 
 /// Prints the greeting of a server. A closed stdout is not an error.

@@ -27,13 +27,13 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             server: &config.server,
             tokens,
             namespaces,
-            data: Some(node::Single::open(data).map_err(crate::node::failed)?),
+            data: Some(node::Single::open(data).map_err(crate::roles::node::failed)?),
         };
         let greet = |clients, admin| {
             process::greet(&format!(
                 "Dunlin {} is running.\n\n  clients   {}\n  admin     http://{admin}\n  data      {}   {kept}\n",
                 env!("CARGO_PKG_VERSION"),
-                crate::mastodon::place(&config.server, &config.clients, clients),
+                crate::roles::gateway::place(&config.server, &config.clients, clients),
                 data.display(),
             ));
         };

@@ -1,0 +1,154 @@
+//! Starts a gateway, and follows the sources of its apps.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_admin::Admin;
+use dunlin_admin::reporter::GatewayPart;
+use dunlin_apps::{Follower, Listed, Served};
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::reload::{Source, WithApps};
+use dunlin_config::{Clients, Server, open_files};
+use gateway::core::leaving::Pace;
+use gateway::mastodon::{self, Mastodon};
+use gateway::{Gateway, Mode};
+use proto::id::{AppId, GatewayRef};
+use proto::namespace::Namespaces;
+use tokio::sync::watch;
+
+use super::{Host, bug};
+
+/// What differs between the gateways of the commands.
+pub(crate) struct Options {
+    pub(crate) gateway: GatewayRef,
+    pub(crate) namespaces: Namespaces,
+    pub(crate) mode: Mode,
+    pub(crate) drain_delay: Duration,
+    pub(crate) leaving: Pace,
+    /// Adds the page of `dunlin dev`.
+    pub(crate) has_playground: bool,
+    /// A second id for the first app.
+    pub(crate) alias: Option<AppId>,
+}
+
+impl Options {
+    /// A gateway that stops without delay.
+    pub(crate) fn new(gateway: GatewayRef, namespaces: Namespaces) -> Self {
+        Self {
+            gateway,
+            namespaces,
+            mode: Mode::Gateway,
+            drain_delay: Duration::ZERO,
+            leaving: Pace::AT_ONCE,
+            has_playground: false,
+            alias: None,
+        }
+    }
+}
+
+/// A running gateway, with what the admin address needs of it.
+pub(crate) struct Started {
+    pub(crate) gateway: Gateway,
+    pub(crate) part: GatewayPart,
+    listed: watch::Receiver<Vec<Listed>>,
+}
+
+/// Listens for clients. They are served as soon as a node has sent the shard map.
+pub(crate) async fn start<C: WithApps>(
+    host: &Host<'_>,
+    clients: &Clients,
+    source: Source<C>,
+    options: Options,
+    shutdown: watch::Receiver<bool>,
+) -> Result<Started, Failure> {
+    let (name, bus) = (options.gateway.id.clone(), Arc::clone(&host.relay.bus));
+    let follower = Follower::new(clients, options.alias);
+    let apps = follower.apps.subscribe();
+    let mastodon = match &host.server.instance {
+        Some(instance) => {
+            let metrics = mastodon::Metrics::register(&host.registries.mastodon).map_err(bug)?;
+            Some(Mastodon::start(instance.gateway.clone(), metrics))
+        }
+        None => None,
+    };
+    let metrics = gateway::Metrics::register(&host.registries.gateway, bus.name(), &apps.borrow());
+    let metrics = Arc::new(metrics.map_err(bug)?);
+    let config = gateway::Config {
+        cluster: host.relay.cluster.clone(),
+        gateway: options.gateway,
+        listen: clients.listen,
+        apps: apps.clone(),
+        workers: clients.workers(),
+        activity_timeout: clients.activity_timeout(),
+        http_idle_timeout: clients.http_idle_timeout(),
+        tls: clients.tls(),
+        limits: clients.limits(open_files::raise_limit()),
+        outbox: clients.outbox(),
+        namespaces: options.namespaces,
+        drain_delay: options.drain_delay,
+        leaving: options.leaving,
+        playground: options.has_playground.then_some(host.admin_address),
+        mastodon: mastodon.clone(),
+        mode: options.mode,
+    };
+    let gateway = gateway::start(config, bus, Arc::clone(&metrics), shutdown);
+    let gateway = gateway.await.map_err(failed)?;
+    let part = GatewayPart {
+        name: name.clone(),
+        metrics: Arc::clone(&metrics),
+        inspector: gateway.inspector.clone(),
+        apps,
+        follower: follower.mailbox.clone(),
+        mastodon,
+    };
+    let served = Served {
+        name,
+        door: gateway.door.clone(),
+        ready: gateway.ready.clone(),
+        metrics,
+    };
+    let listed = follower.listed.subscribe();
+    follower.start(source, host.relay.clone(), served);
+    Ok(Started {
+        gateway,
+        part,
+        listed,
+    })
+}
+
+impl Started {
+    /// Shows the apps at the admin address, and serves the metrics that `clients` asks for until
+    /// shutdown.
+    pub(crate) async fn attach(
+        &self,
+        admin: &mut Admin,
+        clients: &Clients,
+        shutdown: watch::Receiver<bool>,
+    ) -> Result<(), Failure> {
+        admin.apps = Some(self.listed.clone());
+        let (port, mastodon) = (self.gateway.address.port(), self.part.mastodon.as_deref());
+        admin.export(clients, port, mastodon, shutdown).await
+    }
+}
+
+/// Where clients connect, for the greeting.
+pub(crate) fn place(server: &Server, clients: &Clients, address: SocketAddr) -> String {
+    let instance = server.instance.as_ref();
+    match instance.and_then(|instance| instance.gateway.socket.as_ref()) {
+        Some(path) => format!("unix://{}", path.display()),
+        None => format!("{}://{address}", clients.scheme()),
+    }
+}
+
+/// The exit code for an error of the gateway.
+pub(crate) fn failed(error: gateway::Error) -> Failure {
+    let exit = match error {
+        gateway::Error::Listen { .. } | gateway::Error::Socket(..) => Exit::Io,
+        // A restart would end the other gateway of this name, which would restart too.
+        gateway::Error::Tls(_) | gateway::Error::Superseded(_) => Exit::Config,
+        gateway::Error::WorkerPanicked | gateway::Error::Panicked(_) => Exit::Software,
+        _ => Exit::Unavailable,
+    };
+    exit.with(error)
+}

@@ -1,0 +1,100 @@
+//! Starts a node. This takes two steps, because the admin address reports on a node that still
+//! joins its cluster or reads its data.
+
+use std::sync::Arc;
+
+use dunlin_admin::reporter::NodePart;
+use dunlin_apps::relay::Relay;
+use dunlin_config::exit::{Exit, Failure};
+use node::{ClusterMetrics, Metrics, Node, Saved, Tenants, feed, membership};
+use proto::id::{NodeId, NodeRef};
+use proto::namespace::Namespaces;
+use tokio::sync::watch;
+
+use super::{Host, bug};
+
+/// A node that has its metrics, and serves no shards yet.
+pub(crate) struct Prepared {
+    relay: Relay,
+    tenants: Tenants,
+    metrics: Arc<Metrics>,
+    feed: Option<feed::Config>,
+    namespaces: Namespaces,
+    workers: usize,
+}
+
+impl Prepared {
+    pub(crate) fn new(
+        host: &Host<'_>,
+        tenants: Tenants,
+        namespaces: Namespaces,
+        workers: usize,
+    ) -> Result<Self, Failure> {
+        let feed = match &host.server.instance {
+            Some(instance) => Some(feed::Config {
+                address: instance.redis.clone(),
+                metrics: feed::Metrics::register(&host.registries.mastodon).map_err(bug)?,
+            }),
+            None => None,
+        };
+        let metrics = Metrics::register(&host.registries.node, host.relay.bus.name());
+        Ok(Self {
+            relay: host.relay.clone(),
+            tenants,
+            metrics: Arc::new(metrics.map_err(bug)?),
+            feed,
+            namespaces,
+            workers,
+        })
+    }
+
+    /// What the admin address measures.
+    pub(crate) fn part(&self, name: NodeId) -> NodePart {
+        NodePart {
+            name,
+            metrics: Arc::clone(&self.metrics),
+            view: self.tenants.view.clone(),
+            feed: self.feed.as_ref().map(|feed| feed.metrics.clone()),
+        }
+    }
+
+    /// Serves shards, beginning with those in `saved`.
+    pub(crate) async fn start(
+        self,
+        me: NodeRef,
+        saved: Saved,
+        shutdown: watch::Receiver<bool>,
+    ) -> Result<Node, Failure> {
+        let config = node::Config {
+            feed: self.feed,
+            cluster: self.relay.cluster,
+            node: me,
+            namespaces: self.namespaces,
+            workers: self.workers,
+        };
+        let view = self.tenants.view.clone();
+        let node = node::start(config, view, saved, self.relay.bus, self.metrics, shutdown);
+        let node = node.await.map_err(|error| Exit::Unavailable.with(error))?;
+        self.tenants.serve(node.inspector.clone());
+        Ok(node)
+    }
+}
+
+/// The metrics that only a node of a cluster has.
+pub(crate) fn cluster_metrics(host: &Host<'_>) -> Result<Arc<ClusterMetrics>, Failure> {
+    let metrics = ClusterMetrics::register(&host.registries.node);
+    metrics.map(Arc::new).map_err(bug)
+}
+
+/// The exit code for an error of the membership.
+pub(crate) fn failed(error: membership::Error) -> Failure {
+    let exit = match error {
+        membership::Error::Listen { .. }
+        | membership::Error::Store(_)
+        | membership::Error::Failed(_) => Exit::Io,
+        membership::Error::Tls(_)
+        | membership::Error::OtherNode { .. }
+        | membership::Error::Refused(_) => Exit::Config,
+    };
+    exit.with(error)
+}
