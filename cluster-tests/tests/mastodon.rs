@@ -5,9 +5,9 @@ mod failures;
 mod places;
 
 use anyhow::Result;
-use cluster_tests::client::Pusher;
+use cluster_tests::client::{Pusher, get};
 use cluster_tests::eventually;
-use cluster_tests::process::{Dev, command};
+use cluster_tests::process::{Dev, command, run};
 use cluster_tests::services::Service;
 use tokio::process::Command;
 
@@ -43,7 +43,15 @@ impl Instance {
 
     /// Starts one process, with more variables.
     pub(crate) async fn serve(&self, variables: &[(&str, &str)]) -> Result<Dev> {
-        let mut command = self.configure(command(["dev", "--admin", "127.0.0.1:0"]));
+        self.serve_by(&["mastodon"], variables).await
+    }
+
+    async fn serve_by(&self, words: &[&str], variables: &[(&str, &str)]) -> Result<Dev> {
+        let mut command = command(words);
+        command
+            .args(["--admin", "127.0.0.1:0"])
+            .env("REDIS_URL", &self.redis.url)
+            .env("DATABASE_URL", &self.database.url);
         command.env("PORT", "0").envs(variables.iter().copied());
         Dev::start_command(command).await
     }
@@ -96,4 +104,32 @@ async fn clients_see_what_mastodon_would_send() -> Result<()> {
         ("TEST_DATABASE", instance.database.url.clone()),
     ];
     run_node_test("mastodon.test.mjs", &places, || server.log()).await
+}
+
+#[tokio::test]
+async fn both_commands_serve_mastodon_and_show_no_content_without_a_token() -> Result<()> {
+    let instance = Instance::start().await?;
+    let secret = r#"{"event":"delete","payload":"confidential"}"#;
+    for words in [&["mastodon"][..], &["dev", "--mastodon"]] {
+        let mut server = instance.serve_by(words, &[]).await?;
+        let mut client = follow(&server, 1, "user").await?;
+        let path = format!(
+            "/admin/channel?app={}&name={}",
+            proto::mastodon::app(),
+            proto::mastodon::channel("1").expect("a timeline")
+        );
+        let event = passes(&instance.redis, "1", &[secret], &mut client).await?;
+        assert_eq!(event, "delete");
+        let shown = get(&server.admin, &path).await?;
+        assert!(shown.json()["latest"][0].is_object(), "{}", shown.body);
+        assert!(!shown.body.contains("confidential"), "{}", shown.body);
+        let status = get(&server.admin, "/admin/status").await?.json();
+        assert_eq!(status["mode"], words[0]);
+        assert!(server.terminate().await?.success());
+    }
+    let printed = run(["config", "mastodon"]).await?;
+    assert!(printed.stdout.contains("mastodon = true"), "{printed:?}");
+    let refused = run(["mastodon", "--mastodon=false"]).await?;
+    assert_eq!(refused.status.code(), Some(64), "{refused:?}");
+    Ok(())
 }

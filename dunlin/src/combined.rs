@@ -1,5 +1,5 @@
 //! A gateway and a node in one process, with an in-memory bus: the common part of
-//! `dunlin dev` and `dunlin server`. They run the same code as a cluster.
+//! `dunlin dev`, `server` and `mastodon`. They run the same code as a cluster.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,12 +37,14 @@ const LAST_CLIENTS: Duration = Duration::from_millis(400);
 
 /// What the process runs.
 pub(crate) struct Combined<'a, C> {
+    /// The command. Node, gateway and cluster have this name too.
+    pub(crate) name: &'static str,
     pub(crate) config: &'a C,
     pub(crate) source: Source<C>,
     pub(crate) server: &'a Server,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) namespaces: Namespaces,
-    /// `None`: this is `dunlin dev`.
+    /// `None`: the process stores nothing.
     pub(crate) data: Option<Single>,
 }
 
@@ -59,10 +61,16 @@ impl<C: WithApps> Combined<'_, C> {
             data,
             ..
         } = self;
+        if data.is_none() && namespaces.has_durable() {
+            tracing::warn!(
+                "`dunlin {}` stores nothing, so ack = \"disk\" has no effect; use `dunlin server`",
+                self.name
+            );
+        }
         let mut signals = Signals::listen()?;
         let (stop, shutdown) = watch::channel(false);
         let (stop_node, node_shutdown) = watch::channel(false);
-        let (map, me, of_gateway) = identities(data.as_ref());
+        let (map, me, of_gateway) = identities(self.name, data.as_ref());
         let (clients, cluster) = (config.clients(), map.cluster);
         let relay = Relay {
             bus: Arc::new(MemoryBus::default()),
@@ -80,6 +88,8 @@ impl<C: WithApps> Combined<'_, C> {
         let role = if data.is_some() {
             // Clients stay until the channels are saved.
             (options.mode, options.drain_delay) = (Mode::Server, Duration::MAX);
+            Role::Server
+        } else if self.server.mastodon {
             Role::Server
         } else {
             options.has_playground = true;
@@ -171,10 +181,10 @@ async fn save(checkpoint: Option<&Single>, shards: &node::Workers) -> Result<(),
 
 /// The map, the node and the gateway. The id of the cluster is new at each start: the fence
 /// never changes here, and no epoch may be created twice.
-fn identities(data: Option<&Single>) -> (ShardMap, NodeRef, GatewayRef) {
-    let (name, seed, incarnation) = match data {
-        Some(data) => (Single::NAME, data.seed(), data.incarnation()),
-        None => ("dev", random::number(), Incarnation(UnixTime::now().0)),
+fn identities(name: &str, data: Option<&Single>) -> (ShardMap, NodeRef, GatewayRef) {
+    let (seed, incarnation) = match data {
+        Some(data) => (data.seed(), data.incarnation()),
+        None => (random::number(), Incarnation(UnixTime::now().0)),
     };
     let node = NodeRef {
         id: name.parse().expect("a valid name"),

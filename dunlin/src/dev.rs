@@ -13,20 +13,18 @@ use crate::process;
 
 pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
+    if config.server.mastodon {
+        return crate::mastodon::serve("dev", &config, source, variables);
+    }
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server, threads, variables, |tokens| {
-        let namespaces = config.namespaces();
-        if namespaces.has_durable() {
-            tracing::warn!(
-                "`dunlin dev` stores nothing, so ack = \"disk\" has no effect; use `dunlin server`"
-            );
-        }
         let combined = Combined {
+            name: "dev",
             config: &config,
             source,
             server: &config.server,
             tokens,
-            namespaces,
+            namespaces: config.namespaces(),
             data: None,
         };
         combined.serve(|clients, admin| greet(clients, admin, &config))
@@ -35,13 +33,6 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
 
 /// Prints the addresses and the first commands to try.
 fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
-    if config.server.mastodon {
-        return process::greet(&format!(
-            "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     http://{admin}   dashboard\n",
-            env!("CARGO_PKG_VERSION"),
-            crate::roles::gateway::place(&config.server, &config.clients, clients)
-        ));
-    }
     if !clients.ip().is_loopback() {
         tracing::warn!(
             address = %clients,

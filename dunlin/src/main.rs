@@ -1,4 +1,4 @@
-//! The `dunlin` binary: the servers (`dev`, `server`, `gateway`, `node`) and the tools.
+//! The `dunlin` binary: the servers (`dev`, `server`, `mastodon`, `gateway`, `node`) and the tools.
 
 /// Returns memory to the system after a load peak, from a background thread
 /// (docs/adr/0024).
@@ -16,6 +16,7 @@ mod dev;
     reason = "shell: creates a new incarnation at each start, starts the components"
 )]
 mod gateway;
+mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
 #[expect(
@@ -36,7 +37,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use dunlin_config::environment::Variables;
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::flags::Flags;
+use dunlin_config::flags::{self, Flags};
 use dunlin_config::{Dev, Gateway, Node, Single};
 use dunlin_tools::{bench, cli, terminal, verify};
 
@@ -60,10 +61,13 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a gateway and a node in one process without a disk, for development or Mastodon.
+    /// Run a gateway and a node in one process without a disk, for development.
     Dev(Flags<Dev>),
     /// Run a gateway and a node in one process, for production on one machine.
     Server(Flags<Single>),
+    /// Run Mastodon's streaming server, for production on one machine.
+    #[command(mut_arg("mastodon", flags::implied))]
+    Mastodon(Flags<Dev>),
     /// Run a gateway: it serves clients and reaches the nodes over the bus.
     Gateway(Flags<Gateway>),
     /// Run a node: it owns channels, with their order, history and members.
@@ -169,6 +173,7 @@ fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Dev(options) => dev::run(&options, &variables()),
         Command::Server(options) => server::run(&options, &variables()),
+        Command::Mastodon(options) => mastodon::run(&options, &variables()),
         Command::Gateway(options) => gateway::run(&options, &variables()),
         Command::Node(options) => node::run(&options, &variables()),
         Command::Pub(options) => cli::publish::run(&options),

@@ -90,7 +90,7 @@ fn metrics() -> Result<String, prometheus::Error> {
         "# Metrics\n\nThe admin address serves these metrics at `/metrics`, in the Prometheus text format. A new process exposes every metric \
          of this table, with 0 for each value of a closed label set. Metrics with a `shard` label appear when the process owns a shard. \
          The values of `app` and `endpoint` come from the configuration. No label contains a channel, a user or the address of a client. \
-         `dunlin server` and `dunlin dev`, which are gateway and node in one process, add the label `role`.\n\n\
+         `dunlin server`, `dunlin mastodon` and `dunlin dev`, which are gateway and node in one process, add the label `role`.\n\n\
          | name | type | labels | meaning |\n|---|---|---|---|\n",
     );
     let fresh = exporter.families();

@@ -22,6 +22,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             _ => "channels survive a clean stop; with --durable also a crash",
         };
         let combined = Combined {
+            name: node::Single::NAME,
             config: &config,
             source,
             server: &config.server,

@@ -96,7 +96,9 @@ const NOT_A_NODE: &str = "this process is not a node of a cluster; use the admin
 /// The kind of process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
+    /// One process for development. It shows the data of publications without a token.
     Dev,
+    /// One process for production.
     Server,
     Gateway,
     Node,

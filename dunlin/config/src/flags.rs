@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
 use super::app::AppConfig;
 use super::file::File;
@@ -32,6 +32,11 @@ impl<K: Args> Group for K {
 pub trait Config {
     /// The groups of keys that the command has as flags, in the order of its help.
     fn groups(file: &mut File) -> Vec<&mut dyn Group>;
+}
+
+/// Turns on a boolean flag that its command implies, and hides it from the help.
+pub fn implied(flag: Arg) -> Arg {
+    flag.default_value("true").hide(true)
 }
 
 /// The flags of the command with the configuration `C`.

@@ -51,7 +51,7 @@ pub(crate) struct ServerKeys {
     pub workers: Option<u8>,
     /// Serve Mastodon's streaming API instead of apps [default: false].
     ///
-    /// Mastodon's variables set Redis, PostgreSQL and the address for clients. In a cluster, all nodes need this too. See docs/migrate/mastodon.md.
+    /// Mastodon's variables set Redis, PostgreSQL and the address for clients. `dunlin mastodon` implies this, and has the other settings of `dunlin dev`. In a cluster, all nodes need this too. See docs/migrate/mastodon.md.
     #[arg(long, env = "DUNLIN_MASTODON", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", value_parser = values::by(values::boolean))]
     #[serde(deserialize_with = "written::boolean")]
     pub mastodon: Option<bool>,

@@ -132,7 +132,7 @@ pub struct Bus {
     pub bus_tls_first: bool,
 }
 
-/// `dunlin dev`.
+/// `dunlin dev` and `dunlin mastodon`.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub struct Dev {
     #[serde(flatten)]

@@ -19,7 +19,7 @@ export const dialog = /** @type {HTMLDialogElement} */ (part("dialog"));
 
 /** @param {string} name @param {NodeRow} node */
 export const nodeActions = (name, node) =>
-  !["dev", "server"].includes(session.mode) && [
+  ["node", "gateway"].includes(session.mode) && [
     node.can_own &&
       button({
         verb: "Drain",
@@ -39,7 +39,7 @@ export const nodeActions = (name, node) =>
 
 /** @param {string} name */
 export const gatewayActions = (name) =>
-  !["dev", "server"].includes(session.mode) &&
+  ["node", "gateway"].includes(session.mode) &&
   button({ verb: "Drain", object: name, path: () => `/admin/gateways/${name}/drain` });
 
 /** @param {string} app @param {string} user */

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dunlin_config::exit::Failure;
-use dunlin_config::flags::Flags;
+use dunlin_config::flags::{self, Flags};
 use dunlin_config::{Dev, Gateway, Node, Single, to_toml};
 
 #[derive(Debug, Args)]
@@ -21,6 +21,9 @@ enum Command {
     Dev(Flags<Dev>),
     /// Print the configuration of `dunlin server`.
     Server(Flags<Single>),
+    /// Print the configuration of `dunlin mastodon`.
+    #[command(mut_arg("mastodon", flags::implied))]
+    Mastodon(Flags<Dev>),
     /// Print the configuration of `dunlin gateway`.
     Gateway(Flags<Gateway>),
     /// Print the configuration of `dunlin node`.
@@ -30,7 +33,9 @@ enum Command {
 pub fn run(options: &Options) -> Result<(), Failure> {
     let text = match &options.command {
         None => to_toml(&Dev::resolve(&options.dev)?),
-        Some(Command::Dev(options)) => to_toml(&Dev::resolve(options)?),
+        Some(Command::Dev(options) | Command::Mastodon(options)) => {
+            to_toml(&Dev::resolve(options)?)
+        }
         Some(Command::Server(options)) => to_toml(&Single::resolve(options)?),
         Some(Command::Gateway(options)) => to_toml(&Gateway::resolve(options)?),
         Some(Command::Node(options)) => to_toml(&Node::resolve(options)?),

@@ -1,0 +1,50 @@
+//! `dunlin mastodon`: Mastodon's streaming server, for production. One process without a disk.
+
+use dunlin_config::Dev;
+use dunlin_config::environment::Variables;
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::flags::Flags;
+use dunlin_config::reload::Source;
+
+use crate::combined::Combined;
+use crate::process;
+use crate::roles::gateway::place;
+
+pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
+    let (config, source) = Source::open(flags)?;
+    if !config.server.mastodon {
+        return Err(Exit::Usage.because(
+            "`dunlin mastodon` always serves Mastodon, but --mastodon or DUNLIN_MASTODON is false; remove it, or serve apps with `dunlin server`",
+        ));
+    }
+    serve("mastodon", &config, source, variables)
+}
+
+/// `name` is the command, which is `dev` for `dunlin dev --mastodon`.
+pub(crate) fn serve(
+    name: &'static str,
+    config: &Dev,
+    source: Source<Dev>,
+    variables: &Variables,
+) -> Result<(), Failure> {
+    let threads = dunlin_config::threads_beside_workers(config.clients.workers);
+    process::run(&config.server, threads, variables, |tokens| {
+        process::warn_about_file_limit(&config.clients);
+        let combined = Combined {
+            name,
+            config,
+            source,
+            server: &config.server,
+            tokens,
+            namespaces: config.namespaces(),
+            data: None,
+        };
+        combined.serve(|clients, admin| {
+            process::greet(&format!(
+                "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     http://{admin}   dashboard\n",
+                env!("CARGO_PKG_VERSION"),
+                place(&config.server, &config.clients, clients)
+            ));
+        })
+    })
+}
