@@ -17,3 +17,4 @@ mod usage;
     reason = "shell: publishes at a rate, measures delays"
 )]
 pub mod verify;
+mod wire;

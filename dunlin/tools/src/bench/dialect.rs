@@ -5,10 +5,13 @@ use clap::ValueEnum;
 use hyper::StatusCode;
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::setup::Setup;
 use crate::client::{Connection, Event, Failed};
+use crate::terminal::one_line;
+use crate::wire::parse;
+use crate::wire::pusher::Frame;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Dialect {
@@ -62,18 +65,23 @@ impl Dialect {
             ),
         }
     }
-}
 
-/// Whether a message confirms the subscription.
-pub(super) fn confirms(text: &str) -> anyhow::Result<bool> {
-    let last: Value = serde_json::from_str(text.lines().last().unwrap_or_default())?;
-    if last["event"] == "pusher_internal:subscription_succeeded" || last["subscribe"].is_object() {
-        return Ok(true);
+    /// Whether a message confirms the subscription.
+    pub(super) fn confirms(self, text: &str) -> anyhow::Result<bool> {
+        if self == Self::Centrifugo {
+            let last = parse(text.lines().last().unwrap_or_default())?;
+            if last["subscribe"].is_object() || last["connect"].is_object() {
+                return Ok(last["subscribe"].is_object());
+            }
+        } else {
+            match Frame::read(text)? {
+                Frame::Established(_) => return Ok(false),
+                Frame::Subscribed { .. } => return Ok(true),
+                _ => {}
+            }
+        }
+        bail!("the server refused a subscription: {}", one_line(text))
     }
-    if last["event"] != "pusher:connection_established" && !last["connect"].is_object() {
-        bail!("the server refused a subscription: {last}");
-    }
-    Ok(false)
 }
 
 /// A connection for publishing.

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
-use super::dialect::{Dialect, confirms};
+use super::dialect::Dialect;
 use super::frames::{Frames, channel, published_ns};
 use super::process::{check_file_limit, now_ns};
 use crate::cli::{ServerArguments, Target};
@@ -148,6 +148,7 @@ async fn open_all(
         .map(|number| {
             let channel = channel(&options.run, number as u32 % options.channels);
             open_at_last(
+                options.protocol,
                 options.protocol.opening(&target.app.key, &channel, number),
                 target,
                 address,
@@ -200,6 +201,7 @@ fn source(options: &Options, server: SocketAddr, number: usize) -> Source {
 
 /// Opens a connection with several attempts, because a busy server may refuse it.
 async fn open_at_last(
+    dialect: Dialect,
     opening: (String, Option<String>),
     target: &Target,
     server: SocketAddr,
@@ -207,7 +209,7 @@ async fn open_at_last(
     retried: &Cell<u64>,
 ) -> anyhow::Result<TcpStream> {
     for attempt in 1..ATTEMPTS {
-        match open(&opening, target, server, source).await {
+        match open(dialect, &opening, target, server, source).await {
             Ok(stream) => return Ok(stream),
             Err(_) => {
                 retried.set(retried.get() + 1);
@@ -215,7 +217,7 @@ async fn open_at_last(
             }
         }
     }
-    open(&opening, target, server, source).await
+    open(dialect, &opening, target, server, source).await
 }
 
 async fn connect(server: SocketAddr, source: Source) -> anyhow::Result<TcpStream> {
@@ -240,6 +242,7 @@ async fn connect(server: SocketAddr, source: Source) -> anyhow::Result<TcpStream
 /// Connects and subscribes with the WebSocket library. Afterwards the benchmark reads the
 /// socket itself, which is cheaper and leaves more CPU time to the server.
 async fn open(
+    dialect: Dialect,
     (path, subscribe): &(String, Option<String>),
     target: &Target,
     server: SocketAddr,
@@ -266,7 +269,7 @@ async fn open(
             else {
                 continue;
             };
-            if confirms(&text)? {
+            if dialect.confirms(&text)? {
                 return Ok(socket.into_inner());
             }
         }

@@ -10,19 +10,18 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
-use event_stream::Parser;
 use futures_util::SinkExt;
-use gateway::protocol::pusher::auth::channel_signature;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::position::Position;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::{ServerArguments, Target};
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
-use crate::terminal::{json as safe_json, note, one_line, printable};
-
-pub(crate) mod event_stream;
+use crate::terminal::{json as safe_json, note, printable};
+use crate::wire::event_stream::Parser;
+use crate::wire::pusher::{self, Frame};
+use crate::wire::{Gap, parse, text};
 
 /// Channels of one event stream at most.
 const STREAM_CHANNELS: usize = gateway::protocol::sse::CHANNELS_MAX;
@@ -161,7 +160,7 @@ struct Stream {
 struct Socket {
     channels: Vec<ChannelName>,
     /// The position of each channel, as received from the server.
-    positions: BTreeMap<String, Value>,
+    positions: BTreeMap<String, Position>,
 }
 
 /// Reconnects until the server refuses the subscription, and returns the reason.
@@ -229,14 +228,9 @@ impl Stream {
                     self.last_event_id = id.or(self.last_event_id.take());
                     continue;
                 };
-                let value: Value =
-                    serde_json::from_str(&data).context("the server sent invalid JSON")?;
-                let report = if block.event.as_deref() == Some("gap") {
-                    Report::Gap(
-                        json!({ "channel": value["channel"], "event": "gap", "data": value }),
-                    )
-                } else {
-                    Report::Message(value)
+                let report = match block.event.as_deref() {
+                    Some("gap") => Report::Gap(Gap::read(parse(&data)?)?.to_json()),
+                    _ => Report::Message(parse(&data)?),
                 };
                 reports.send(report).await?;
                 self.last_event_id = id.or(self.last_event_id.take());
@@ -256,90 +250,52 @@ impl Socket {
         let mut socket = open_socket(&server.url, &app.key).await?;
         let mut pending = self.channels.len();
         loop {
-            let frame = next_frame(&mut socket, PING).await?;
-            let mut frame: Value =
-                serde_json::from_str(&frame).context("the server sent invalid JSON")?;
-            match frame["event"].as_str().unwrap_or_default() {
-                "pusher:connection_established" => {
-                    let data: Value =
-                        serde_json::from_str(frame["data"].as_str().unwrap_or_default())?;
-                    let id = data["socket_id"]
-                        .as_str()
-                        .unwrap_or_default()
-                        .parse()
-                        .context("the server sent no socket_id")?;
+            match Frame::read(&next_frame(&mut socket, PING).await?)? {
+                Frame::Established(socket_id) => {
+                    let socket_id = socket_id.context("the server sent no socket_id")?;
                     for channel in &self.channels {
-                        let signature = channel_signature(&app.secret, id, channel, None);
-                        let auth = format!("{}:{signature}", app.key);
-                        let position = self.positions.get(channel.as_str());
-                        let recover = position.unwrap_or(&Value::Bool(true));
-                        let data = json!({ "channel": channel.as_str(), "auth": auth, "recover": recover });
-                        socket
-                            .send(message(
-                                &json!({ "event": "pusher:subscribe", "data": data }),
-                            ))
-                            .await?;
+                        let after = self.positions.get(channel.as_str()).copied();
+                        let subscribe = pusher::subscribe(app, socket_id, channel, after);
+                        socket.send(message(&subscribe)).await?;
                     }
                 }
-                "pusher_internal:subscription_succeeded" => {
-                    let data: Value =
-                        serde_json::from_str(frame["data"].as_str().unwrap_or_default())?;
-                    self.move_to(&frame["channel"], &data["position"]);
+                Frame::Subscribed { channel, position } => {
+                    self.move_to(channel, position);
                     pending = pending.saturating_sub(1);
                     if pending == 0 && !std::mem::replace(was_live, true) {
-                        reports
-                            .send(Report::Note(format!("subscribed at {}", server.url)))
-                            .await?;
+                        let note = format!("subscribed at {}", server.url);
+                        reports.send(Report::Note(note)).await?;
                     }
                 }
-                "pusher:subscription_error" => {
-                    let why = frame["data"]["error"].as_str();
-                    let why = one_line(why.unwrap_or("no reason given"));
-                    return Err(End::Refused(anyhow!(
-                        "{} refused the subscription: {why}",
-                        server.url
-                    )));
+                Frame::Refused(why) => {
+                    let error = anyhow!("{} refused the subscription: {why}", server.url);
+                    return Err(End::Refused(error));
                 }
-                "pusher:error" => {
-                    let message = frame["data"]["message"].as_str();
-                    let message = one_line(message.unwrap_or_default());
-                    reports
-                        .send(Report::Note(format!("error from the server: {message}")))
-                        .await?;
+                Frame::Error(why) => {
+                    let note = format!("error from the server: {why}");
+                    reports.send(Report::Note(note)).await?;
                 }
-                "pusher:ping" => {
-                    socket
-                        .send(message(&json!({ "event": "pusher:pong", "data": {} })))
-                        .await?
+                Frame::Ping => socket.send(message(&pusher::pong())).await?,
+                Frame::Pong => {}
+                Frame::Gap(gap) => {
+                    reports.send(Report::Gap(gap.to_json())).await?;
+                    self.move_to(gap.channel, Some(gap.latest));
                 }
-                "dunlin:gap" => {
-                    let data: Value =
-                        serde_json::from_str(frame["data"].as_str().unwrap_or_default())?;
-                    let gap = json!({ "channel": data["channel"], "event": "gap", "data": data });
-                    reports.send(Report::Gap(gap)).await?;
-                    let latest = data["latest"].as_str().unwrap_or_default();
-                    if let Ok(Position { epoch, offset }) = latest.parse() {
-                        let position = json!({ "epoch": epoch.to_string(), "offset": offset.0 });
-                        self.move_to(&data["channel"], &position);
-                    }
-                }
-                "pusher:pong" => {}
-                _ => {
-                    let (channel, position) = (frame["channel"].clone(), frame["position"].clone());
-                    if let Some(frame) = frame.as_object_mut() {
-                        frame.remove("position");
-                    }
-                    reports.send(Report::Message(frame)).await?;
+                Frame::Moved { channel, position } => self.move_to(channel, Some(position)),
+                Frame::Event(event) => {
+                    let channel = text(&event.json, "channel");
+                    reports.send(Report::Message(event.json)).await?;
                     // The position moves only after the message was passed on.
-                    self.move_to(&channel, &position);
+                    if let Ok(channel) = channel {
+                        self.move_to(channel, event.position);
+                    }
                 }
             }
         }
     }
 
-    fn move_to(&mut self, channel: &Value, position: &Value) {
-        if let (Some(channel), true) = (channel.as_str(), position.is_object()) {
-            self.positions.insert(channel.to_owned(), position.clone());
-        }
+    fn move_to(&mut self, channel: String, position: Option<Position>) {
+        self.positions
+            .extend(position.map(|position| (channel, position)));
     }
 }

@@ -6,19 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::SinkExt;
-use gateway::protocol::pusher::auth::channel_signature;
-use proto::channel::{ChannelKind, ChannelName};
-use proto::id::ConnectionId;
 use proto::position::Position;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::ledger::Reader;
 use super::random::Random;
-use super::wire::{self, Frame, What};
+use super::wire::{self, What};
 use super::{Run, Tasks};
-use crate::cli::subscribe::event_stream::Parser;
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
+use crate::wire::event_stream::Parser;
+use crate::wire::pusher::{self, Frame};
+use crate::wire::{Gap, Invalid, text};
 
 /// Channels of one event stream: enough for a cursor with several positions, but not so
 /// many that the cursor dominates the traffic. The first stream of each client has one
@@ -208,7 +206,7 @@ impl Follower {
         }
     }
 
-    fn gap(&mut self, gap: &wire::Gap) -> Result<(), End> {
+    fn gap(&mut self, gap: &Gap) -> Result<(), End> {
         let at = self.position_of(&gap.channel)?;
         let now = self.run.now();
         self.cursors[at] = Some(gap.latest);
@@ -248,7 +246,7 @@ impl Follower {
         loop {
             let bytes = next_bytes(&mut response, SILENCE).await?;
             for block in parser.feed(&bytes) {
-                let step = wire::block(&block, &self.names).map_err(|e| End::Refused(e.into()))?;
+                let step = wire::block(&block, &self.names).map_err(refused)?;
                 self.step(&step, &mut attached)?;
             }
         }
@@ -295,64 +293,40 @@ impl Follower {
         let mut socket = open_socket(server, &run.app.key).await?;
         loop {
             let json = next_frame(&mut socket, PING).await?;
-            let frame = wire::frame(&json).map_err(|error| End::Refused(error.into()))?;
-            match frame {
-                Frame::Established => {
+            match Frame::read(&json).map_err(refused)? {
+                Frame::Established(socket_id) => {
                     self.is_connected();
-                    let socket_id = socket_id(&json)?;
-                    for at in 0..self.names.len() {
-                        let subscribe = self.subscribe(at, socket_id)?;
+                    let socket_id = socket_id.context("the server sent no socket_id")?;
+                    for (name, cursor) in self.names.iter().zip(&self.cursors) {
+                        let subscribe =
+                            pusher::subscribe(&run.app, socket_id, &name.parse()?, *cursor);
                         socket.feed(message(&subscribe)).await?;
                     }
                     socket.flush().await?;
                 }
-                Frame::Ping => {
-                    let pong = json!({ "event": "pusher:pong", "data": {} });
-                    socket.send(message(&pong)).await?;
-                }
+                Frame::Ping => socket.send(message(&pusher::pong())).await?,
                 Frame::Refused(why) => {
                     return Err(End::Refused(anyhow!(
                         "{server} refused a subscription: {why}"
                     )));
                 }
-                Frame::Attached { channel, position } => {
+                Frame::Subscribed { channel, position } => {
                     let at = self.position_of(&channel)?;
                     self.stated(at, known(position)?, true);
                 }
-                Frame::Publication {
-                    channel,
-                    position,
-                    data,
-                } => {
-                    let at = self.position_of(&channel)?;
-                    self.got(at, known(position)?, &data);
+                Frame::Event(event) if event.is_publication() => {
+                    let member = |name| text(&event.json, name).map_err(refused);
+                    let at = self.position_of(&member("channel")?)?;
+                    self.got(at, known(event.position)?, &member("data")?);
                 }
                 Frame::Moved { channel, position } => {
                     let at = self.position_of(&channel)?;
                     self.stated(at, position, false);
                 }
                 Frame::Gap(gap) => self.gap(&gap)?,
-                Frame::Other => {}
+                Frame::Event(_) | Frame::Error(_) | Frame::Pong => {}
             }
         }
-    }
-
-    /// The request to subscribe to a channel, from the last position.
-    fn subscribe(&self, at: usize, socket_id: ConnectionId) -> anyhow::Result<Value> {
-        let recover = match self.cursors[at] {
-            Some(Position { epoch, offset }) => {
-                json!({ "epoch": epoch.to_string(), "offset": offset.0 })
-            }
-            None => Value::Bool(true),
-        };
-        let channel: ChannelName = self.names[at].parse()?;
-        let mut data = json!({ "channel": channel.as_str(), "recover": recover });
-        if channel.kind() != ChannelKind::Public {
-            let app = &self.run.app;
-            let signature = channel_signature(&app.secret, socket_id, &channel, None);
-            data["auth"] = format!("{}:{signature}", app.key).into();
-        }
-        Ok(json!({ "event": "pusher:subscribe", "data": data }))
     }
 }
 
@@ -363,9 +337,7 @@ fn known(position: Option<Position>) -> Result<Position, End> {
     position.context(why).map_err(End::Refused)
 }
 
-fn socket_id(json: &str) -> anyhow::Result<ConnectionId> {
-    let frame: Value = serde_json::from_str(json)?;
-    let data: Value = serde_json::from_str(frame["data"].as_str().unwrap_or_default())?;
-    let id = data["socket_id"].as_str().unwrap_or_default();
-    id.parse().context("the server sent no socket_id")
+/// A server that violates the protocol fails the run.
+fn refused(error: Invalid) -> End {
+    End::Refused(error.into())
 }
