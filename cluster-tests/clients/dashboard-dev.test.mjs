@@ -1,20 +1,9 @@
-// The dashboard of `dunlin dev`, and the files of all dashboards.
+// The dashboard of `dunlin dev`, and the size of its files.
 
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
-import { test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { open, reads } from "./dashboard.mjs";
 import { publisher, server, unless, withoutBrowser } from "./support.mjs";
-
-const SOURCE = "../../dunlin/admin/src/dashboard";
-
-test("the scripts have no type errors and are formatted", () => {
-  for (const [tool, ...flags] of [["tsc", "-p", SOURCE], ["prettier", "--print-width", "120", "--check", `${SOURCE}/**/*.{js,ts}`]]) {
-    const { status, stdout, stderr } = spawnSync(`node_modules/.bin/${tool}`, flags, { encoding: "utf8" });
-    assert.equal(status, 0, stdout + stderr);
-  }
-});
 
 unless(withoutBrowser)("a newcomer follows the link and sees their own message", async (t) => {
   await publisher().trigger("logs", "message", "my first message");

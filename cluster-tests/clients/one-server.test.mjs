@@ -73,8 +73,8 @@ unless(withoutBinary || withoutBrowser || (!program("nginx") && "nginx is not in
   const receives = async (text, timeout) => {
     expected.push(text);
     if (text !== "gap") await publisher().trigger("order-42", "n", text);
-    await page.waitForFunction((n) => seen.ws.length >= n && seen.sse.length >= n, expected.length, { timeout });
-    assert.deepEqual(await page.evaluate(() => seen), { ws: expected, sse: expected });
+    await page.waitForFunction((n) => window.seen.ws.length >= n && window.seen.sse.length >= n, expected.length, { timeout });
+    assert.deepEqual(await page.evaluate(() => window.seen), { ws: expected, sse: expected });
   };
 
   const began = Date.now();

@@ -16,17 +16,27 @@ const SILENCE_MS = 60_000;
  * Opens a stream, and resumes it until `close()`. `url` may be a function, which can fetch a
  * fresh token. The events are those of an EventSource. `refused` has the answer of the server in
  * `data`, and ends the stream.
+ *
+ * @param {string | URL | (() => string | URL | Promise<string | URL>)} url
  */
 export function resume(url) {
-  const stream = new EventTarget();
-  let lastEventId = "", attempt = 0, isClosed = false, request, silence;
+  const stream = Object.assign(new EventTarget(), {
+    close() {
+      isClosed = true;
+      request.abort();
+    },
+  });
+  let lastEventId = "", attempt = 0, isClosed = false;
+  /** @type {AbortController} */
+  let request;
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
+  let silence;
+  /** @type {(type: string, data?: string) => boolean} */
   const emit = (type, data) => isClosed || stream.dispatchEvent(new MessageEvent(type, { data, lastEventId }));
-  stream.close = () => {
-    isClosed = true;
-    request.abort();
-  };
 
+  /** @param {string} block */
   function take(block) {
+    /** @param {string} name */
     const values = (name) => block.split("\n").filter((line) => line.startsWith(`${name}:`)).map((line) => line.replace(/^\w+: ?/, ""));
     lastEventId = values("id")[0] ?? lastEventId;
     if (values("data").length > 0) emit(values("event")[0] ?? "message", values("data").join("\n"));
@@ -49,13 +59,13 @@ export function resume(url) {
       emit("refused", await response.text());
       return stream.close();
     }
-    if (!response.headers.get("content-type")?.startsWith("text/event-stream")) return request.abort();
+    if (!response.body || !response.headers.get("content-type")?.startsWith("text/event-stream")) return request.abort();
     attempt = 0;
     emit("open");
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = "", piece; !(piece = await reader.read()).done; expectData()) {
       const blocks = (rest + piece.value).split("\n\n");
-      rest = blocks.pop();
+      rest = blocks.pop() ?? "";
       blocks.forEach(take);
     }
   }

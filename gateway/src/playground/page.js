@@ -1,20 +1,39 @@
 // The script of the playground. The server appends it to index.html.
 "use strict";
 
+/**
+ * @typedef {{ epoch: string, offset: number }} Position
+ * @typedef {{ event?: string, channel?: string, data?: unknown, position?: Position }} Frame
+ * @typedef {{ socket_id: string, activity_timeout: number }} Established
+ * @typedef {{ position?: Position, presence?: { ids: string[] } }} Subscribed
+ * @typedef {{ user_id: string }} Member
+ * @typedef {{ reason: string, latest: string }} Gap
+ * @typedef {{ text: string, sentAt: number, from?: unknown }} Timed A publication of this page.
+ * @typedef {Error & { status?: number }} Failure An error of the server has its `status`.
+ * @typedef {Record<"channel" | "event" | "text", HTMLInputElement>
+ *   & Record<"copy" | "cut", HTMLButtonElement>
+ *   & Record<"commands" | "dashboard" | "kind" | "kinds" | "panels" | "publish" | "result" | "snippets", HTMLElement>
+ *   & Record<"panel", HTMLTemplateElement>} Elements The elements of index.html, by id.
+ */
+
 const LOG_MAX = 100;
 const CUT_S = 10;
-/** What each prefix of a channel name means. */
+/** @type {Record<string, string>} What each prefix of a channel name means. */
 const KINDS = {
   "presence-": "Members see each other. Open a second window to join as another user.",
   "private-": "Subscribers need a signature from your backend. Here the server signs for its own page.",
   "": "Everyone with the app's key can subscribe.",
 };
-const kindOf = (name) => Object.keys(KINDS).find((prefix) => name.startsWith(prefix));
+/** @param {string} name */
+const kindOf = (name) => Object.keys(KINDS).find((prefix) => name.startsWith(prefix)) ?? "";
+/** @param {number} ms */
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const PONG_TIMEOUT_MS = 30_000;
 const BACKOFF_MS = { first: 500, most: 10_000 };
 const me = Math.random().toString(16).slice(2, 6).padEnd(4, "0");
-const byId = (id) => document.getElementById(id);
+/** @template {keyof Elements} Id @param {Id} id */
+const byId = (id) => /** @type {Elements[Id]} */ (document.getElementById(id));
+/** @param {number} attempt */
 const backoff = (attempt) => Math.min(BACKOFF_MS.first * 2 ** attempt, BACKOFF_MS.most) * (0.5 + Math.random() / 2);
 
 /** Milliseconds since 1970, with decimals. performance.now() may stop while the machine sleeps, so it is corrected with Date.now(). */
@@ -24,9 +43,19 @@ function now() {
   return origin + performance.now();
 }
 
-function parse(json) { try { return JSON.parse(json); } catch { return undefined; } }
+/** @param {unknown} json @returns {unknown} */
+function parse(json) { try { return JSON.parse(String(json)); } catch { return undefined; } }
 
-/** Asks the server to do what a backend does. An error of the server has its `status`. */
+/** @param {unknown} data @returns {data is Timed} */
+function isTimed(data) {
+  const { text, sentAt } = /** @type {Partial<Timed>} */ (data ?? {});
+  return typeof text === "string" && Number.isFinite(sentAt);
+}
+
+/**
+ * Asks the server to do what a backend does. Throws a `Failure`.
+ * @param {string} path @param {object} body @returns {Promise<Record<string, string>>}
+ */
 async function post(path, body) {
   const response = await fetch(path, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
   const answer = await response.json().catch(() => ({}));
@@ -34,22 +63,35 @@ async function post(path, body) {
   throw Object.assign(new Error(`${response.status} ${answer.error ?? response.statusText}`), { status: response.status });
 }
 
-/** The part of the page that shows one connection. */
+/**
+ * The part of the page that shows one connection.
+ * @template Cursor
+ */
 class Panel {
-  #root; #latencies = []; #count = 0;
-  /** Where to resume, and when the present connection was begun. */
-  cursor; connectedAt = 0;
+  #root; #count = 0;
+  /** @type {number[]} */
+  #latencies = [];
+  /** @type {Cursor | undefined} Where to resume. */
+  cursor;
+  /** When the present connection was begun. */
+  connectedAt = 0;
+
+  /** @param {string} id @param {string} title @param {"polite" | "off"} live */
   constructor(id, title, live) {
-    this.#root = byId("panel").content.cloneNode(true).firstElementChild;
+    this.#root = /** @type {HTMLElement} */ (byId("panel").content.children[0].cloneNode(true));
     this.#root.id = id;
-    this.#root.querySelector("h2").textContent = title;
+    this.#find("h2").textContent = title;
     this.#part("log").setAttribute("aria-label", `Messages over ${title}`);
     // Both logs show the same messages; a screen reader should read them only once.
     this.#part("log").setAttribute("aria-live", live);
     byId("panels").append(this.#root);
   }
 
-  #part(role) { return this.#root.querySelector(`[data-role=${role}]`); }
+  /** @param {string} selector */
+  #find(selector) { return /** @type {HTMLElement} */ (this.#root.querySelector(selector)); }
+
+  /** @param {string} role */
+  #part(role) { return this.#find(`[data-role=${role}]`); }
 
   clear() {
     this.cursor = undefined;
@@ -59,22 +101,26 @@ class Panel {
     this.#part("log").replaceChildren();
   }
 
+  /** @param {string} state */
   state(state, reason = "") {
     this.#root.dataset.state = state;
     this.#part("state").textContent = state;
     this.#part("reason").textContent = reason;
   }
 
-  /** Shows a publication. Those of this page contain the time of publishing; others are shown without a latency. */
+  /**
+   * Shows a publication. Those of this page contain the time of publishing; others are shown without a latency.
+   * @param {string} event @param {string} data @param {string | number} offset
+   */
   message(event, data, offset) {
     const ours = parse(data);
-    const timed = typeof ours?.text === "string" && Number.isFinite(ours.sentAt);
+    const timed = isTimed(ours);
     const isMissed = timed && ours.sentAt < this.connectedAt;
     let latency = isMissed ? "recovered" : "";
     if (timed && !isMissed) {
       this.#latencies = [...this.#latencies, Math.max(0, now() - ours.sentAt)].slice(-LOG_MAX);
       const sorted = this.#latencies.toSorted((a, b) => a - b);
-      latency = this.#latencies.at(-1).toFixed(1);
+      latency = this.#latencies[this.#latencies.length - 1].toFixed(1);
       this.#part("last").textContent = latency;
       this.#part("median").textContent = sorted[sorted.length >> 1].toFixed(1);
     }
@@ -83,11 +129,13 @@ class Panel {
     this.#append(isMissed ? "missed" : "message", `#${offset}`, from ? `${event} · ${from}` : event, timed ? ours.text : data, latency);
   }
 
+  /** @param {unknown} data */
   gap(data) {
-    const gap = parse(data) ?? {};
+    const gap = /** @type {Partial<Gap>} */ (parse(data) ?? {});
     this.#append("gap", "", "gap", `Messages were lost (${gap.reason}); the latest is ${gap.latest}.`, "");
   }
 
+  /** @param {string} kind @param {string} offset @param {string} event @param {string} text @param {string} latency */
   #append(kind, offset, event, text, latency) {
     const item = document.createElement("li");
     item.dataset.kind = kind;
@@ -100,25 +148,36 @@ class Panel {
     const log = this.#part("log");
     const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 40;
     log.append(item);
-    if (log.childElementCount > LOG_MAX) log.firstElementChild.remove();
+    if (log.childElementCount > LOG_MAX) log.children[0].remove();
     if (atEnd) log.scrollTop = log.scrollHeight;
   }
 }
 
-/** Connects by the Pusher protocol, version 7. Returns a function that closes the connection. */
+/**
+ * Connects by the Pusher protocol, version 7. Returns a function that closes the connection.
+ * @param {string} key @param {string} channel @param {Panel<Position>} panel
+ */
 function openWebSocket(key, channel, panel) {
-  let socket, timer, attempt = 0, ended = false;
+  /** @type {WebSocket | undefined} */
+  let socket;
+  /** @type {number | undefined} */
+  let timer;
+  let attempt = 0, ended = false;
 
   function connect() {
-    let problem = "", activityTimeout = 120, members = new Set();
+    let problem = "", activityTimeout = 120;
+    /** @type {Set<string>} */
+    let members = new Set();
     panel.connectedAt = now();
     panel.state(attempt === 0 ? "connecting" : "reconnecting");
     const server = location.origin.replace(/^http/, "ws");
     const current = socket = new WebSocket(`${server}/app/${encodeURIComponent(key)}?protocol=7&client=playground`);
+    /** @param {string} event @param {object} data */
     const send = (event, data) => current.send(JSON.stringify({ event, data }));
 
     const live = () => panel.state("live", members.size ? `Members: ${[...members].map((id) => (id === me ? "you" : id)).join(", ")}` : "");
 
+    /** @param {string} socket_id */
     async function subscribe(socket_id) {
       const channel_data = kindOf(channel) === "presence-" ? JSON.stringify({ user_id: me }) : undefined;
       const { auth } = kindOf(channel) ? await post("/dev/sign", { channel, socket_id, channel_data }) : {};
@@ -134,6 +193,7 @@ function openWebSocket(key, channel, panel) {
       }, activityTimeout * 1000);
     }
 
+    /** @param {number} code @param {string} reason */
     function lost(code, reason) {
       if (ended || current !== socket) return;
       clearTimeout(timer);
@@ -151,33 +211,41 @@ function openWebSocket(key, channel, panel) {
     current.onmessage = (frame) => {
       if (current !== socket) return;
       restartTimer();
-      const { event, channel: of, data, position } = parse(frame.data) ?? {};
+      const { event, channel: of, data, position } = /** @type {Frame} */ (parse(frame.data) ?? {});
       panel.cursor = position ?? panel.cursor;
       switch (event) {
-        case "pusher:connection_established":
-          activityTimeout = parse(data).activity_timeout;
+        case "pusher:connection_established": {
+          const established = /** @type {Established} */ (parse(data));
+          activityTimeout = established.activity_timeout;
           restartTimer();
-          subscribe(parse(data).socket_id).catch((error) => ended || panel.state("refused", error.message));
+          subscribe(established.socket_id).catch((/** @type {Failure} */ error) => ended || panel.state("refused", error.message));
           break;
-        case "pusher_internal:subscription_succeeded":
+        }
+        case "pusher_internal:subscription_succeeded": {
+          const subscribed = /** @type {Subscribed} */ (parse(data));
           attempt = 0;
-          panel.cursor = parse(data).position ?? panel.cursor;
-          members = new Set(parse(data).presence?.ids);
+          panel.cursor = subscribed.position ?? panel.cursor;
+          members = new Set(subscribed.presence?.ids);
           live();
           break;
-        case "pusher_internal:member_added": members.add(parse(data).user_id); live(); break;
-        case "pusher_internal:member_removed": members.delete(parse(data).user_id); live(); break;
+        }
+        case "pusher_internal:member_added": members.add(/** @type {Member} */ (parse(data)).user_id); live(); break;
+        case "pusher_internal:member_removed": members.delete(/** @type {Member} */ (parse(data)).user_id); live(); break;
         case "dunlin:position": break;
-        case "pusher:subscription_error": panel.state("refused", `${data.status} ${data.error}`); break;
-        case "pusher:error": problem = data.message; break;
+        case "pusher:subscription_error": {
+          const { status, error } = /** @type {{ status: number, error: string }} */ (data);
+          panel.state("refused", `${status} ${error}`);
+          break;
+        }
+        case "pusher:error": problem = /** @type {{ message: string }} */ (data).message; break;
         case "pusher:ping": send("pusher:pong", {}); break;
         case "dunlin:gap": {
-          const [epoch, offset] = parse(data).latest.split("-");
+          const [epoch, offset] = /** @type {Gap} */ (parse(data)).latest.split("-");
           panel.cursor = { epoch, offset: Number(offset) };
           panel.gap(data);
           break;
         }
-        default: if (of === channel && position) panel.message(event, data, position.offset);
+        default: if (of === channel && position) panel.message(/** @type {string} */ (event), /** @type {string} */ (data), position.offset);
       }
     };
   }
@@ -186,29 +254,35 @@ function openWebSocket(key, channel, panel) {
   return () => { ended = true; clearTimeout(timer); socket?.close(); };
 }
 
-/** Connects by server-sent events. It reads the stream itself, because EventSource shows neither errors nor the first id. */
+/**
+ * Connects by server-sent events. It reads the stream itself, because EventSource shows neither errors nor the first id.
+ * @param {string} key @param {string} channel @param {Panel<string>} panel
+ */
 function openEventStream(key, channel, panel) {
   const request = new AbortController();
 
+  /** @param {string} block */
   function take(block) {
+    /** @type {Record<string, string>} */
     const fields = Object.fromEntries(block.split("\n").map((line) => line.split(/: (.*)/s)));
     panel.cursor = fields.id ?? panel.cursor;
     if (fields.event === "gap") return panel.gap(fields.data);
-    const { event, data } = parse(fields.data) ?? {};
+    const { event, data } = /** @type {{ event?: string, data: string }} */ (parse(fields.data) ?? {});
     if (event) panel.message(event, data, panel.cursor.split("-")[1]);
   }
 
+  /** @param {() => void} opened */
   async function read(opened) {
     panel.connectedAt = now();
-    const query = new URLSearchParams({ channel, envelope: true, ...(kindOf(channel) && await post("/dev/sign", { channel })) });
+    const query = new URLSearchParams({ channel, envelope: "true", ...(kindOf(channel) && await post("/dev/sign", { channel })) });
     if (panel.cursor) query.set("last_event_id", panel.cursor);
     const response = await fetch(`/app/${encodeURIComponent(key)}/sse?${query}`, { signal: request.signal, cache: "no-store" });
     const { status } = response;
     if (!response.ok) throw Object.assign(new Error(`${status} ${(await response.json()).error}`), { status });
-    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    const reader = /** @type {ReadableStream<BufferSource>} */ (response.body).pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = "", piece; !(piece = await reader.read()).done; opened()) {
       const blocks = (rest + piece.value).split("\n\n");
-      rest = blocks.pop();
+      rest = blocks.pop() ?? "";
       blocks.forEach(take);
     }
   }
@@ -216,9 +290,9 @@ function openEventStream(key, channel, panel) {
   async function run() {
     panel.state("connecting");
     for (let attempt = 0; ; attempt += 1) {
-      const error = await read(() => { attempt = 0; panel.state("live"); }).catch((error) => error);
+      const error = await read(() => { attempt = 0; panel.state("live"); }).catch((/** @type {Failure} */ error) => error);
       if (request.signal.aborted) return;
-      if (error?.status < 500) return panel.state("refused", error.message);
+      if (error?.status !== undefined && error.status < 500) return panel.state("refused", error.message);
       panel.state("reconnecting", "connection lost");
       await sleep(backoff(attempt));
     }
@@ -229,7 +303,10 @@ function openEventStream(key, channel, panel) {
   return () => request.abort();
 }
 
-/** Code for a channel, by the value of its button. */
+/**
+ * Code for a channel, by the value of its button.
+ * @param {string} name @returns {Record<string, string>}
+ */
 function snippets(name) {
   // A link can put any text into the hash. It is shown only if it is safe to paste into a shell.
   const word = /^\w[\w=@,.-]*$/.test(name) ? name : "demo";
@@ -259,7 +336,10 @@ await pusher.trigger("${word}", "message", "hello");`,
   };
 }
 
-/** The key and id of the app, and the address of the dashboard. */
+/**
+ * The key and id of the app, and the address of the dashboard.
+ * @returns {Promise<{ key: string, id: string, dashboard: string | null }>}
+ */
 async function served() {
   for (let attempt = 0; ; attempt += 1) {
     try {
@@ -271,9 +351,16 @@ async function served() {
   }
 }
 
+/** @type {Panel<Position>} */
 const ws = new Panel("ws", "WebSocket", "polite");
+/** @type {Panel<string>} */
 const sse = new Panel("sse", "Server-sent events", "off");
-let channel, key, appId, inspector, snippet = "terminal", open = [];
+/** These are set when the server has answered. */
+let /** @type {string} */ channel, /** @type {string} */ key, /** @type {string} */ appId, /** @type {string} */ inspector;
+let snippet = "terminal";
+/** @type {(() => void)[]} */
+let open = [];
+/** @param {keyof Elements} id @returns {NodeListOf<HTMLButtonElement>} */
 const choices = (id) => byId(id).querySelectorAll("button[value]");
 
 function disconnect() {
@@ -286,14 +373,15 @@ function connect() {
 }
 
 function showChoices() {
-  for (const [id, value] of [["kinds", kindOf(channel)], ["snippets", snippet]]) {
-    for (const button of choices(id)) button.setAttribute("aria-pressed", button.value === value);
+  for (const [id, value] of /** @type {const} */ ([["kinds", kindOf(channel)], ["snippets", snippet]])) {
+    for (const button of choices(id)) button.setAttribute("aria-pressed", String(button.value === value));
   }
   byId("kind").textContent = KINDS[kindOf(channel)];
   byId("commands").textContent = snippets(channel)[snippet];
   byId("copy").textContent = "Copy";
 }
 
+/** @param {string} name */
 function follow(name) {
   if (name === channel) return;
   channel = name;
@@ -308,11 +396,12 @@ function channelInHash() {
   try { return decodeURIComponent(location.hash.slice(1)) || "demo"; } catch { return "demo"; }
 }
 
-byId("channel").addEventListener("change", ({ target }) => {
-  location.hash = encodeURIComponent(target.value || "demo");
+byId("channel").addEventListener("change", () => {
+  location.hash = encodeURIComponent(byId("channel").value || "demo");
   if (key) follow(channelInHash());
 });
 
+/** @param {string} text */
 async function publish(text) {
   const result = byId("result");
   try {
@@ -320,7 +409,7 @@ async function publish(text) {
     await post("/dev/publish", { channel: channelInHash(), name: byId("event").value, data });
     [result.dataset.result, result.textContent] = ["ok", "Published."];
   } catch (error) {
-    [result.dataset.result, result.textContent] = ["error", `Not published: ${error.message}`];
+    [result.dataset.result, result.textContent] = ["error", `Not published: ${/** @type {Failure} */ (error).message}`];
   }
 }
 
@@ -328,8 +417,8 @@ byId("publish").addEventListener("submit", (submitted) => {
   submitted.preventDefault();
   publish(byId("text").value);
 });
-byId("cut").addEventListener("click", async ({ target }) => {
-  target.disabled = true;
+byId("cut").addEventListener("click", async () => {
+  byId("cut").disabled = true;
   disconnect();
   // Choosing another channel connects again, and ends the cut.
   for (let second = 1; second <= CUT_S && open.length === 0; second += 1) {
@@ -337,7 +426,7 @@ byId("cut").addEventListener("click", async ({ target }) => {
     await Promise.all([publish(`${second} of ${CUT_S}`), sleep(1_000)]);
   }
   if (open.length === 0) connect();
-  target.disabled = false;
+  byId("cut").disabled = false;
 });
 for (const button of choices("kinds")) {
   button.addEventListener("click", () => (location.hash = encodeURIComponent(button.value + channel.slice(kindOf(channel).length))));
@@ -345,13 +434,13 @@ for (const button of choices("kinds")) {
 for (const button of choices("snippets")) {
   button.addEventListener("click", () => { snippet = button.value; showChoices(); });
 }
-byId("copy").addEventListener("click", async ({ target }) => {
+byId("copy").addEventListener("click", async () => {
   try {
     await navigator.clipboard.writeText(byId("commands").textContent);
-    target.textContent = "Copied";
+    byId("copy").textContent = "Copied";
   } catch {
     // Only secure origins have a clipboard.
-    getSelection().selectAllChildren(byId("commands"));
+    getSelection()?.selectAllChildren(byId("commands"));
   }
 });
 
