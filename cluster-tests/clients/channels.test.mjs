@@ -4,8 +4,8 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { gateways, publisher, pusherClient, server, signature, subscribe } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 function clientAt(t, number, options = {}) {
   return pusherClient(t, { at: gateways[number % gateways.length], ...options }).client;
@@ -33,13 +33,11 @@ async function list(params, number = 0) {
 }
 
 /** The list as soon as it is complete. A new cluster must first learn the channels of all gateways. */
-async function whole(params, number) {
-  for (let tries = 0; tries < 100; tries++) {
+function whole(params, number) {
+  return eventually("a complete list", async () => {
     const listed = await list(params, number);
-    if (listed.complete) return listed;
-    await sleep(100);
-  }
-  throw new Error("the list is incomplete after ten seconds");
+    return listed.complete && listed;
+  });
 }
 
 test("[P62] all channels with subscribers are listed, whatever their gateway", async (t) => {

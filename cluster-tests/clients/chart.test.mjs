@@ -11,6 +11,7 @@ import { test } from "node:test";
 import Ajv from "ajv/dist/2020.js";
 import { parseDocument } from "yaml";
 import { Machine, chart, decoded, find, objects, parse, render, run, tools, withoutHelm } from "./chart.mjs";
+import { eventually } from "./wait.mjs";
 
 const { DUNLIN: dunlin, NATS_SERVER: nats } = process.env;
 const withHelm = (title, body) => test(title, { skip: withoutHelm }, body);
@@ -315,12 +316,14 @@ test("a cluster starts from what the chart renders, and keeps its promises", { s
   const ports = { gateway: 9601, node: 9611 };
   for (const { pod, child, log, probe } of started.filter(({ probe }) => probe)) {
     const address = await machine.address(pod, ports[pod.includes("gateway") ? "gateway" : "node"]);
-    for (const end = Date.now() + 90_000; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
+    let reason;
+    const isReady = async () => {
       assert.equal(child.exitCode, null, `${pod} has ended: ${log()}`);
       const answer = await fetch(`http://${address}${probe.path}`).catch(() => {});
-      if (answer?.status === 200) break;
-      assert.ok(Date.now() < end, `${pod} is not ready: ${await answer?.text()} ${log()}`);
-    }
+      reason = await answer?.text();
+      return answer?.status === 200;
+    };
+    await eventually(() => `${pod} to be ready: ${reason} ${log()}`, isReady, { ms: 90_000 });
   }
   const metrics = `http://${await machine.address("test-dunlin-node-0", 9611)}/metrics`;
   const token = decoded(find(all, "Secret", "tokens"), "metrics-token");

@@ -8,9 +8,9 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { parse } from "yaml";
 import { freePort } from "./port.mjs";
+import { eventually } from "./wait.mjs";
 
 test("messages pass between the gateways", async (t) => {
   const { services } = parse(readFileSync(new URL("../../packaging/docker-compose.yml", import.meta.url), "utf8"), { merge: true });
@@ -38,6 +38,6 @@ test("messages pass between the gateways", async (t) => {
   assert.equal(authorities.size, 1);
   ["n1", "n2", "n3", "g1", "g2"].forEach(start);
   const urls = [at.g1, at.g2].map((address) => `http://${address}`);
-  for (let tries = 0; tries < 300 && !(await Promise.all(urls.map((url) => fetch(url))).catch(() => {})); tries += 1) await sleep(100);
+  await eventually("both gateways", () => Promise.all(urls.map((url) => fetch(url))).catch(() => {}), { ms: 60_000 });
   assert.deepEqual(await once(run(["verify", "--url", urls.join(","), "--app", "1:k:s", "--duration", "1s"], {}), "exit"), [0, null]);
 });

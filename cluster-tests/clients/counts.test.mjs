@@ -2,6 +2,7 @@
 // and the HTTP API to backends.
 
 import assert from "node:assert/strict";
+import { eventually } from "./wait.mjs";
 
 process.env.PUSHER_APP_ID = "counted";
 process.env.PUSHER_APP_KEY = "counted-key";
@@ -31,12 +32,12 @@ const ask = async (path, params) => {
 
 /** Waits until the HTTP API returns this number. */
 async function waitForCount(name, count) {
-  for (const until = Date.now() + 10_000; ; ) {
-    const [, answer] = await ask(`/channels/${name}`, { info: "subscription_count" });
-    if (answer.subscription_count === count) return;
-    assert.ok(Date.now() < until, `${name}: ${JSON.stringify(answer)}, not ${count}`);
-    await new Promise((resolve) => setTimeout(resolve, 50));
-  }
+  let answer;
+  const isReached = async () => {
+    [, answer] = await ask(`/channels/${name}`, { info: "subscription_count" });
+    return answer.subscription_count === count;
+  };
+  await eventually(() => `${count} subscribers of ${name}: ${JSON.stringify(answer)}`, isReached);
 }
 
 test("[P48 P50] all subscribers get the count when it changes, whatever their gateway", async (t) => {

@@ -11,12 +11,19 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { AxeBuilder } from "@axe-core/playwright";
 import { open, reads, signIn, visit } from "./dashboard.mjs";
 import { RawClient, gateways, publisher, unless, withoutBrowser } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 const { admins, pids, tokens } = JSON.parse(process.env.DUNLIN_CLUSTER);
 const { SOAK, LIST_MISSED_BARS, SCREENSHOTS, DUNLIN } = process.env;
 const HOT = "match-ticker";
 const MARKUP = `<img src=x onerror=alert(1)>"'\u202e`;
 const SPELLED = MARKUP.replace("\u202e", "\\u202e");
+/** The time over which the use of CPU is measured. */
+const MEASURED_MS = 20_000;
+/** The warm-up of that measurement. Processes send vitals for some seconds after the last viewer, and no metric counts them. */
+const WARM_UP_MS = 12_000;
+/** The pace of the load: the time between two publications. */
+const PACE_MS = 50;
 const test = unless(withoutBrowser);
 
 const dashboard = (t, hash = "", options = {}) => open(t, `http://${admins.n1}/${hash}`, { token: tokens.admin, ...options });
@@ -40,13 +47,15 @@ async function act(page, verb, plan, meanwhile = async () => {}) {
 
 /** Confirms again if the cluster has changed by itself, or if a new leader cannot decide yet. */
 async function confirm(page, push) {
-  for (let n = 0; n < 40; n++) {
+  let shown;
+  const isDecided = async () => {
     await page.locator("dialog button.main:enabled").waitFor();
     await push();
     await page.locator("dialog", { hasNotText: "Asking the cluster" }).waitFor();
-    if (!(await page.locator("dialog button.main").count())) break;
-    await sleep(1_000);
-  }
+    shown = await page.locator("dialog").innerText();
+    return !(await page.locator("dialog button.main").count());
+  };
+  await eventually(() => `a decision: ${shown}`, isDecided, { ms: 120_000, intervalMs: 1_000 });
   await reads(page, "dialog", "Done.");
   await page.keyboard.press("Escape");
 }
@@ -62,12 +71,12 @@ async function isAccessible(page, name) {
   }
 }
 
-/** The CPU that each process uses in the next 20 s, in percent of a core. */
+/** The CPU that each process uses in the next `MEASURED_MS`, in percent of a core. */
 async function cpu() {
   const used = (pid) => readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + parseInt(readFileSync(`/proc/${pid}/task/${task}/schedstat`, "utf8")), 0);
   const before = Object.entries(pids).map(([name, pid]) => [name, pid, used(pid)]);
-  await sleep(20_000);
-  return Object.fromEntries(before.map(([name, pid, ns]) => [name, (used(pid) - ns) / 2e8]));
+  await sleep(MEASURED_MS);
+  return Object.fromEntries(before.map(([name, pid, ns]) => [name, (100 * (used(pid) - ns)) / (MEASURED_MS * 1e6)]));
 }
 
 const endings = [];
@@ -91,7 +100,7 @@ async function startLoad() {
     for (; left > 0; left--) {
       const channels = [HOT, ...warm.filter((_, i) => left % (3 + 2 * i) === 0)];
       // Publishes fail while the tests break the cluster.
-      await Promise.all([backend.trigger(channels, "score", { home: 2, away: 1, second: 6_000 - left }).catch(() => {}), sleep(50)]);
+      await Promise.all([backend.trigger(channels, "score", { home: 2, away: 1, second: 6_000 - left }).catch(() => {}), sleep(PACE_MS)]);
     }
   })();
 }
@@ -115,7 +124,7 @@ test("the page asks for a token, and sets no cookie", async (t) => {
 });
 
 unless(!SOAK && "only with SOAK")("five viewers cost little", async (t) => {
-  await sleep(12_000);
+  await sleep(WARM_UP_MS);
   const without = await cpu();
   const stop = new AbortController();
   t.after(() => stop.abort());

@@ -4,11 +4,11 @@ import { once } from "node:events";
 import http from "node:http";
 import { text } from "node:stream/consumers";
 import { after } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import Redis from "ioredis";
 import pg from "pg";
 import WebSocket from "ws";
 import { Inbox, server, unless, within } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 const { TEST_REDIS, TEST_DATABASE } = process.env;
 export const test = unless(!TEST_REDIS && "TEST_REDIS and TEST_DATABASE are not set");
@@ -29,10 +29,7 @@ export async function user({ token, row, account } = {}) {
   return { id, token: `bench-${id}`, tokenId: id + 200_000 };
 }
 
-export async function until(what, holds) {
-  for (let tries = 0; tries < 2_000; tries++, await sleep(5)) if (await holds()) return;
-  throw new Error(`timed out: ${what}`);
-}
+export const until = (what, holds) => eventually(what, holds, { ms: 20_000, intervalMs: 5 });
 
 export const listened = (timeline) => until(`a subscriber of ${timeline}`, async () => (await redis.pubsub("NUMSUB", `timeline:${timeline}`))[1] > 0);
 

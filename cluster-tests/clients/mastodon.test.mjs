@@ -2,7 +2,6 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
 import { EventSource } from "eventsource";
 import { createStreamingAPIClient } from "masto";
 import { API, eventStream, listened, metric, publish, redis, request, socket, sql, status, test, until, user } from "./mastodon.mjs";
@@ -188,13 +187,29 @@ test("languages, blocks, mutes and blocked domains, in order", async (t) => {
 });
 
 test("disabled feeds", async (t) => {
+  const [plain, privileged] = [await user({ row: "role_id = 1" }), await user({ row: "role_id = 2" })];
+  const [live, topic] = [["public", "public"], ["hashtag&tag=feed", "hashtag:feed"]];
+  /** Which of a local and a remote post a new client receives. */
+  const passed = async (reader, [query, timeline]) => {
+    const client = await socket({ after() {} }, reader, `stream=${query}`);
+    try {
+      await client.receives(timeline);
+      for (const post of [status("local"), status("remote", { acct: "writer@far.example" })]) await publish(timeline, "update", post);
+      return ids(await client.rest(timeline));
+    } finally {
+      client.ws.terminate();
+    }
+  };
+  // The server caches settings for a moment, and nothing announces a change.
+  const inForce = (feed, isDisabled) => until(`the settings of ${feed[1]}`, async () => ((await passed(plain, feed)) !== "local remote") === isDisabled);
   await sql(`INSERT INTO settings VALUES ('local_live_feed_access', E'--- disabled\\n'), ('remote_live_feed_access', E'--- "disabled"\\n'), ('remote_topic_feed_access', E'--- disabled\\n')`);
-  t.after(() => sql("DELETE FROM settings").then(() => sleep(150)));
-  await sleep(150);
-  for (const [role, query, timeline, expected] of [[1, "public", "public", "remote"], [2, "public", "public", "local remote"], [1, "hashtag&tag=feed", "hashtag:feed", "local"]]) {
-    const client = await (await socket(t, await user({ row: `role_id = ${role}` }), `stream=${query}`)).receives(timeline);
-    for (const post of [status("local"), status("remote", { acct: "writer@far.example" })]) await publish(timeline, "update", post);
-    assert.equal(ids(await client.rest(timeline)), expected);
+  t.after(async () => {
+    await sql("DELETE FROM settings");
+    for (const feed of [live, topic]) await inForce(feed, false);
+  });
+  for (const feed of [live, topic]) await inForce(feed, true);
+  for (const [reader, feed, expected] of [[plain, live, "remote"], [privileged, live, "local remote"], [plain, topic, "local"]]) {
+    assert.equal(await passed(reader, feed), expected);
   }
 });
 

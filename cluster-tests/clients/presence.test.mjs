@@ -3,9 +3,9 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { resume } from "../../docs/examples/pusher-resume.js";
 import { Inbox, RawClient, bound, channelName, gate, gateways, publisher, pusherClient, signature, within } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 /** A client of a user, at one of the gateways. */
 function userClient(t, number, user, options = {}) {
@@ -41,16 +41,6 @@ async function users(name) {
   assert.equal(answer.status, 200);
   const { users } = await answer.json();
   return users.map(({ id }) => id).sort();
-}
-
-async function eventually(what, look) {
-  const until = Date.now() + 10_000;
-  for (;;) {
-    const answer = await look();
-    if (answer) return answer;
-    if (Date.now() > until) throw new Error(`waited for ${what}`);
-    await sleep(20);
-  }
 }
 
 test("[P23 P24] members are notified of each other, once and in order", async (t) => {

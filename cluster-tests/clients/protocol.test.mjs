@@ -7,6 +7,7 @@ import { createHmac } from "node:crypto";
 import { once } from "node:events";
 import { test } from "node:test";
 import { RawClient, app, channelName, gateways, publisher, server, signature, unless, within, withoutApp } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 /** Opens a connection, and waits for the first event of the server. */
 async function open(t, { path, at = server, ...options } = {}) {
@@ -196,12 +197,14 @@ test("[P30 P33] clients can publish twenty events at once, and then ten per seco
   const received = await other.raw.frames.when("what was taken", (frames) => numbers(frames).length >= taken && numbers(frames));
   assert.deepEqual(received.slice(0, 20), Array.from({ length: 20 }, (_, n) => n));
   // The server refuses the event, not the client. Soon it accepts events again.
-  for (let n = 30; !numbers(other.raw.frames.items).some((n) => n >= 30); n += 1) {
-    assert.ok(n < 100, "no event is accepted any more");
-    whisper(me.raw, name, { n });
+  let next = 30;
+  const isAccepted = async () => {
+    assert.ok(next < 100, "no event is accepted any more");
+    whisper(me.raw, name, { n: next++ });
     await me.raw.roundTrip();
-    await new Promise((resolve) => setTimeout(resolve, 50));
-  }
+    return numbers(other.raw.frames.items).some((n) => n >= 30);
+  };
+  await eventually("an accepted event", isAccepted, { ms: 30_000 });
   assert.deepEqual(numbers(me.raw.frames.items), []);
 });
 

@@ -9,9 +9,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { freePort } from "./port.mjs";
-import { server, within } from "./support.mjs";
+import { server } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 const tools = fileURLToPath(new URL("../../target/tools", import.meta.url));
+/** A proxy that takes longer to stop is killed. */
+const STOP_DEADLINE_MS = 2_000;
 
 /** Replaces the timeout of 60 s on the page. */
 export const QUIET_MS = 3_000;
@@ -70,21 +73,18 @@ export async function start(t, name, page = "proxies") {
   t.after(async () => {
     if (proxy.exitCode === null) {
       proxy.kill("SIGTERM");
-      const killing = setTimeout(() => proxy.kill("SIGKILL"), 2_000);
+      const killing = setTimeout(() => proxy.kill("SIGKILL"), STOP_DEADLINE_MS);
       await once(proxy, "exit");
       clearTimeout(killing);
     }
     rmSync(folder, { recursive: true, force: true });
   });
   const at = new URL(`http://127.0.0.1:${port}`);
-  const reached = async () => {
-    for (;;) {
-      assert.equal(proxy.exitCode, null, `${name} has ended: ${log}`);
-      const answer = await fetch(new URL("/ready", at)).catch(() => {});
-      if (answer?.status === 200) return;
-      await new Promise((resolve) => setTimeout(resolve, 50));
-    }
+  const isReached = async () => {
+    assert.equal(proxy.exitCode, null, `${name} has ended: ${log}`);
+    const answer = await fetch(new URL("/ready", at)).catch(() => {});
+    return answer?.status === 200;
   };
-  await within(() => `${name}: ${log}`, reached());
+  await eventually(() => `${name}: ${log}`, isReached);
   return at;
 }

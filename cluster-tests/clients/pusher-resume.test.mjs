@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { resume } from "../../docs/examples/pusher-resume.js";
 import {
-  DEADLINE_MS,
   Inbox,
   RawClient,
   app,
@@ -15,6 +14,7 @@ import {
   pusherClient,
   subscribe,
 } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 /**
  * A client that resumes, behind a proxy that can cut its connection. `events` are what the
@@ -43,12 +43,10 @@ async function resuming(t, name = channelName()) {
 /** Waits until no gateway follows the channel: until then, a gateway keeps more than the history. */
 async function unfollowed(name) {
   const channel = `${process.env.DUNLIN_ADMIN}/admin/inspect/channel?app=${app.id}&name=${name}`;
-  for (const end = Date.now() + DEADLINE_MS; Date.now() < end; ) {
+  await eventually(`no gateway to follow ${name}`, async () => {
     const { state } = await (await fetch(channel)).json();
-    if (state.followers.length === 0) return;
-    await new Promise((done) => setTimeout(done, 100));
-  }
-  assert.fail(`a gateway still follows ${name}`);
+    return state.followers.length === 0;
+  });
 }
 
 const data = (events) => events.items.map(({ data }) => data);

@@ -15,8 +15,9 @@ import tls from "node:tls";
 import Pusher from "pusher-js";
 import Publisher from "pusher";
 import WebSocket from "ws";
+import { DEADLINE_MS, within } from "./wait.mjs";
 
-export const DEADLINE_MS = 10_000;
+export { DEADLINE_MS, within };
 
 /** The app to test with; by default that of `dunlin dev`. */
 export const app = {
@@ -90,24 +91,6 @@ export function channelName(prefix = "") {
 export function signature(socketId, channel, { secret = app.secret, channelData } = {}) {
   const text = [socketId, channel, ...(channelData === undefined ? [] : [channelData])].join(":");
   return `${app.key}:${createHmac("sha256", secret).update(text).digest("hex")}`;
-}
-
-/** Awaits a promise, and fails after `ms`. The error contains `what`, a text or a function that returns one. */
-export async function within(what, promise, ms = DEADLINE_MS) {
-  let timer;
-  // Created here, so that its stack shows the caller.
-  const error = new Error();
-  const deadline = new Promise((_, reject) => {
-    timer = setTimeout(() => {
-      error.message = `waited ${ms} ms for ${typeof what === "function" ? what() : what}`;
-      reject(error);
-    }, ms);
-  });
-  try {
-    return await Promise.race([promise, deadline]);
-  } finally {
-    clearTimeout(timer);
-  }
 }
 
 /** Records items in order, and wakes those who wait for them. */

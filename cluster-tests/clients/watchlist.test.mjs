@@ -4,7 +4,11 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Inbox, RawClient, gateways, publisher, pusherClient, within } from "./support.mjs";
+
+/** The length of a fault: a connection stays away for longer than its grace period of one second. */
+const ABSENCE_MS = 1_500;
 
 const userId = (name) => `${name}-${randomBytes(6).toString("hex")}`;
 
@@ -47,9 +51,8 @@ test("[P46] a user is online from the first connection to the last, whatever the
   const twins = [await page(t, 0, bob), await page(t, 1, bob)];
   await news.first("Bob", is("online", bob));
   twins[0].client.disconnect();
-  // Longer than the grace period of a lost connection. The next notification shows that
-  // this one caused none.
-  await new Promise((resolve) => setTimeout(resolve, 1_500));
+  await sleep(ABSENCE_MS);
+  // The next notification shows that the lost connection caused none.
   await page(t, 1, marker);
   await news.first("the marker", is("online", marker));
   assert.ok(!news.items.slice(1).some(is("offline", bob)));

@@ -5,11 +5,11 @@ import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
-import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import AxeBuilder from "@axe-core/playwright";
 import { open, reads } from "./dashboard.mjs";
-import { Inbox, app, channelName, publisher, pusherClient, subscribe, unless, withoutBrowser } from "./support.mjs";
+import { Inbox, RawClient, app, channelName, publisher, pusherClient, subscribe, unless, withoutBrowser } from "./support.mjs";
+import { eventually } from "./wait.mjs";
 
 const { DUNLIN, DUNLIN_ADMIN, DUNLIN_ADMIN_TOKEN } = process.env;
 const missing = !(DUNLIN && DUNLIN_ADMIN) && "DUNLIN and DUNLIN_ADMIN are not set";
@@ -25,6 +25,15 @@ for r in json.load(sys.stdin):
     for event in hook["events"] if hook else []:
         print(event["name"])`;
 
+/** Waits until the gateway greets a new client of the app with this event. */
+function greets(expected) {
+  return eventually(expected, async () => {
+    const { frames, socket } = new RawClient({ after() {} });
+    const { event } = await frames.first("a greeting", () => true).finally(() => socket.terminate());
+    return event === expected;
+  });
+}
+
 /** Stores the app with these endpoints. The backend answers 401 unless Node's SDK accepts a request with its `secret`. */
 async function backend(t, endpoints) {
   const state = { secret: app.secret, requests: [], events: new Inbox() };
@@ -39,8 +48,14 @@ async function backend(t, endpoints) {
   await once(server.listen(0, "127.0.0.1"), "listening");
   const webhooks = endpoints.map((it, n) => ({ name: `e${n}`, url: `http://127.0.0.1:${server.address().port}/${n}`, ...it }));
   dunlin("apps", "add", app.id, `key=${app.key}`, `secret=${app.secret}`, "client_events=true", "subscription_count=true", `webhooks=${JSON.stringify(webhooks)}`);
-  t.after(() => (dunlin("apps", "remove", app.id), dunlin("jobs", "delete", "--all"), server.close().closeAllConnections()));
-  await sleep(1_000);
+  t.after(async () => {
+    dunlin("apps", "remove", app.id);
+    dunlin("jobs", "delete", "--all");
+    server.close().closeAllConnections();
+    // Otherwise the next test could take this app for its own.
+    await greets("pusher:error");
+  });
+  await greets("pusher:connection_established");
   const customHandler = ({ socketId, channelName }, done) => done(null, publisher().authorizeChannel(socketId, channelName, { user_id: 42 }));
   return Object.assign(state, pusherClient(t, { channelAuthorization: { customHandler } }));
 }
@@ -52,7 +67,7 @@ unless(missing)("the SDKs for Node and Python accept all seven events", async (t
   (await subscribe(client, channel)).trigger("client-said", { text: "héllo" });
   await events.first("the client's event", ({ name }) => name === "client_event");
   client.unsubscribe(channel);
-  await events.first("the end", ({ name }) => name === "channel_vacated", 20_000);
+  await events.first("the end", (it) => it.name === "channel_vacated" && it.channel === channel, 20_000);
   assert.deepEqual(events.items.filter((it) => it.channel === channel), [
     { name: "channel_occupied", channel },
     { name: "member_added", channel, user_id: "42" },

@@ -17,8 +17,13 @@ import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { eventually, within } from "../../../cluster-tests/clients/wait.mjs";
 
 const SPEED = 10;
+/** The length of the load without a fault. The rules see it as ten minutes. */
+const CALM_MS = 600_000 / SPEED;
+/** The interval of all polls. */
+const POLL_MS = 500;
 const PORTS = Number(process.env.CLUSTER_PORTS ?? 23000);
 const repository = fileURLToPath(new URL("../../../", import.meta.url));
 const dunlin = process.env.CLUSTER_BINARY ?? resolve(repository, process.env.CARGO_TARGET_DIR ?? "target", "release/dunlin");
@@ -36,12 +41,7 @@ const start = (command, options, settings = {}) => {
   started.push(child);
   return child;
 };
-const until = async (what, condition, seconds = 60) => {
-  for (const end = Date.now() + seconds * 1000; Date.now() < end; await sleep(500)) {
-    if (await condition().catch(() => false)) return;
-  }
-  throw new Error(`not within ${seconds} s: ${what}`);
-};
+const until = (what, condition, seconds = 60) => eventually(what, () => condition().catch(() => false), { ms: seconds * 1000, intervalMs: POLL_MS });
 
 // ---- the cluster ----
 
@@ -141,7 +141,7 @@ const watched = async (work) => {
   const watch = (async () => {
     while (!isDone) {
       for (const alert of await firing()) seen.add(alert);
-      await sleep(500);
+      await sleep(POLL_MS);
     }
   })().catch((error) => problems.push(`Prometheus: ${error.message}`));
   try {
@@ -207,7 +207,7 @@ const stop = async () => {
     if (child.exitCode !== null || child.signalCode !== null || !child.pid) continue;
     const ended = new Promise((resolve) => child.once("exit", resolve));
     child.kill("SIGTERM");
-    await Promise.race([ended, sleep(20_000, undefined, { ref: false })]);
+    await within(`the end of ${child.spawnfile}`, ended, 20_000).catch((error) => log(error.message));
   }
   rmSync(folder, { recursive: true, force: true });
 };
@@ -217,7 +217,7 @@ try {
   const logs = await startCluster();
   await startPrometheus();
   start(dunlin, ["verify", "--url", gateways.map((gateway) => `http://${gateway}`).join(), "--duration", "10m", "--rate", "50", "--sockets", "6", "--reconnect-every", "60s"]);
-  await expectSilence("nothing is wrong", () => sleep(60_000));
+  await expectSilence("nothing is wrong", () => sleep(CALM_MS));
   await expectSilence("nodes and gateways are restarted one after another", async () => {
     for (const name of Object.keys(admins)) await restart(logs, name);
   });
