@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_millis(200);
 /// Measures until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Probe {
-    _stop: mpsc::Sender<()>,
+    _stop: mpsc::SyncSender<()>,
 }
 
 /// A runtime, and the metric for its delay.
@@ -55,7 +55,7 @@ impl Probed {
 /// # Errors
 /// The thread could not be started.
 pub(crate) fn start(runtimes: Vec<Probed>) -> Result<Probe, std::io::Error> {
-    let (stop, is_stopped) = mpsc::channel();
+    let (stop, is_stopped) = mpsc::sync_channel(0);
     std::thread::Builder::new()
         .name("lag-probe".into())
         .spawn(move || {

@@ -33,7 +33,7 @@ const GROUP_BYTES: u64 = 1_024 * 1_024;
 /// Called on the writer's thread when entries are on disk.
 type Then = Box<dyn FnOnce(&mut Segments) + Send>;
 
-/// The way to the writer. Its queue is bounded by the decisions that shards may hold.
+/// The way to the writer.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
     writes: mpsc::Sender<(Vec<Entry>, Then)>,
@@ -60,6 +60,10 @@ impl Log {
         namespaces: &Namespaces,
         metrics: Arc<DiskMetrics>,
     ) -> std::io::Result<Self> {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "bound: the decisions that shards may hold"
+        )]
         let (writes, queue) = mpsc::channel();
         let (is_full, watched) = watch::channel(false);
         let (rules, is_awaited) = (namespaces.durable_digest(), namespaces.has_durable());

@@ -38,8 +38,16 @@ pub struct Config {
     pub metrics: Metrics,
 }
 
-/// The mailbox has no limit, because the task waits for workers and they must not wait for it.
 pub(crate) type Mailbox = mpsc::UnboundedSender<Input>;
+
+/// The task waits for workers, so they must not wait for it.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "bound: the changes of demand while the task waits for room at a worker"
+)]
+pub(crate) fn mailbox() -> (Mailbox, mpsc::UnboundedReceiver<Input>) {
+    mpsc::unbounded_channel()
+}
 
 /// The end of what the task does at Redis.
 enum Done {

@@ -78,6 +78,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use agreement::{MapSnapshot, MapWatch};
+use futures_util::future::BoxFuture;
 pub use inspect::Inspector;
 pub use membership::recover::Recovery;
 pub use membership::single::Single;
@@ -233,7 +234,20 @@ async fn rested<T>(
 ///
 /// # Errors
 /// [`Error::Subscribe`].
-pub async fn start(
+pub fn start(
+    config: Config,
+    view: View,
+    saved: Saved,
+    bus: BusHandle,
+    metrics: Arc<Metrics>,
+    shutdown: watch::Receiver<bool>,
+) -> BoxFuture<'static, Result<Node, Error>> {
+    // A future is compiled in the crate that awaits or boxes it. The box keeps the tasks of the
+    // node in this crate, which is optimised in every profile that runs it.
+    Box::pin(start_tasks(config, view, saved, bus, metrics, shutdown))
+}
+
+async fn start_tasks(
     config: Config,
     view: View,
     mut saved: Saved,
@@ -253,7 +267,7 @@ pub async fn start(
     let mut tasks = JoinSet::new();
     let (out, effects) = mpsc::channel(egress::MAILBOX);
     let of = config.workers.max(1);
-    let (pairs, news): (Vec<_>, Vec<_>) = (0..of).map(|_| mpsc::unbounded_channel()).unzip();
+    let (pairs, news): (Vec<_>, Vec<_>) = (0..of).map(|_| worker::news()).unzip();
     let turned: Vec<Progress> = (0..of).map(|_| Progress::default()).collect();
     let (leaves, has_left) = watch::channel(false);
     let (silence, silences) = watch::channel(None);
@@ -306,7 +320,7 @@ pub async fn start(
         tasks.spawn(without_failure(following));
         (None, duty)
     };
-    let (jobs, mail) = mpsc::unbounded_channel();
+    let (jobs, mail) = webhooks::mailbox();
     let webhooks = webhooks::Webhooks {
         mail,
         assignment: duty.clone(),
@@ -314,7 +328,7 @@ pub async fn start(
         metrics: Arc::clone(&metrics),
     };
     tasks.spawn(without_failure(webhooks.run(shutdown.clone())));
-    let (to_feed, demands) = mpsc::unbounded_channel();
+    let (to_feed, demands) = feed::mailbox();
     let (mut mailboxes, mut busiest) = (Vec::new(), Vec::new());
     for ((index, turned), news) in turned.into_iter().enumerate().zip(news) {
         let (mailbox, mail) = mpsc::channel(worker::MAILBOX);

@@ -22,8 +22,15 @@ const ROUND: Duration = Duration::from_millis(10);
 /// How often the gauges are set.
 const MEASURE: Duration = Duration::from_secs(1);
 
-/// The mailbox has no limit, but it only refers to jobs in shards, and the task waits for nothing.
 pub(crate) type Mailbox = mpsc::UnboundedSender<Mail>;
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "bound: one offer per job in a shard; the task empties the queue in each round"
+)]
+pub(crate) fn mailbox() -> (Mailbox, mpsc::UnboundedReceiver<Mail>) {
+    mpsc::unbounded_channel()
+}
 
 #[derive(Debug)]
 pub(crate) enum Mail {

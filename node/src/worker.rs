@@ -72,6 +72,15 @@ pub(crate) enum Mail {
     Rest(oneshot::Sender<Vec<ShardCheckpoint>>),
 }
 
+/// The queue of [`Inboxes::news`]. Its senders must not wait, because the worker waits for them.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "bound: it answers only the records, writes and jobs that the shards hold"
+)]
+pub(crate) fn news() -> (mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<Input>) {
+    mpsc::unbounded_channel()
+}
+
 /// The receivers of a worker.
 pub(crate) struct Inboxes {
     pub(crate) mail: mpsc::Receiver<Mail>,

@@ -1,8 +1,8 @@
 //! `dunlin bench`: a load generator. It compares the cost of the server with the cost of
 //! the bare system calls, measured on the same machine in the same run.
 //!
-//! A scenario uses a [`setup`] (the measured server), [`crowd`]s (processes with many
-//! subscribers) and a [`pace`] (the rate of publishing), and fills a [`report`].
+//! A scenario uses a `setup` (the measured server), `crowd`s (processes with many
+//! subscribers) and a `pace` (the rate of publishing), and fills a `report`.
 
 mod bus;
 mod compare;

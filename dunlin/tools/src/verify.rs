@@ -2,7 +2,7 @@
 //!
 //! Publishes through every gateway and subscribes at every gateway with both protocols.
 //! The subscribers disconnect at random and resume, often at another gateway. The
-//! [`ledger`] records everything and finds the errors.
+//! `ledger` records everything and finds the errors.
 //!
 //! ```text
 //! publishers ──► gateways ──► … ──► gateways ──► followers

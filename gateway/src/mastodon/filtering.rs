@@ -58,6 +58,10 @@ struct Task {
 
 impl Filtering {
     pub(super) fn start(database: Database, metrics: Metrics) -> Self {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "bound: BYTES_MAX of publications, and the changes of subscriptions during one round"
+        )]
         let (mailbox, mail) = mpsc::unbounded_channel();
         let task = Task {
             audience: Audience::default(),
