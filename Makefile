@@ -3,18 +3,24 @@ SHELL := /bin/sh
 export RUST_BACKTRACE ?= 0
 # The backtrace of an error would push its message out of a short log.
 export RUST_LIB_BACKTRACE ?= 0
+export PATH := $(CURDIR)/target/tools:$(PATH)
+MAKEFLAGS += --no-print-directory
 
 # The oldest version whose processes can share a cluster with processes of this version.
 OLDER ?= 6e08ffa
 
-.PHONY: help dev cluster test verify prerequisites programs lint lint-other fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest
+.PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
-	@echo 'make dev     run everything in one process (cargo run --release -- dev)'
+	@echo 'make dev     run everything in one process'
 	@echo 'make cluster run NATS, three nodes and two gateways on this machine'
+	@echo 'make check   formatting, clippy, unit tests and 50 seeds of the simulation; needs no servers'
+	@echo 'make only TESTS=recovery::   run the tests of processes whose names contain this text'
 	@echo 'make test    install what the tests need, then run all checks and tests'
 	@echo 'make verify  run all checks and tests; installs nothing and changes no source file'
 	@echo 'make lint    run only the linters'
+	@echo 'make audit   look for security advisories about the dependencies'
 	@echo 'make fix     format, apply lints, update the reference pages'
 	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
 	@echo 'make reproduce SEED=n   run the simulation with one seed and print all its events'
@@ -32,60 +38,103 @@ help:
 	@echo 'make bench   measure the cost of a delivery, and compare it with a bare send'
 
 dev:
-	cargo run --release -- dev
+	cargo run --profile quick -- dev
 
 cluster:
 	scripts/cluster
 
+# Every command names the whole workspace, so that all use the same builds of the dependencies.
+workspace = --workspace --locked
+optimised = $(workspace) --cargo-profile dev
+unit-tests = --lib --bins
+target = $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
+
+check:
+	scripts/prerequisites nextest
+	cargo fmt --all --check
+	cargo clippy $(workspace) --all-targets -- -D warnings
+	cargo nextest run $(workspace) $(unit-tests) --status-level=slow
+	SEEDS=50 cargo nextest run $(optimised) --test sim no_seed_breaks_a_promise
+
+only:
+	cargo build $(workspace) --bins --test all
+	$(with-servers) cargo nextest run $(optimised) --test all $(TESTS)
+
 # A build from nothing takes a third less time if each crate is compiled in one piece.
 test verify: export CARGO_INCREMENTAL = 0
 test verify: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
+# Clippy and rustdoc run inside the compiler. On their own, they cost four minutes more on two cores.
 test verify: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/compile-and-lint
-# For jemalloc, which is otherwise compiled with debug information.
-test verify: export EXTRA_CFLAGS = -g0
-# With huge pages, rustc needs a tenth less time.
-export RUSTC_MALLOC_CONF = thp:always,metadata_thp:always
-
-# One test opens more files than the usual limit of 1,024.
-checks = ulimit -Sn "$$(ulimit -Hn)" && scripts/verify
 
 test:
+	scripts/prerequisites check
 	$(MAKE) --jobs=2 prerequisites programs
-	$(checks)
+	$(MAKE) verify
 
+# Tests of processes wait much of the time. All that only computes runs beside them, at idle priority.
 verify: programs
-	$(checks)
+	@rm -f target/skipped.txt
+	cargo nextest list $(optimised) --bins --test '*' --list-type=binaries-only --message-format=json >target/tests.json
+	$(MAKE) --jobs=2 --keep-going test-processes idle
+	$(with-servers) cargo nextest run $(optimised) $(unit-tests) --status-level=slow
+	@sort -u target/skipped.txt 2>/dev/null || :
 
 prerequisites:
 	scripts/prerequisites
 
 # Cargo must not inherit --jobs.
 programs:
-	MAKEFLAGS= MALLOC_CONF=$(RUSTC_MALLOC_CONF) cargo build --workspace --locked --bins --test '*'
+	MAKEFLAGS= cargo build $(workspace) --bins --test '*'
+
+# One test opens more than 1,024 files. As root, Chromium would raise its priority above that of the servers.
+with-servers = ulimit -Sn "$$(ulimit -Hn)" && MAKEFLAGS= TESTED_BINARY=$${TESTED_BINARY:-$(target)/debug/dunlin} \
+  $(if $(filter 0,$(shell id -u)),setpriv --bounding-set -sys_nice)
+
+# From the list of programs, because the idle part holds the lock of Cargo.
+test-processes:
+	$(with-servers) cargo nextest run --binaries-metadata target/tests.json -E 'kind(test) - package(simulation)'
+
+idle:
+	chrt --idle 0 $(MAKE) --jobs=1 --keep-going lint-other build-rest test-simulation >target/idle.log 2>&1 \
+	  || { cat target/idle.log && exit 1; }
+	@grep -E 'Finished|Summary' target/idle.log
+
+test-simulation:
+	cargo nextest run --binaries-metadata target/tests.json -E 'kind(test) & package(simulation)' --status-level=slow
+
+build-rest:
+	cargo test $(workspace) --profile dev $(unit-tests) --no-run
+	cargo build $(workspace) --examples --bench '*'
 
 lint: lint-other
-	cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
-	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked --quiet
+	cargo clippy $(workspace) --all-targets -- -D warnings
+	RUSTDOCFLAGS='-D warnings' cargo doc $(workspace) --no-deps
 
 # The linters that `make verify` does not run with the compiler.
 lint-other:
-	if command -v shellcheck >/dev/null; then shellcheck scripts/* packaging/deb/* .ci/run; else echo 'SKIPPED: shellcheck is not installed'; fi
-	if command -v cargo-deny >/dev/null; then cargo deny --locked check; fi
+	cargo fmt --all --check
+	cargo deny --locked --log-level error check bans licenses sources
+	shellcheck scripts/* packaging/deb/* .ci/run
+	cd cluster-tests/clients && npm run --silent lint
+
+# Not part of `make test`, because its result changes without a commit.
+audit:
+	cargo deny --locked check advisories
 
 fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
-	cluster-tests/clients/node_modules/.bin/prettier --print-width 120 --log-level warn --write 'dunlin/admin/src/dashboard/**/*.{js,ts}'
-	UPDATE_REFERENCE=1 cargo test --workspace --test all -- docs:: clients::the_helm_chart
+	cd cluster-tests/clients && npm run --silent fix
+	UPDATE_REFERENCE=1 $(MAKE) only TESTS='docs:: clients::the_helm_chart'
 
 # Size of the simulated clusters, if NODES or GATEWAYS is set.
 world = $(if $(NODES),--nodes $(NODES)) $(if $(GATEWAYS),--gateways $(GATEWAYS))
 
 sim:
-	cargo run --release -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
+	cargo run --profile quick -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
 
 reproduce:
-	cargo run --release -p simulation --example sim -- --reproduce $(SEED) $(world)
+	cargo run --profile quick -p simulation --example sim -- --reproduce $(SEED) $(world)
 
 soak:
 	ulimit -Sn "$$(ulimit -Hn)" && OLDER=$(OLDER) scripts/soak $(PARTS)

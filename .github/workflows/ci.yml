@@ -5,13 +5,10 @@ on:
 permissions: { contents: read }
 jobs:
   test:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     env: { RUSTFLAGS: -Dwarnings }
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
-        with: { node-version: 22 }
-      - run: sudo apt-get update && sudo apt-get install -y chromium || true
-      - run: sudo systemctl mask prometheus && sudo apt-get install -y --no-install-recommends jsonnet prometheus
-      - run: CHROMIUM="$(command -v chromium || command -v google-chrome)" .ci/run
+      - uses: ./.github/actions/prerequisites
+      - run: .ci/run

@@ -440,6 +440,23 @@ impl Cluster {
         Self::inspect(admin, &format!("channel?app=app-id&name={name}")).await
     }
 
+    /// The sum of a metric over all its labels and all nodes.
+    pub async fn sum_at_nodes(&self, name: &str) -> Result<f64> {
+        let mut sum = 0.0;
+        for node in self.nodes.values() {
+            let page = get(&node.admin, "/metrics").await?.body;
+            let series = page.lines().filter(|line| {
+                let rest = line.strip_prefix(name).unwrap_or_default();
+                rest.starts_with([' ', '{'])
+            });
+            for line in series {
+                let value = line.rsplit(' ').next().context("a value")?;
+                sum += value.parse::<f64>()?;
+            }
+        }
+        Ok(sum)
+    }
+
     /// What a process reports about one node or gateway (`what`: `nodes`, `gateways`).
     pub async fn inspect_one(admin: &str, what: &str, name: &str) -> Result<Value> {
         let all = Self::inspect(admin, what).await?;

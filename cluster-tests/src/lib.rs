@@ -35,27 +35,20 @@ pub mod proxy;
 pub mod receiver;
 pub mod services;
 pub mod single;
+mod skips;
 pub mod traffic;
 pub mod verify;
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, MutexGuard};
+pub use skips::skipped;
 
 /// Longest time to wait for something that must happen. Far longer than needed, because
 /// the machine may be busy.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 /// Longest time to wait until hundreds of shards are at their intended owners.
 pub const SETTLES: Duration = Duration::from_secs(60);
-
-/// Waits until no other test holds this guard. Tests that put a whole cluster under load
-/// take it, because two cores are enough for one such cluster.
-pub async fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::const_new(());
-    ALONE.lock().await
-}
 
 pub fn repository() -> PathBuf {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
@@ -64,10 +57,15 @@ pub fn repository() -> PathBuf {
         .to_owned()
 }
 
-/// Reports that a test is skipped, and why. `print!` would be shown only if the test
-/// failed.
-pub fn skipped(why: &str) {
-    let _ = std::io::stderr().write_all(format!("SKIPPED: {why}\n").as_bytes());
+/// Waits while a fault lasts, or for the time in which its consequence would appear. To wait for
+/// something that must happen, use [`eventually`].
+pub async fn lasts(time: Duration) {
+    tokio::time::sleep(time).await;
+}
+
+/// The pause between two steps of a load, or between two samples.
+pub async fn pace(period: Duration) {
+    tokio::time::sleep(period).await;
 }
 
 /// Calls `probe` until it returns a value. Panics after [`PATIENCE`].

@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -260,11 +262,19 @@ pub(crate) fn free_port(is_free: impl Fn((Ipv4Addr, u16)) -> bool) -> Result<u16
         let step =
             STARTED.fetch_add(1, Ordering::Relaxed) + std::process::id().wrapping_mul(37) % 12_000;
         let port = u16::try_from(PORTS.start + step % places)?;
-        if is_free((Ipv4Addr::LOCALHOST, port)) {
+        if reserve(port) && is_free((Ipv4Addr::LOCALHOST, port)) {
             return Ok(port);
         }
     }
     bail!("no port is free")
+}
+
+/// Keeps other tests from choosing a port until this process ends, also while its server is down.
+/// Only one process can hold the name of an abstract socket.
+fn reserve(port: u16) -> bool {
+    let name = unix::net::SocketAddr::from_abstract_name(format!("dunlin-test-port-{port}"));
+    let held = name.and_then(|name| unix::net::UnixDatagram::bind_addr(&name));
+    held.map(std::mem::forget).is_ok()
 }
 
 /// A folder for the files of a test. It is removed when dropped.

@@ -1,5 +1,4 @@
-//! Tests that need the whole machine: they load a cluster and measure how it reacts, or
-//! simulate clusters on all cores. `make verify` runs them apart from the others.
+//! Tests that need much of the machine: they load a cluster and measure how it reacts.
 
 mod cluster_bars;
 mod cluster_scale;
@@ -15,7 +14,6 @@ mod mastodon;
 mod moves;
 mod presence;
 mod pusher_bars;
-mod sim;
 mod slow_clients;
 mod storm;
 mod webhook_bars;

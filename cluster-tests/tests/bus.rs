@@ -18,7 +18,7 @@ use bytes::Bytes;
 use cluster_tests::client::{Pusher, get, metric_at, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{self, Folder, NatsServer};
-use cluster_tests::{PATIENCE, eventually, repository};
+use cluster_tests::{PATIENCE, eventually, pace, repository};
 use nkeys::KeyPair;
 use proto::subject::Subject;
 use proto_bus::{Bus, BusHandle, NatsBus, NatsOptions, Subscription, conformance};
@@ -243,7 +243,7 @@ async fn a_server_that_hangs_is_given_up_and_holds_up_nobody() -> Result<()> {
             let began = Instant::now();
             bus.publish(&to, filler.clone()).expect("published");
             longest = longest.max(began.elapsed());
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            pace(Duration::from_millis(1)).await;
         }
     };
     timeout(PATIENCE, hangs)
@@ -819,7 +819,7 @@ async fn roles_are_kept_apart_by(binary: &Path) -> Result<()> {
                 bus.publish(&subject(address), Bytes::from_static(role.as_bytes()))?;
             }
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        pace(Duration::from_millis(20)).await;
         for (role, address, subscription) in &mut subscriptions {
             while let Some(writer) = subscription.try_next() {
                 let what = (*role, *address, writer);

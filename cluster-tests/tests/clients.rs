@@ -2,18 +2,16 @@
 //! servers. Some of them use a browser.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::process::{Dev, binary};
-use cluster_tests::repository;
+use cluster_tests::process::{Dev, binary, run_command};
+use cluster_tests::{repository, skipped};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
-use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 /// The app of `dunlin dev`, and the settings that tests of more apps need.
@@ -338,7 +336,10 @@ pub(crate) async fn run_node_test(
     log: impl Fn() -> String,
 ) -> Result<()> {
     let folder = repository().join("cluster-tests/clients");
-    installed(&folder).await?;
+    ensure!(
+        folder.join("node_modules").exists(),
+        "the client libraries are not installed: run scripts/prerequisites"
+    );
     let mut node = Command::new("node");
     // pusher-js keeps a timer of 30 s after the server has closed a connection, so the
     // process must be ended.
@@ -366,6 +367,7 @@ pub(crate) async fn run_node_test(
             .any(|line| line.contains(" pass ") && !line.ends_with(" 0")),
         "{file} ran no test:\n{printed}"
     );
+    skips(&printed).into_iter().for_each(skipped);
     for (_, figure) in printed
         .lines()
         .filter_map(|line| line.split_once("figure: "))
@@ -389,28 +391,26 @@ fn rows(printed: &str) -> BTreeSet<u32> {
         .collect()
 }
 
-/// Installs the client libraries at their locked versions, if they are missing.
-async fn installed(folder: &Path) -> Result<()> {
-    static INSTALLED: OnceCell<()> = OnceCell::const_new();
-    let install = async || -> Result<()> {
-        if folder.join("node_modules/.package-lock.json").exists() {
-            return Ok(());
-        }
-        let npm = Command::new("npm")
-            .args(["ci", "--no-audit", "--no-fund"])
-            .current_dir(folder)
-            .output();
-        let output = timeout(PATIENCE, npm)
-            .await
-            .context("npm ci did not end")?
-            .context("cannot run npm")?;
-        ensure!(
-            output.status.success(),
-            "npm ci: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        Ok(())
-    };
-    INSTALLED.get_or_try_init(install).await?;
+/// The reasons of skipped tests, from lines such as `﹣ title (0.1ms) # reason`.
+fn skips(printed: &str) -> BTreeSet<&str> {
+    let lines = printed
+        .lines()
+        .filter(|line| line.trim_start().starts_with('﹣'));
+    lines
+        .map(|line| line.rsplit_once(") # ").map_or(line, |(_, why)| why))
+        .collect()
+}
+
+#[tokio::test]
+async fn skips_of_the_test_runner_are_noticed() -> Result<()> {
+    let script = r#"
+        const { test } = require("node:test");
+        test("runs", () => {});
+        test("a (b) # c", { skip: "no browser" }, () => {});
+        test("late", (t) => t.skip("no proxy"));"#;
+    let mut node = Command::new("node");
+    node.args(["--test-reporter=spec", "--eval", script]);
+    let printed = run_command(node, "").await?.stdout;
+    assert_eq!(skips(&printed), ["no browser", "no proxy"].into());
     Ok(())
 }

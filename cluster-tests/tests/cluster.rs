@@ -70,7 +70,6 @@ async fn a_publication_reaches_clients_of_every_gateway() -> Result<()> {
 /// before the next is sent, so only one order is right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_publications_arrive_everywhere_once_and_in_order() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     let channels = names("line", 7);
     let followers = followers(&cluster, &channels).await?;
@@ -95,7 +94,6 @@ async fn ten_thousand_publications_arrive_everywhere_once_and_in_order() -> Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_publications_have_one_order_at_all_gateways() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     let channels = names("busy", 2);
     let followers = followers(&cluster, &channels).await?;
@@ -245,7 +243,6 @@ async fn subscriptions(cluster: &Cluster) -> Result<BTreeMap<String, Vec<String>
 
 #[tokio::test]
 async fn two_thousand_channels_take_no_more_subscriptions_than_ten() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let nats = NatsServer::start_with("http: \"127.0.0.1:-1\"").await?;
     let cluster = Cluster::start_on(nats).await?;
     let mut clients = Vec::new();

@@ -38,7 +38,6 @@ async fn publish_until(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_and_gateways_are_added_while_clients_publish() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     let channels: Vec<String> = (0..7).map(|n| format!("growing-{n}")).collect();
     let mut from_the_start = Vec::new();

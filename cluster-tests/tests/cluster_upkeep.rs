@@ -1,9 +1,5 @@
 //! What tools need to maintain a cluster without people: when the next node may be
 //! restarted, certificates that are renewed, and nodes that do not come back.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "shell: tests start processes and wait for them"
-)]
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -15,10 +11,10 @@ use cluster_tests::client::{get, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::free_address;
 use cluster_tests::process::{Tool, run};
-use cluster_tests::{SETTLES, eventually};
+use cluster_tests::{SETTLES, eventually, pace};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -45,7 +41,7 @@ async fn are_protected(cluster: &Cluster) {
             }
             let log = node.log();
             assert!(Instant::now() < deadline, "{name}: {answer:?}\n{log}");
-            sleep(Duration::from_millis(50)).await;
+            pace(Duration::from_millis(50)).await;
         }
     }
 }

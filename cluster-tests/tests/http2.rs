@@ -11,7 +11,7 @@ use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{KEY, metric, publish, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::Dev;
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{PATIENCE, eventually, pace};
 use futures_util::{SinkExt, StreamExt};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -262,7 +262,7 @@ async fn http2_is_recognised_when_it_arrives_in_pieces() -> Result<()> {
     stream.set_nodelay(true)?;
     for piece in ["P", "R", "I * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         stream.write_all(piece.as_bytes()).await?;
-        tokio::time::sleep(std::time::Duration::from_millis(30)).await;
+        pace(std::time::Duration::from_millis(30)).await;
     }
     // The client sends a ping without settings. The server's settings come first.
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await?;
@@ -274,7 +274,7 @@ async fn http2_is_recognised_when_it_arrives_in_pieces() -> Result<()> {
         let rest = " /nowhere HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
         let (first, second) = begins.split_at(2);
         stream.write_all(first.as_bytes()).await?;
-        tokio::time::sleep(std::time::Duration::from_millis(30)).await;
+        pace(std::time::Duration::from_millis(30)).await;
         stream
             .write_all(format!("{second}{rest}").as_bytes())
             .await?;

@@ -1,8 +1,6 @@
 //! All cluster tests are one program, which is linked only once. Each file is a module:
-//! `cargo test -p cluster-tests faults_nodes::` runs the tests of one file.
-//!
-//! Most tests wait more than they compute, so `make verify` runs four at a time. Those
-//! in `alone` need the whole machine and run one after another.
+//! `make only TESTS=faults_nodes::` runs the tests of one file. `.config/nextest.toml` says which
+//! tests may run at the same time.
 
 mod alone;
 mod apps;
@@ -41,6 +39,7 @@ mod moving;
 mod one_server;
 mod operations;
 mod parsers;
+mod prerequisites;
 mod publishing;
 mod recovery;
 mod reloading;

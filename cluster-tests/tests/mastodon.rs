@@ -1,5 +1,4 @@
 //! Mastodon's streaming API with real Redis and PostgreSQL.
-#![expect(clippy::disallowed_methods, reason = "shell: waits for real processes")]
 
 mod failures;
 mod places;

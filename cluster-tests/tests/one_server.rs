@@ -80,7 +80,7 @@ async fn a_torn_end_is_cut_off_and_damage_stops_the_start() -> Result<()> {
 async fn a_full_disk_refuses_durable_publications_and_recovers() -> Result<()> {
     let place = Single::new()?;
     let Some(disk) = SmallDisk::mount(&place.data, 48 << 20).await? else {
-        skipped("no file system can be mounted");
+        skipped("tests may not mount a small disk on this machine");
         return Ok(());
     };
     let start = async || Dev::start_command(disk.within(&place.command(ORDERS)?)?).await;

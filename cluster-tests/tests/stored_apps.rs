@@ -1,10 +1,8 @@
 //! Apps in the cluster and in databases.
 #![expect(clippy::disallowed_methods, reason = "shell: waits for real processes")]
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
-use cluster_tests::client::{Pusher, get, signed_query};
+use cluster_tests::client::{Pusher, get, metric_at, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
 use cluster_tests::process::{Dev, run};
@@ -12,7 +10,7 @@ use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::services::Service;
 use cluster_tests::single::Single;
 use proto::time::UnixTime;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The code of a client that is admitted.
 const ADMITTED: u64 = 0;
@@ -74,8 +72,20 @@ async fn an_app_is_added_rotated_limited_and_removed_at_all_gateways() -> Result
         greeted(g2, "app-key", ADMITTED).await,
     ];
     println!("in force at both gateways after {:?}", added.elapsed());
-    sleep(Duration::from_millis(300)).await;
-    greeted(g1, "app-key", 4004).await;
+    // Until g1 has learned of the client at g2, it admits another one. That one must be gone
+    // before the next attempt, or g1 would reach the limit by itself.
+    eventually("g1 counts the client of g2", async || {
+        let here = metric_at(
+            &g1.admin,
+            "dunlin_connected_clients",
+            &["shop", "websocket"],
+        )
+        .await;
+        (here.ok()? == 1.0).then_some(())?;
+        let mut client = Pusher::open(g1, "/app/app-key").await.ok()?;
+        (client.frame().await.ok()?["data"]["code"] == 4004).then_some(())
+    })
+    .await;
     let again = admin(&n2, &["apps", "add", "other", "key=app-key"]).await;
     assert!(again.is_err_and(|it| it.to_string().contains("has this key")));
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use cluster_tests::repository;
 
@@ -73,27 +74,45 @@ fn pure_code_imports_no_io() {
     }
 }
 
-/// `node` and `gateway` do not depend on each other; `dunlin` depends on both.
+/// The crates that a crate needs, directly or not.
+fn dependencies(name: &str) -> Vec<String> {
+    let output = Command::new(env!("CARGO"))
+        .args([
+            "tree",
+            "--frozen",
+            "--edges=normal",
+            "--prefix=none",
+            "-p",
+            name,
+        ])
+        .current_dir(repository())
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "{output:?}");
+    let tree = String::from_utf8_lossy(&output.stdout);
+    let names = tree.lines().filter_map(|line| line.split(' ').next());
+    names.map(str::to_owned).collect()
+}
+
+/// Crates that do not need each other compile side by side, and a core waits for no runtime.
 #[test]
 fn crates_depend_in_one_direction() {
-    let depends = |crate_name: &str, on: &str| {
-        read(&repository().join(crate_name).join("Cargo.toml"))
-            .lines()
-            .any(|line| line.starts_with(&format!("{on}.workspace")))
-    };
-    for (crate_name, forbidden) in [
-        ("proto", &["node", "gateway", "dunlin"][..]),
-        ("node", &["gateway", "dunlin"]),
-        ("gateway", &["node", "dunlin"]),
+    let runtime = &["tokio", "rustls"][..];
+    for (name, forbidden) in [
+        ("node-core", runtime),
+        ("gateway-core", runtime),
+        ("admin-core", runtime),
+        ("apps-core", runtime),
+        ("config-core", runtime),
+        ("node", &["gateway", "gateway-core"]),
+        ("gateway", &["node", "node-core"]),
+        ("dunlin-tools", &["dunlin-admin", "dunlin-apps"]),
     ] {
-        for other in forbidden {
-            assert!(
-                !depends(crate_name, other),
-                "{crate_name} must not depend on {other}"
-            );
-        }
+        let all = dependencies(name);
+        assert!(all.iter().any(|other| other == "proto"), "{name}: {all:?}");
+        let breach = all.iter().find(|other| forbidden.contains(&other.as_str()));
+        assert_eq!(breach, None, "a dependency of {name}");
     }
-    assert!(depends("dunlin", "node") && depends("dunlin", "gateway"));
 }
 
 #[test]
@@ -159,13 +178,50 @@ fn every_decision_is_in_the_index() {
     }
 }
 
-/// Only printed, because some state machines are easiest to read in one file.
+/// proptest looks for the cases of `src/NAME.rs` in `proptest-regressions/NAME.txt`, and ignores
+/// all other files.
 #[test]
-fn long_files_are_reported() {
+fn saved_cases_belong_to_property_tests() {
+    let texts = files(".", ".txt");
+    let saved = texts.iter().filter_map(|path| {
+        let (root, name) = path.to_str()?.split_once("/proptest-regressions/")?;
+        Some(Path::new(root).join("src").join(name).with_extension("rs"))
+    });
+    let sources: Vec<PathBuf> = saved.collect();
+    assert!(sources.len() >= 4, "saved cases are found: {sources:?}");
+    for source in sources {
+        assert!(read(&source).contains("proptest!"), "{}", source.display());
+    }
+}
+
+/// Shells are exempted from the methods in clippy.toml as a whole, so clippy alone would accept
+/// a further queue without a limit there.
+#[test]
+fn queues_without_a_limit_state_their_bound() {
+    let mut found = 0;
     for path in files(".", ".rs") {
-        let lines = read(&path).lines().count();
-        if lines > 500 {
-            println!("{lines} lines: {}", path.display());
+        let text = read(&path);
+        let lines: Vec<&str> = text.lines().collect();
+        let calls = ["unbounded_channel", "mpsc::channel"].map(|name| format!("{name}()"));
+        for (at, line) in lines.iter().enumerate() {
+            if calls.iter().any(|call| line.contains(call)) {
+                let before = lines[at.saturating_sub(4)..at].concat();
+                let place = format!("{}:{}", path.display(), at + 1);
+                assert!(before.contains("reason = \"bound: "), "{place}");
+                found += 1;
+            }
+        }
+    }
+    assert!(found > 0, "the known queues are found");
+}
+
+/// A test waits for a condition with `eventually`. `lasts` and `pace` say why time must pass.
+#[test]
+fn tests_wait_for_conditions() {
+    for path in files("cluster-tests/tests", ".rs") {
+        let text = read(&path);
+        for name in ["sleep", "sleep_until"] {
+            assert!(!text.contains(&format!("{name}(")), "{}", path.display());
         }
     }
 }

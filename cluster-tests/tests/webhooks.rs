@@ -1,5 +1,4 @@
 //! Webhooks while processes die and endpoints fail.
-#![expect(clippy::disallowed_methods, reason = "shell: waits for real processes")]
 
 use std::time::Duration;
 
@@ -12,10 +11,9 @@ use cluster_tests::process::{Dev, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::single::Single;
 use cluster_tests::verify::times;
-use cluster_tests::{SETTLES, eventually, eventually_within};
+use cluster_tests::{SETTLES, eventually, eventually_within, lasts};
 use node::core::shard::hooks::DOUBT;
 use serde_json::Value;
-use tokio::time::sleep;
 
 use crate::clients::run_node_test;
 use crate::stored_apps::admin;
@@ -111,14 +109,14 @@ async fn no_event_is_lost_or_false_when_a_node_the_bus_and_a_gateway_die() -> Re
 
     cluster.nats.kill();
     drop(leaving.1);
-    sleep(Duration::from_secs(3)).await;
+    lasts(Duration::from_secs(3)).await;
     cluster.nats.restart().await?;
     cluster.ready().await;
 
     cluster.kill_gateway("g2").await?;
-    sleep(Duration::from_secs(5)).await;
+    lasts(Duration::from_secs(5)).await;
     let _returned = subscribe(&g1, &moved).await?;
-    sleep(DOUBT).await;
+    lasts(DOUBT).await;
     receiver
         .expect(
             &[with_node, with_bus, with_gateway].concat(),
@@ -149,8 +147,8 @@ async fn jobs_survive_the_death_of_all_processes() -> Result<()> {
         })
         .await;
     }
-    // Without durable channels, no request waits for the log.
-    sleep(Duration::from_secs(2)).await;
+    // The fault comes late enough: without durable channels, the newest jobs may be lost.
+    lasts(Duration::from_secs(2)).await;
     server.kill().await?;
     for node in NODES {
         cluster.kill_node(node).await?;
@@ -193,7 +191,7 @@ async fn failing_endpoints_delay_no_other_and_catch_up() -> Result<()> {
     );
 
     let outage = times(0, 600) as u64;
-    sleep(Duration::from_secs(outage)).await;
+    lasts(Duration::from_secs(outage)).await;
     let unreachable = async || {
         metric_at(
             &server.admin,

@@ -4,8 +4,6 @@
     reason = "shell: tests start processes and wait for them"
 )]
 
-use std::time::Duration;
-
 use anyhow::{Context, Result};
 use cluster_tests::client::{Pusher, get, metric_at};
 use cluster_tests::cluster::Cluster;
@@ -57,6 +55,19 @@ async fn batches(cluster: &Cluster) -> Result<[f64; 2]> {
     Ok(sums)
 }
 
+/// Waits until this many gateways follow each channel.
+async fn followed_by(cluster: &Cluster, channels: &[String], gateways: usize) {
+    for name in channels {
+        eventually(&format!("{gateways} gateways follow {name}"), async || {
+            let channel = Cluster::inspect_channel(&cluster.gateway("g1").admin, name)
+                .await
+                .ok()?;
+            (channel["state"]["followers"].as_array()?.len() == gateways).then_some(())
+        })
+        .await;
+    }
+}
+
 fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
@@ -64,7 +75,6 @@ fn numbers(count: usize) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_channel_of_all_gateways_costs_one_copy_and_survives_a_restart_of_the_bus() -> Result<()>
 {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = cluster_on(NatsServer::start().await?).await?;
     let channels = ["everywhere".to_owned()];
     let mut followers = Vec::new();
@@ -107,7 +117,6 @@ async fn a_channel_of_all_gateways_costs_one_copy_and_survives_a_restart_of_the_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_benchmark_shows_what_the_shared_link_saves() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     cluster.protected().await;
     let bus = cluster.nats.url();
@@ -129,7 +138,6 @@ async fn the_benchmark_shows_what_the_shared_link_saves() -> Result<()> {
 async fn publications_that_change_between_the_links_stay_complete_and_in_order() -> Result<()> {
     const CHANNELS: usize = 40;
     const ROUNDS: usize = 5;
-    let _alone = cluster_tests::alone().await;
     let cluster = cluster_on(NatsServer::start().await?).await?;
     let channels: Vec<String> = (0..CHANNELS).map(|n| format!("changing-{n}")).collect();
     let mut followers = Vec::new();
@@ -167,10 +175,13 @@ async fn publications_that_change_between_the_links_stay_complete_and_in_order()
         }
         // Publications arrive between the acknowledgements.
         visitor.frame().await?;
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        followed_by(&cluster, &channels, 4).await;
+        for _ in 0..4 * CHANNELS {
+            visitor.frame().await?;
+        }
         drop(visitor);
         // A gateway leaves a channel five seconds after its last subscriber.
-        tokio::time::sleep(Duration::from_millis(5_500)).await;
+        followed_by(&cluster, &channels, 3).await;
     }
     let _ = publishing.0.send(());
     let published = publishing.1.await??;
@@ -206,7 +217,6 @@ no_auth_user: any
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_permission_each_gateway_gets_its_own_copy() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = cluster_on(NatsServer::start_with(EARLIER).await?).await?;
     let channels = ["everywhere".to_owned()];
     let mut followers = Vec::new();

@@ -9,11 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::eventually;
 use cluster_tests::process::Dev;
+use cluster_tests::{eventually, pace};
 use futures_util::future::try_join_all;
 use serde_json::json;
-use tokio::time::sleep;
 
 /// Channels per connection.
 const PER_CONNECTION: usize = 200;
@@ -118,11 +117,10 @@ async fn subscriptions(cluster: &Cluster) -> Result<Vec<f64>> {
 
 /// Waits until memory has stopped falling. A burst of requests leaves free pages, which the
 /// allocator returns within a second.
-#[expect(clippy::disallowed_methods, reason = "shell: watches real processes")]
 async fn settled_rss(cluster: &Cluster) -> Result<u64> {
     let mut last = rss(cluster)?;
     for _ in 0..20 {
-        sleep(Duration::from_millis(1_500)).await;
+        pace(Duration::from_millis(1_500)).await;
         let now = rss(cluster)?;
         if now >= last - last / 100 {
             return Ok(now);

@@ -10,7 +10,6 @@ use crate::clients::run_node_test;
 
 #[tokio::test]
 async fn an_operator_reads_the_dashboard_and_acts() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let folder = Folder::new()?;
     let file = folder.path("tokens");
     let file = file.to_str().context("a path")?;

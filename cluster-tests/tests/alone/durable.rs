@@ -1,19 +1,14 @@
 //! Durable channels through crashes and power cuts.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "shell: the tests choose when a process dies"
-)]
 
 use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tests::client::{metric, metric_at};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::eventually;
 use cluster_tests::single::{Absent, Single};
 use cluster_tests::verify::{Load, Verify, times};
+use cluster_tests::{eventually, lasts};
 use simulation::power::{self, Mistake};
-use tokio::time::sleep;
 
 #[test]
 fn simulated_power_cuts_lose_nothing_and_mistakes_are_found() {
@@ -102,7 +97,7 @@ async fn all_nodes_are_killed_and_one_returns_late() -> Result<()> {
             cluster.kill_node(name).await?;
         }
         for (name, pause) in NODES.into_iter().zip([0, 0, 5]) {
-            sleep(Duration::from_secs(pause)).await;
+            lasts(Duration::from_secs(pause)).await;
             cluster.add_node(name, &["--durable"]).await?;
         }
         cluster.ready().await;

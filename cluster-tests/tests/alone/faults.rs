@@ -5,10 +5,6 @@
 //! `make test` repeats each fault a few times, with a load that a busy machine can
 //! handle. `make soak` sets `SOAK`, for the load and the repetitions of the bars in
 //! docs/guarantees.md.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "shell: faults last for some time"
-)]
 
 use std::time::Duration;
 
@@ -19,7 +15,7 @@ use cluster_tests::nats::NatsServer;
 use cluster_tests::proxy::{TcpProxy, Way};
 use cluster_tests::traffic::{END, Follower, Publisher};
 use cluster_tests::verify::{Load, Verdict, Verify, is_soak};
-use cluster_tests::{PATIENCE, eventually};
+use cluster_tests::{PATIENCE, eventually, lasts};
 use futures_util::future::try_join_all;
 use rustix::process::Signal;
 use tokio::time::Instant;
@@ -60,18 +56,12 @@ async fn works(cluster: &Cluster) -> Result<Duration> {
     Ok(began.elapsed())
 }
 
-/// Waits while a fault lasts, or between two faults.
-async fn lasts(time: Duration) {
-    tokio::time::sleep(time).await;
-}
-
 fn print_report(what: &str, verdict: &Verdict) {
     println!("{what}: {:#}", verdict.report);
 }
 
 #[tokio::test]
 async fn nothing_is_lost_without_faults() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     lasts(FAULT).await;
@@ -85,7 +75,6 @@ async fn nothing_is_lost_without_faults() -> Result<()> {
 
 #[tokio::test]
 async fn nats_is_killed_and_restarted() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for _ in 0..times(2) {
@@ -105,7 +94,6 @@ async fn nats_is_killed_and_restarted() -> Result<()> {
 
 #[tokio::test]
 async fn nats_hangs_for_some_seconds() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for _ in 0..times(1) {
@@ -124,7 +112,6 @@ async fn nats_hangs_for_some_seconds() -> Result<()> {
 
 #[tokio::test]
 async fn a_gateway_is_killed_and_restarted() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
     cluster.keep_place("g1")?;
     cluster.add_all().await?;
@@ -149,7 +136,6 @@ async fn a_gateway_is_killed_and_restarted() -> Result<()> {
 /// nats-server disconnects a gateway that reads too slowly, and drops its messages.
 #[tokio::test]
 async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     // The smallest limit that allows the largest message.
     let nats = NatsServer::start_with("max_pending: 1MB\nwrite_deadline: \"200ms\"\n").await?;
     let cluster = Cluster::start_on(nats).await?;
@@ -181,7 +167,6 @@ async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
 /// hold it, and nothing is dropped.
 #[tokio::test]
 async fn a_gateway_hangs_and_then_reads_everything_that_waited() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let nats = NatsServer::start_with("http: \"127.0.0.1:-1\"\n").await?;
     let mut cluster = Cluster::on(nats, &["n1", "n2", "n3"]).await?;
     cluster.keep_place("g2")?;
@@ -260,7 +245,6 @@ async fn hang_while_messages_wait(
 /// not.
 #[tokio::test]
 async fn connections_to_the_bus_fail_in_one_direction() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
     let mut proxies = Vec::new();
     for process in ["g1", "n2"] {
@@ -296,7 +280,6 @@ async fn connections_to_the_bus_fail_in_one_direction() -> Result<()> {
 /// planned move, and gets its share back when its bus returns.
 #[tokio::test]
 async fn a_node_that_loses_the_bus_gives_away_its_shards() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
     let proxy = TcpProxy::start(&cluster.nats.address()).await?;
     cluster.reach_bus_by("n2", proxy.address());
@@ -332,7 +315,6 @@ async fn a_node_that_loses_the_bus_gives_away_its_shards() -> Result<()> {
 /// For one gateway, every message to and from the bus is delayed.
 #[tokio::test]
 async fn messages_to_and_from_the_bus_are_delayed() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
     let proxy = TcpProxy::start(&cluster.nats.address()).await?;
     cluster.reach_bus_by("g1", proxy.address());
@@ -353,7 +335,6 @@ async fn messages_to_and_from_the_bus_are_delayed() -> Result<()> {
 /// not affected.
 #[tokio::test]
 async fn datagrams_between_nodes_are_lost() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
     let mut proxies = Vec::new();
     for node in ["n1", "n2", "n3"] {

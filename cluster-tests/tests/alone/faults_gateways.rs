@@ -1,17 +1,13 @@
 //! Gateways die, hang and return: when the cluster declares them gone, and how a gateway continues
 //! that was declared gone while it was running.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "shell: gateways hang for some time"
-)]
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use cluster_tests::client::{get, metric_at};
+use anyhow::Result;
+use cluster_tests::client::metric_at;
 use cluster_tests::cluster::Cluster;
-use cluster_tests::eventually;
 use cluster_tests::traffic::{END, Follower, Publisher};
+use cluster_tests::{eventually, lasts};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
@@ -21,31 +17,14 @@ const STANDS: Duration = Duration::from_secs(4);
 /// a report and a decision, plus reserve for a busy machine.
 const BURIED: Duration = Duration::from_secs(5);
 
-/// The sum of a metric over all its labels and all nodes.
-async fn at_nodes(cluster: &Cluster, name: &str) -> Result<f64> {
-    let mut sum = 0.0;
-    for node in cluster.nodes.values() {
-        let page = get(&node.admin, "/metrics").await?.body;
-        let series = page.lines().filter(|line| {
-            let rest = line.strip_prefix(name).unwrap_or_default();
-            rest.starts_with([' ', '{'])
-        });
-        for line in series {
-            let value = line.rsplit(' ').next().context("a value")?;
-            sum += value.parse::<f64>()?;
-        }
-    }
-    Ok(sum)
-}
-
 /// How often nodes have learned that a gateway is gone. Each node counts each gateway.
 async fn gone(cluster: &Cluster) -> Result<f64> {
-    at_nodes(cluster, "dunlin_gateways_gone_total").await
+    cluster.sum_at_nodes("dunlin_gateways_gone_total").await
 }
 
 /// The number of pairs of gateway and channel that owners know.
 async fn interest(cluster: &Cluster) -> Result<f64> {
-    at_nodes(cluster, "dunlin_shard_interest").await
+    cluster.sum_at_nodes("dunlin_shard_interest").await
 }
 
 #[tokio::test]
@@ -116,7 +95,7 @@ async fn a_gateway_that_hung_continues_with_a_new_incarnation() -> Result<()> {
     .await;
     // No node sends this publication to the gateway.
     send(&mut there, 5).await?;
-    tokio::time::sleep_until(stopped + STANDS).await;
+    lasts(STANDS.saturating_sub(stopped.elapsed())).await;
     gateway.signal(Signal::CONT)?;
     eventually("the gateway has a new incarnation", async || {
         let lives = metric_at(&gateway.admin, "dunlin_declared_gone_total", &[]);
@@ -141,7 +120,7 @@ async fn a_gateway_that_hung_continues_with_a_new_incarnation() -> Result<()> {
 async fn no_gateway_is_declared_gone_because_the_bus_was_away() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.nats.kill();
-    tokio::time::sleep(STANDS).await;
+    lasts(STANDS).await;
     cluster.nats.restart().await?;
     eventually("both gateways publish again", async || {
         for gateway in cluster.gateways.values() {
@@ -152,10 +131,10 @@ async fn no_gateway_is_declared_gone_because_the_bus_was_away() -> Result<()> {
     })
     .await;
     // The time from silence to a decision, plus two seconds.
-    tokio::time::sleep(BURIED + Duration::from_secs(2)).await;
+    lasts(BURIED + Duration::from_secs(2)).await;
     assert_eq!(gone(&cluster).await?, 0.0);
     // Nodes keep their shards as well, because moving them would not help.
-    assert_eq!(at_nodes(&cluster, "dunlin_shard_moves_total").await?, 0.0);
+    assert_eq!(cluster.sum_at_nodes("dunlin_shard_moves_total").await?, 0.0);
     for gateway in cluster.gateways.values() {
         let lives = metric_at(&gateway.admin, "dunlin_declared_gone_total", &[]).await?;
         assert_eq!(lives, 0.0);

@@ -21,7 +21,7 @@ use cluster_tests::probes::Probes;
 use cluster_tests::proxy::{UdpProxy, Way};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
-use cluster_tests::{SETTLES, bar, eventually};
+use cluster_tests::{SETTLES, bar, eventually, lasts};
 use rustix::process::Signal;
 use tokio::time::{Instant, timeout};
 
@@ -118,7 +118,6 @@ async fn harm_again_and_again(
     harm: impl AsyncFn(&mut Cluster, &str) -> Result<()>,
     mend: impl AsyncFn(&mut Cluster, &str) -> Result<()>,
 ) -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
@@ -156,7 +155,7 @@ async fn owners_hang_and_continue() -> Result<()> {
         times(2, 20),
         async |cluster, node| cluster.node(node).signal(Signal::STOP),
         async |cluster, node| {
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            lasts(Duration::from_secs(5)).await;
             let node = cluster.node(node);
             node.signal(Signal::CONT)?;
             // The node noticed that its lease had expired before it did anything else.
@@ -203,7 +202,6 @@ async fn behind_proxies() -> Result<(Cluster, BTreeMap<&'static str, UdpProxy>)>
 /// declares the node dead although it lives, and its standbys take over.
 #[tokio::test]
 async fn living_nodes_are_declared_dead() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let (cluster, proxies) = behind_proxies().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for _ in 0..times(2, 20) {
@@ -213,7 +211,7 @@ async fn living_nodes_are_declared_dead() -> Result<()> {
         proxy.only(cluster.sends_from(other.context("another")?)?);
         for late in [700, 2_000, 1_200] {
             proxy.delay(Way::Both, Duration::from_millis(late));
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            lasts(Duration::from_secs(1)).await;
         }
         proxy.heal();
         cluster.ready().await;
@@ -252,13 +250,12 @@ impl Dice {
 /// until a node was declared dead.
 #[tokio::test]
 async fn beats_are_delayed_at_random() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let (cluster, proxies) = behind_proxies().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let mut dice = Dice(0x5eed);
-    let (began, lasts) = (Instant::now(), times(5, 60) as u64);
+    let (began, seconds) = (Instant::now(), times(5, 60) as u64);
     let mut took_over = 0.0;
-    while took_over == 0.0 || began.elapsed() < Duration::from_secs(lasts) {
+    while took_over == 0.0 || began.elapsed() < Duration::from_secs(seconds) {
         assert!(began.elapsed() < 2 * SETTLES, "no node was declared dead");
         // Without a leader, the last one counts.
         if let Ok(leader) = cluster.leader().await {
@@ -268,7 +265,7 @@ async fn beats_are_delayed_at_random() -> Result<()> {
             let proxy = &proxies[leader.as_str()];
             proxy.only(cluster.sends_from(late)?);
             proxy.delay(Way::ToServer, Duration::from_millis(dice.below(2_000)));
-            tokio::time::sleep(Duration::from_millis(200 + dice.below(1_300))).await;
+            lasts(Duration::from_millis(200 + dice.below(1_300))).await;
             // Sometimes the delay stays while another node leads.
             if dice.below(4) > 0 {
                 proxy.heal();
@@ -345,7 +342,6 @@ async fn is_made_up_for(cluster: &Cluster) -> Duration {
 /// continue without it. Other channels are not affected.
 #[tokio::test]
 async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
@@ -361,7 +357,7 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
         let other_channels = Probes::start(&g1, &g2, concerned.other_channels).await?;
         cluster.kill_node(&node).await?;
         // Longer than all leases.
-        let longer = tokio::time::sleep(Duration::from_secs(4));
+        let longer = lasts(Duration::from_secs(4));
         let ((), took) = tokio::join!(longer, is_made_up_for(&cluster));
         alone.push(took);
         let took = stood_by.end().await?;
@@ -404,12 +400,11 @@ async fn cut_again_and_again(
     times: usize,
     cut: impl AsyncFn(&Cluster, &BTreeMap<&'static str, UdpProxy>, usize) -> Result<()>,
 ) -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let (cluster, proxies) = behind_proxies().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for turn in 0..times {
         cut(&cluster, &proxies, turn).await?;
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        lasts(Duration::from_secs(5)).await;
         proxies.values().for_each(UdpProxy::heal);
         cluster.ready().await;
         cluster.protected().await;

@@ -2,10 +2,6 @@
 //! nodes that die at once, and one of two nodes with a witness. `dunlin verify` creates
 //! the load and checks the result, as in `faults_nodes.rs`. `make soak` sets `SOAK`, for
 //! the load and the repetitions of the bars.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "shell: faults last for some time"
-)]
 
 use std::time::Duration;
 
@@ -17,7 +13,7 @@ use cluster_tests::probes::Probes;
 use cluster_tests::process::run;
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verdict, Verify, is_soak, times};
-use cluster_tests::{bar, eventually, skipped};
+use cluster_tests::{bar, eventually, lasts, skipped};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -109,7 +105,6 @@ async fn decide_until_it_ends(cluster: &mut Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn a_voter_with_a_full_disk_exits_with_the_reason_and_the_others_continue() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let Some((mut cluster, disk)) = with_a_small_disk().await? else {
         skipped("tests may not mount a small disk on this machine");
         return Ok(());
@@ -152,7 +147,6 @@ fn holders(shard: &Value) -> Result<Vec<&str>> {
 
 #[tokio::test]
 async fn two_of_five_nodes_die_at_once() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let names = ["n1", "n2", "n3", "n4", "n5"];
     let mut cluster = Cluster::on(NatsServer::start().await?, &names).await?;
     for name in names {
@@ -228,7 +222,6 @@ const DELAY_MAX: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     // The first node by name founds the cluster and leads it.
     let mut cluster = Cluster::on(NatsServer::start().await?, &["a", "n1", "n2"]).await?;
     cluster.add_node("a", &["--witness"]).await?;
@@ -265,7 +258,7 @@ async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     cluster.kill_node("a").await?;
     eventually("another one leads", async || cluster.leader().await.ok()).await;
-    tokio::time::sleep(LEASES).await;
+    lasts(LEASES).await;
     let took = probes.end().await?;
     let longest = took.last().context("something was published")?;
     println!("a leading witness was killed: the slowest publication took {longest:?}");

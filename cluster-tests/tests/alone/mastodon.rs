@@ -9,6 +9,7 @@ use cluster_tests::client::{Pusher, metric};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::command;
 use cluster_tests::verify::times;
+use cluster_tests::{eventually, pace};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -42,7 +43,7 @@ async fn rails(url: String, mut stop: oneshot::Receiver<()>) -> Result<(u64, usi
         if is_last {
             return Ok((number as u64 - 1, unheard));
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        pace(Duration::from_millis(10)).await;
     }
     anyhow::bail!("it was not stopped")
 }
@@ -119,8 +120,20 @@ async fn a_move_loses_nothing_and_a_kill_only_what_nobody_heard() -> Result<()> 
                 .await?;
         }
     }
-    // No subscription is acknowledged.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    // No subscription is acknowledged, so the owners are asked.
+    for tag in 0..TAGS {
+        let timeline = format!("hashtag:{tag}");
+        let name = proto::mastodon::channel(&timeline).context("a timeline")?;
+        let question = format!("channel?app={}&name={name}", proto::mastodon::app());
+        eventually("both gateways follow the tag", async || {
+            let channel = Cluster::inspect(&cluster.gateway("g1").admin, &question)
+                .await
+                .ok()?;
+            (channel["state"]["followers"].as_array()?.len() == 2).then_some(())
+        })
+        .await;
+        listened(&it.redis, &timeline).await;
+    }
 
     let restarts = async {
         for node in nodes.iter().cycle().take(times(1, 9)) {
@@ -165,7 +178,7 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
             == 100.0)
             .then_some(())
     };
-    cluster_tests::eventually("all streams", are_in).await;
+    eventually("all streams", are_in).await;
     let queries = async || metric(&server, "dunlin_mastodon_queries_total", &["ok"]).await;
     let before = queries().await?;
     for _ in 0..5 {

@@ -1,10 +1,6 @@
 //! Planned moves of shards under load: nodes are restarted one after another, drained,
 //! and added. Nothing fails, and no publication is delayed much. `make soak` sets `SOAK`,
 //! for the load and the repetitions of the bars.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "shell: tests start processes and wait for them"
-)]
 
 use std::time::Duration;
 
@@ -14,7 +10,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::probes::Probes;
 use cluster_tests::process::run;
 use cluster_tests::verify::{Load, Verify, is_soak};
-use cluster_tests::{SETTLES, bar, eventually, eventually_within};
+use cluster_tests::{SETTLES, bar, eventually, eventually_within, lasts};
 use serde_json::Value;
 
 /// Longest delay of a publication during a move, on a busy machine. `make soak` checks
@@ -90,7 +86,6 @@ async fn judge(what: &str, probes: Probes) -> Result<()> {
 /// version when they are restarted; gateways keep the earlier one.
 #[tokio::test]
 async fn nodes_are_restarted_one_after_another_without_interruption() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start_older().await?;
     cluster.protected().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
@@ -124,7 +119,6 @@ async fn nodes_are_restarted_one_after_another_without_interruption() -> Result<
 
 #[tokio::test]
 async fn a_leader_that_was_drained_is_killed_and_no_channel_waits() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;
     let admin = cluster.gateway("g1").admin.clone();
@@ -171,7 +165,7 @@ async fn a_leader_that_was_drained_is_killed_and_no_channel_waits() -> Result<()
     })
     .await;
     // Longer than all leases.
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    lasts(Duration::from_secs(4)).await;
     judge("a leader without shards was killed", probes).await?;
 
     cluster.add_node(&leader, &[]).await?;

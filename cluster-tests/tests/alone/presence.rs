@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster_tests::bar;
 use cluster_tests::client::{get, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
 use cluster_tests::member::Member;
 use cluster_tests::verify::{is_soak, times};
+use cluster_tests::{bar, lasts, pace};
 use proto::time::UnixTime;
 use tokio::time::{Instant, timeout};
 
@@ -48,7 +48,6 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn the_members_of_a_killed_gateway_leave_once_and_in_time() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     let (mut leaving, mut asking) = (Durations::default(), Durations::default());
     for turn in 0..times(1, 10) {
@@ -89,7 +88,7 @@ async fn a_gateway_is_killed(
     all.extend(["watcher".to_owned(), "twin".to_owned()]);
     watcher.sees(&all, LEAVES).await?;
     ensure!(twin.users == all, "{:?}", twin.users);
-    tokio::time::sleep(SETTLES).await;
+    lasts(SETTLES).await;
     cluster.kill_gateway("g2").await?;
     let since = Instant::now();
     let left: BTreeSet<String> = ["watcher".to_owned(), "twin".to_owned()].into();
@@ -128,7 +127,6 @@ async fn a_gateway_is_killed(
 
 #[tokio::test]
 async fn no_member_leaves_because_an_owner_died() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     let mut completing = Durations::default();
     for turn in 0..times(2, 20) {
@@ -212,7 +210,7 @@ async fn completes(
                 return Ok(since.elapsed());
             }
         }
-        tokio::time::sleep(ASKS).await;
+        pace(ASKS).await;
     }
     bail!("{channel} is not complete after {:?}", since.elapsed())
 }
@@ -220,7 +218,6 @@ async fn completes(
 /// Kills the owner and the standby of some channels.
 #[tokio::test]
 async fn members_stay_when_the_nodes_have_lost_the_roster() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let mut cluster = Cluster::start().await?;
     let gateways = ["g1", "g2"].map(|name| cluster.gateway(name).clients.clone());
     let channels = names("presence-room", 12);

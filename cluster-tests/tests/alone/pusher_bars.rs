@@ -13,7 +13,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
 use cluster_tests::member::Member;
 use cluster_tests::traffic::{END, Follower, Publisher};
-use cluster_tests::{bar, bus_messages, eventually};
+use cluster_tests::{bar, bus_messages, eventually, pace};
 use futures_util::future::try_join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -34,7 +34,6 @@ fn published(counts: &BTreeMap<String, f64>) -> f64 {
 /// gateway.
 #[tokio::test]
 async fn clients_that_come_and_go_cause_few_bus_messages() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let cluster = Cluster::start().await?;
     // Changes of the shard map cause messages until then.
     cluster.protected().await;
@@ -98,7 +97,6 @@ async fn clients_that_come_and_go_cause_few_bus_messages() -> Result<()> {
 /// both.
 #[tokio::test]
 async fn batches_and_single_events_stay_in_order_across_gateways() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     const EVENTS: usize = 10_000;
     let cluster = Cluster::start().await?;
     let channels = vec!["ordered".to_owned()];
@@ -146,12 +144,12 @@ const SPEAKS: Duration = Duration::from_secs(60);
 
 /// Members that read everything, ignore it, and sometimes send a frame to stay connected.
 /// They use their own thread, so that the measured clients do not wait for them.
-struct Crowd(mpsc::UnboundedSender<std::net::TcpStream>);
+struct Crowd(mpsc::Sender<std::net::TcpStream>);
 
 impl Crowd {
     fn gather() -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let (crowd, mut come) = mpsc::unbounded_channel();
+        let (crowd, mut come) = mpsc::channel(64);
         std::thread::spawn(move || {
             runtime.block_on(async {
                 let mut members = JoinSet::new();
@@ -163,9 +161,9 @@ impl Crowd {
         Ok(Self(crowd))
     }
 
-    fn take(&self, member: Member) -> Result<()> {
+    async fn take(&self, member: Member) -> Result<()> {
         let socket = member.client.into_socket().into_inner();
-        Ok(self.0.send(socket.into_std()?)?)
+        Ok(self.0.send(socket.into_std()?).await?)
     }
 }
 
@@ -183,7 +181,7 @@ async fn stay(socket: std::net::TcpStream) -> Result<()> {
     };
     let speak = async {
         loop {
-            tokio::time::sleep(SPEAKS).await;
+            pace(SPEAKS).await;
             writing.write_all(&frame).await?;
         }
     };
@@ -195,7 +193,6 @@ async fn stay(socket: std::net::TcpStream) -> Result<()> {
 
 #[tokio::test]
 async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
-    let _alone = cluster_tests::alone().await;
     let (members, more, pause) = if cfg!(debug_assertions) {
         (300, 10, Duration::from_millis(50))
     } else {
@@ -207,7 +204,7 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
     let room = "presence-crowd";
     let crowd = Crowd::gather()?;
     let one = Member::join(&gateways[0], room, "one").await?;
-    crowd.take(one)?;
+    crowd.take(one).await?;
     let shown = Cluster::inspect_channel(&cluster.gateway("g1").admin, room).await?;
     let owner = shown["owner"]["id"]
         .as_str()
@@ -222,7 +219,7 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
             async move { Member::join(gateway, room, &user).await }
         };
         for member in try_join_all(group.iter().map(join)).await? {
-            crowd.take(member)?;
+            crowd.take(member).await?;
         }
     }
     let each = resident(owner)?.saturating_sub(before) / members as u64;
@@ -232,12 +229,12 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
     );
     let mut took = Durations::default();
     for number in 0..more {
-        tokio::time::sleep(pause).await;
+        pace(pause).await;
         let client = Pusher::connect_to(&gateways[number % 2]).await?;
         let member = Member::enter(client, room, &format!("more{number}")).await?;
         took.push(member.waited);
         assert_eq!(member.users.len(), members + number + 1);
-        crowd.take(member)?;
+        crowd.take(member).await?;
     }
     println!("joining a large channel: {took}");
     if !cfg!(debug_assertions) {

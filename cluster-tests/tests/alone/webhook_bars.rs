@@ -1,5 +1,4 @@
 //! What webhooks cost. `SOAK=1` measures at full size, and compares with the limits.
-#![expect(clippy::disallowed_methods, reason = "shell: measures real processes")]
 
 use std::time::Duration;
 
@@ -7,11 +6,11 @@ use anyhow::Result;
 use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::receiver::{Behaviour, Receiver};
-use cluster_tests::verify::times;
-use cluster_tests::{SETTLES, bar, eventually_within};
+use cluster_tests::verify::{is_soak, times};
+use cluster_tests::{SETTLES, bar, eventually, eventually_within, pace};
 use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 use crate::webhooks::cluster_with;
 
@@ -28,7 +27,8 @@ async fn churn(cluster: &Cluster, name: &'static str) -> Result<Vec<(String, Ins
         tasks.spawn(async move {
             let mut began = Vec::new();
             for turn in 0..times(20, 400) as u32 {
-                sleep_until(start + PERIOD * turn + PERIOD * number / clients).await;
+                let due = start + PERIOD * turn + PERIOD * number / clients;
+                pace(due.saturating_duration_since(Instant::now())).await;
                 let channel = format!("{name}-{number}-{turn}");
                 began.push((channel.clone(), Instant::now()));
                 client.subscribe(&channel).await?;
@@ -79,7 +79,12 @@ async fn measure(cluster: &Cluster) -> Result<(f64, Vec<(String, Instant)>)> {
     let before = ticks(cluster)?;
     let channels = churn(cluster, "well").await?;
     // Gateways leave a channel after five seconds.
-    sleep(Duration::from_secs(times(0, 6) as u64)).await;
+    if is_soak() {
+        eventually("no gateway follows a channel", async || {
+            (cluster.sum_at_nodes("dunlin_shard_interest").await.ok()? == 0.0).then_some(())
+        })
+        .await;
+    }
     Ok((ticks(cluster)? - before, channels))
 }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tests::client::{get, metric};
-use cluster_tests::eventually;
 use cluster_tests::process::Dev;
 use cluster_tests::verify::times;
+use cluster_tests::{eventually, lasts};
 use redis::AsyncCommands;
 
 use super::{DELETE, Instance, STATUS, follow, listened, passes};
@@ -64,7 +64,7 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
 
     it.redis.kill();
     let mut late = follow(&server, 3, "user").await?;
-    tokio::time::sleep(Duration::from_secs(times(1, 30) as u64)).await;
+    lasts(Duration::from_secs(times(1, 30) as u64)).await;
     assert_eq!(metric(&server, "dunlin_redis_connected", &[]).await?, 0.0);
     headline(&server, "A node has no connection to Redis.").await;
     assert_eq!(get(&server.clients, "/ready").await?.status, 200);
