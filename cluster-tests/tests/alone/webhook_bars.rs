@@ -6,8 +6,8 @@ use anyhow::Result;
 use cluster_tests::client::{Pusher, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::receiver::{Behaviour, Receiver};
-use cluster_tests::verify::{is_soak, times};
-use cluster_tests::{SETTLES, bar, eventually, eventually_within, pace};
+use cluster_tests::verify::times;
+use cluster_tests::{SETTLES, bar, eventually_within, lasts, pace};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -78,13 +78,9 @@ fn ticks(cluster: &Cluster) -> Result<f64> {
 async fn measure(cluster: &Cluster) -> Result<(f64, Vec<(String, Instant)>)> {
     let before = ticks(cluster)?;
     let channels = churn(cluster, "well").await?;
-    // Gateways leave a channel after five seconds.
-    if is_soak() {
-        eventually("no gateway follows a channel", async || {
-            (cluster.sum_at_nodes("dunlin_shard_interest").await.ok()? == 0.0).then_some(())
-        })
-        .await;
-    }
+    // The load ends when gateways leave the channels, after five seconds. Asking the nodes for
+    // that would add to the measured CPU time.
+    lasts(Duration::from_secs(times(0, 6) as u64)).await;
     Ok((ticks(cluster)? - before, channels))
 }
 
