@@ -131,10 +131,10 @@ fix:
 world = $(if $(NODES),--nodes $(NODES)) $(if $(GATEWAYS),--gateways $(GATEWAYS))
 
 sim:
-	cargo run --profile quick -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
+	cargo run --release -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
 
 reproduce:
-	cargo run --profile quick -p simulation --example sim -- --reproduce $(SEED) $(world)
+	cargo run --release -p simulation --example sim -- --reproduce $(SEED) $(world)
 
 soak:
 	ulimit -Sn "$$(ulimit -Hn)" && OLDER=$(OLDER) scripts/soak $(PARTS)

@@ -1,6 +1,6 @@
 //! Runs the simulation with many seeds, or prints all events of one:
 //!
-//! - `cargo run --profile quick -p simulation --example sim -- --seeds 1000`
+//! - `cargo run --release -p simulation --example sim -- --seeds 1000`
 //! - `… -- --reproduce 17`
 //! - `… -- --seeds 1000 --mistake NoRound`
 
