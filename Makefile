@@ -7,7 +7,7 @@ export PATH := $(CURDIR)/target/tools:$(PATH)
 MAKEFLAGS += --no-print-directory
 
 # The oldest version whose processes can share a cluster with processes of this version.
-OLDER ?= 6e08ffa
+OLDER ?= 631c208
 
 .PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest
 .PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots

@@ -141,8 +141,10 @@ node:
   bootstrapExpect: null
   # More settings for the configuration file, such as `workers`.
   config: {}
-  # Seconds that a stopping node has to hand over its shards.
-  drainTimeoutSeconds: 20
+  # Seconds until a stopping node is killed; by default 90, or 70 more than `drainTimeoutSeconds` if that is set.
+  terminationGracePeriodSeconds: null
+  # Seconds that a stopping node has to hand over its shards; by default two thirds of the grace period. The rest is for its checkpoint.
+  drainTimeoutSeconds: null
   # Seconds between a node that is ready and the next one in a rolling update.
   minReadySeconds: 5
   certificates:
@@ -155,9 +157,9 @@ node:
     size: 4Gi
     # Storage class; by default that of the cluster. Cannot be changed later.
     storageClass: ""
-  # Resources of a node, which has the history of its channels in memory.
+  # Resources of a node. Half of the memory limit is its memory budget. Without a memory request, Kubernetes requests the limit.
   resources:
-    requests: { cpu: 500m, memory: 256Mi }
+    requests: { cpu: 500m }
     limits: { memory: 2Gi }
   # `hard` never puts two nodes on one machine; `soft` avoids it.
   spread: soft

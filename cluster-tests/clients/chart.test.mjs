@@ -154,6 +154,17 @@ withHelm("gateways have the time to disconnect all their clients", async () => {
   assert.ok(many > 15 + 200, `${many}`);
 });
 
+withHelm("the drain limit of nodes leaves time for the checkpoint", async () => {
+  const times = async (values) => {
+    const pod = find(await objects({ values }), "StatefulSet", "node").spec.template.spec;
+    return [pod.containers[0].env.find(({ name }) => name === "DUNLIN_DRAIN_TIMEOUT_S").value, pod.terminationGracePeriodSeconds];
+  };
+  assert.deepEqual(await times({}), ["60", 90]);
+  assert.deepEqual(await times({ "node.terminationGracePeriodSeconds": 300 }), ["200", 300]);
+  assert.deepEqual(await times({ "node.drainTimeoutSeconds": 0 }), ["0", 70]);
+  await assert.rejects(times({ "node.drainTimeoutSeconds": 30, "node.terminationGracePeriodSeconds": 30 }), /before it writes its checkpoint/);
+});
+
 withHelm("contradictions are refused", async () => {
   const refused = [
     [{ apps: [] }, /at least one app/],

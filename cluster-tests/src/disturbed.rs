@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use proto::codec;
+use proto::format::Format;
 use proto::id::{Incarnation, NodeRef};
 use proto::message::{Joined, Message, Missed, Replies, Reply, Request};
 use proto::position::{Epoch, Offset, Position};
@@ -92,8 +93,11 @@ pub fn answer_instead(
         cluster: subject.cluster.clone(),
         address: Address::Inbox(requests.from.id.clone()),
     };
-    bus.publish(&inbox, codec::encode(&replies))?;
-    bus.publish(subject, codec::encode(&Message::Requests(requests)))
+    bus.publish(&inbox, codec::encode(Format::LATEST, &replies))?;
+    bus.publish(
+        subject,
+        codec::encode(Format::LATEST, &Message::Requests(requests)),
+    )
 }
 
 /// The reply of a node that has performed a join or leave, with an invented position.

@@ -144,6 +144,7 @@ pub async fn start_node(bus: &BusHandle, shutdown: watch::Receiver<bool>) -> Res
     };
     let config = node::Config {
         feed: None,
+        memory_budget: None,
         cluster: "test".parse()?,
         node: me.clone(),
         namespaces: Namespaces::default(),

@@ -7,8 +7,8 @@
 //!   gateways and a node inside the test.
 //! - [`traffic`], [`probes`] and [`verify`] publish and check what arrives;
 //!   [`bus_messages`] counts the messages on the bus; [`bar`] compares figures with limits.
-//! - [`disturbed`] (a bus in memory), [`proxy`] (TCP and UDP), [`disk`] and [`network`]
-//!   make things fail.
+//! - [`disturbed`] (a bus in memory), [`proxy`] (TCP and UDP), [`disk`], [`bad_disk`] and
+//!   [`network`] make things fail; [`flood`] fills the memory, and [`memory`] limits it.
 //!
 //! Everything listens on free loopback ports, and every wait has a deadline.
 #![expect(
@@ -16,6 +16,7 @@
     reason = "shell: tests start processes and wait for them"
 )]
 
+pub mod bad_disk;
 pub mod bar;
 pub mod bus_messages;
 pub mod certificate;
@@ -24,8 +25,10 @@ pub mod cluster;
 pub mod disk;
 pub mod disturbed;
 pub mod durations;
+pub mod flood;
 pub mod in_process;
 pub mod member;
+pub mod memory;
 mod namespace;
 pub mod nats;
 pub mod network;

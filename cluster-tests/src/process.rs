@@ -313,6 +313,20 @@ impl NodeProcess {
         self.process.signal(rustix::process::Signal::TERM)?;
         self.process.ended_within(2 * PATIENCE).await
     }
+
+    /// Like [`Self::terminate`], but sends a second signal if the node stays for its vote.
+    pub async fn terminate_despite_its_vote(&mut self) -> Result<ExitStatus> {
+        self.process.signal(rustix::process::Signal::TERM)?;
+        let stays = crate::eventually_within(2 * PATIENCE, "the drain ends", async || {
+            let log = self.process.log();
+            let ends = log.contains("shutting down");
+            (ends || log.contains("the vote of this node is needed")).then_some(!ends)
+        });
+        if stays.await {
+            self.process.signal(rustix::process::Signal::TERM)?;
+        }
+        self.process.ended().await
+    }
 }
 
 impl Deref for NodeProcess {

@@ -78,7 +78,7 @@ impl Absent {
         let query = format!("channel={}&last_event_id={}", self.channel, self.cursor);
         let mut stream = EventStream::open_at(address, &query, "").await?;
         let mut block = stream.block().await?;
-        if block.starts_with("id: ") {
+        while block.starts_with("id: ") {
             block = stream.block().await?;
         }
         let has_arrived = block.contains("data: missed");

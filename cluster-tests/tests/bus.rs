@@ -710,6 +710,34 @@ async fn credentials_files_work() -> Result<()> {
 }
 
 #[tokio::test]
+async fn renewed_credentials_are_used_for_the_next_connection() -> Result<()> {
+    let log = Log::new();
+    let (config, account) = by_jwt()?;
+    let mut server = NatsServer::start_with(&config).await?;
+    let folder = Folder::new()?;
+    let (file, _) = credentials(&folder, "user.creds", &KeyPair::new_account())?;
+    let bus = NatsBus::connect(NatsOptions {
+        credentials: Some(file),
+        ..options(&server.url())
+    })
+    .await?;
+    log.line(&["ERROR", "the server refuses the credentials file"])
+        .await;
+    credentials(&folder, "user.creds", &account)?;
+    connected(&bus).await;
+
+    folder.file("user.creds", "half written")?;
+    server.restart().await?;
+    eventually("the last valid credentials are used", || async {
+        (bus.stats().reconnects == 1).then_some(())
+    })
+    .await;
+    log.line(&["WARN", "user.creds", "its last valid content is used"])
+        .await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_seed_alone_is_a_credentials_file_for_servers_that_know_users_by_nkey() -> Result<()> {
     let log = Log::new();
     let user = KeyPair::new_user();

@@ -24,7 +24,8 @@ async fn alone() -> Result<Cluster> {
 
 async fn stop(cluster: &mut Cluster, name: &str) -> Result<()> {
     let mut node = cluster.nodes.remove(name).context("it runs")?;
-    anyhow::ensure!(node.terminate().await?.success(), "{}", node.log());
+    let status = node.terminate_despite_its_vote().await?;
+    anyhow::ensure!(status.success(), "{}", node.log());
     Ok(())
 }
 
@@ -126,12 +127,26 @@ async fn expect_next(stream: &mut EventStream, text: &str) -> Result<()> {
     Ok(())
 }
 
+/// A channel of which n1 has no copy.
+async fn channel_of_n2_and_n3(cluster: &Cluster) -> Result<String> {
+    let admin = &cluster.node("n1").admin;
+    let map = Cluster::inspect(admin, "shards").await?;
+    for name in cluster.channels_of("n2", 30).await? {
+        let channel = Cluster::inspect_channel(admin, &name).await?;
+        let shard = channel["shard"].as_u64().context("a shard")?;
+        if map["shards"][shard as usize]["standbys"] == json!(["n3"]) {
+            return Ok(name);
+        }
+    }
+    anyhow::bail!("n1 is the standby of all channels of n2")
+}
+
 #[tokio::test]
 async fn a_node_continues_alone_after_a_forced_recovery() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;
     let kept = cluster.channels_of("n1", 1).await?.remove(0);
-    let lost = cluster.channels_of("n2", 1).await?.remove(0);
+    let lost = channel_of_n2_and_n3(&cluster).await?;
     let clients = cluster.gateway("g1").clients.clone();
     let follow = async |channel: &str| {
         let mut stream = EventStream::open_at(&clients, &format!("channel={channel}"), "").await?;

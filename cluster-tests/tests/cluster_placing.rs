@@ -2,24 +2,15 @@
 
 use anyhow::{Context, Result};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::process::{Ended, older_binary, run};
+use cluster_tests::process::{Ended, run};
 use cluster_tests::traffic::{END, Follower, Publisher};
-use cluster_tests::{SETTLES, eventually_within, skipped};
+use cluster_tests::{SETTLES, eventually_within};
 use serde_json::Value;
 
 /// Runs `dunlin shards` at a node.
 async fn shards(cluster: &Cluster, node: &str, arguments: &[&str]) -> Result<Ended> {
     let at = ["--admin", &cluster.node(node).admin];
     run(["shards"].iter().chain(arguments).chain(&at)).await
-}
-
-/// The same, until all nodes have reported their work to the leader.
-async fn place(cluster: &Cluster, node: &str, arguments: &[&str]) -> Ended {
-    eventually_within(SETTLES, &arguments.join(" "), async || {
-        let ended = shards(cluster, node, arguments).await.ok()?;
-        (!ended.stderr.contains("has not reported its work")).then_some(ended)
-    })
-    .await
 }
 
 /// The owners of all shards, by shard number.
@@ -61,7 +52,7 @@ async fn a_shard_is_pinned_moved_and_unpinned_while_clients_publish() -> Result<
 
     publish("at n1").await?;
     // Not the owner, the next one or always the leader.
-    let pinned = place(&cluster, "n3", &["pin", &number, "n2"]).await;
+    let pinned = shards(&cluster, "n3", &["pin", &number, "n2"]).await?;
     assert!(pinned.status.success(), "{pinned:?}");
     assert_eq!(owners(&cluster, "n2").await?[shard], "n2");
     publish("pinned to n2").await?;
@@ -92,11 +83,11 @@ async fn a_shard_is_pinned_moved_and_unpinned_while_clients_publish() -> Result<
     arrives(&cluster, "n1", shard, "n2").await;
     publish("at n2 again").await?;
 
-    let unpinned = place(&cluster, "n1", &["unpin", &number]).await;
+    let unpinned = shards(&cluster, "n1", &["unpin", &number]).await?;
     assert!(unpinned.status.success(), "{unpinned:?}");
     cluster.protected().await;
     let before = owners(&cluster, "n1").await?;
-    let moved = place(&cluster, "n1", &["move", &number, "n3"]).await;
+    let moved = shards(&cluster, "n1", &["move", &number, "n3"]).await?;
     assert!(moved.status.success(), "{moved:?}");
     publish("at n3").await?;
     cluster.protected().await;
@@ -113,56 +104,5 @@ async fn a_shard_is_pinned_moved_and_unpinned_while_clients_publish() -> Result<
     assert!(events.iter().any(|event| is_move(&event)), "{events:?}");
     publish(END).await?;
     assert_eq!(follower.received().await?[&channel], sent);
-    Ok(())
-}
-
-/// Nodes of an earlier version ignore pins, in the log and in snapshots. Needs the binary in
-/// `OLDER_BINARY`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pins_wait_for_the_upgrade_of_all_nodes_and_allow_a_downgrade() -> Result<()> {
-    let Some(older) = older_binary() else {
-        skipped("OLDER_BINARY names no earlier version");
-        return Ok(());
-    };
-    let mut cluster = Cluster::start_older().await?;
-    cluster.protected().await;
-    let shard = owners(&cluster, "n1")
-        .await?
-        .iter()
-        .position(|owner| owner == "n1");
-    let shard = shard.context("it owns some")?;
-    let number = shard.to_string();
-    for name in ["n1", "n2"] {
-        cluster.kill_node(name).await?;
-        cluster.add_node(name, &[]).await?;
-        cluster.protected().await;
-    }
-    let refused = shards(&cluster, "n1", &["pin", &number, "n2"]).await?;
-    assert!(!refused.status.success());
-    assert!(refused.stderr.contains("earlier version"), "{refused:?}");
-    cluster.kill_node("n3").await?;
-    cluster.add_node("n3", &[]).await?;
-    cluster.protected().await;
-    let pinned = place(&cluster, "n1", &["pin", &number, "n2"]).await;
-    assert!(pinned.status.success(), "{pinned:?}");
-
-    // A node returns to the earlier version, with the pin in its log, and is upgraded again.
-    cluster.kill_node("n3").await?;
-    let command = cluster.node_command("n3", &[]).await?;
-    let arguments: Vec<_> = command.as_std().get_args().map(ToOwned::to_owned).collect();
-    let command = cluster_tests::process::command_of(&older, arguments);
-    cluster.add_node_by("n3", command).await?;
-    cluster.ready().await;
-    cluster.protected().await;
-    cluster.kill_node("n3").await?;
-    cluster.add_node("n3", &[]).await?;
-    cluster.protected().await;
-    eventually_within(SETTLES, "n3 knows the pin again", async || {
-        let listed = shards(&cluster, "n3", &["list", "--pinned", "--json"]).await;
-        let listed: Value = serde_json::from_str(&listed.ok()?.stdout).ok()?;
-        (listed["shards"][0]["shard"] == shard).then_some(())
-    })
-    .await;
-    arrives(&cluster, "n3", shard, "n2").await;
     Ok(())
 }

@@ -104,7 +104,7 @@ async fn a_voter_is_removed_after_it_has_stopped_and_can_come_back() -> Result<(
         })
         .await;
     };
-    voters(4.0).await;
+    voters(3.0).await;
     cluster.add_node("n5", &[]).await?;
     are_protected(&cluster).await;
     voters(5.0).await;

@@ -21,6 +21,7 @@ use futures_util::future::try_join_all;
 use prometheus::Registry;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::format::Format;
 use proto::inspection::{Answer, Question};
 use proto::message::{Message, Reply, Request, Since};
 use proto::subject::Subject;
@@ -466,12 +467,12 @@ impl Disturb for Thief {
         let rest = match codec::decode(&payload) {
             Ok(Message::Requests(mut requests)) => {
                 requests.requests.retain(|request| !self.steals(request));
-                codec::encode(&Message::Requests(requests))
+                codec::encode(Format::LATEST, &Message::Requests(requests))
             }
             Ok(Message::Replies(mut replies)) if self.answers.load(Ordering::Relaxed) > 0 => {
                 let is_other = |reply: &Reply| !matches!(reply, Reply::Published { .. });
                 replies.replies.retain(is_other);
-                codec::encode(&Message::Replies(replies))
+                codec::encode(Format::LATEST, &Message::Replies(replies))
             }
             _ => payload,
         };

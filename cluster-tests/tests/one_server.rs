@@ -48,6 +48,8 @@ async fn a_torn_end_is_cut_off_and_damage_stops_the_start() -> Result<()> {
     let place = Single::new()?;
     let mut server = place.start(DURABLE).await?;
     let first = Absent::from(&place.clients, "a").await?;
+    // After a torn write, the mark is still before it.
+    let mark = fs::read(place.data.join("log-end"))?;
     publish(&server, "a", "e", &"torn".repeat(500)).await?;
     server.kill().await?;
     let file = place.data.join("log/0000000001.log");
@@ -67,6 +69,7 @@ async fn a_torn_end_is_cut_off_and_damage_stops_the_start() -> Result<()> {
     assert!(fs::read(&file)? == damaged);
 
     fs::write(&file, &whole[..whole.len() - 100])?;
+    fs::write(place.data.join("log-end"), mark)?;
     let mut server = place.start(DURABLE).await?;
     assert!(server.log().contains("cutting it off"));
     let second = Absent::from(&place.clients, "a").await?;

@@ -115,7 +115,12 @@ async fn an_app_is_added_rotated_limited_and_removed_at_all_gateways() -> Result
     }
     cluster.add_gateways_of("", &["g3"]).await?;
     signed(cluster.gateway("g3"), "new", 200).await;
-    admin(&cluster.node("n2").admin, &["apps", "remove", "shop"]).await?;
+    let at = &cluster.node("n2").admin;
+    let removed = run(["apps", "remove", "shop", "--admin", at]).await?;
+    assert!(
+        removed.status.success() && removed.stderr.contains("use another id"),
+        "{removed:?}"
+    );
     greeted(cluster.gateway("g3"), "app-key", 4001).await;
     Ok(())
 }

@@ -11,7 +11,7 @@ use dunlin_apps::relay::Relay;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::reload::{Source, WithApps};
 use dunlin_config::tokens::Tokens;
-use dunlin_config::{Dev, Server};
+use dunlin_config::{Dev, Memory, Server};
 use gateway::Mode;
 use node::{Saved, Single, Tenants};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
@@ -42,6 +42,7 @@ pub(crate) struct Combined<'a, C> {
     pub(crate) config: &'a C,
     pub(crate) source: Source<C>,
     pub(crate) server: &'a Server,
+    pub(crate) memory: &'a Memory,
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) namespaces: Namespaces,
     /// `None`: the process stores nothing.
@@ -82,7 +83,13 @@ impl<C: WithApps> Combined<'_, C> {
         let admin_address = host.admin_address;
         let tenants =
             Tenants::alone(map, member(&me), data.clone()).map_err(roles::node::failed)?;
-        let prepared = Prepared::new(&host, tenants.clone(), namespaces.clone(), workers)?;
+        let prepared = Prepared::new(
+            &host,
+            tenants.clone(),
+            namespaces.clone(),
+            workers,
+            self.memory,
+        )?;
 
         let mut options = Options::new(of_gateway, namespaces.clone());
         let role = if data.is_some() {
@@ -131,7 +138,7 @@ impl<C: WithApps> Combined<'_, C> {
         let shards = node.workers.clone();
         let (ended, mut first_ended) = mpsc::channel::<()>(1);
         let gateway = tokio::spawn(report_end(started.gateway.join(), ended.clone()));
-        let node = tokio::spawn(report_end(node.join(), ended));
+        let mut node = tokio::spawn(report_end(node.join(), ended));
         let by_signal = tokio::select! {
             by_signal = signals.or_first_end(&mut first_ended) => by_signal,
             true = async { serves.wait_for(|serves| *serves).await.is_ok() } => {
@@ -153,6 +160,15 @@ impl<C: WithApps> Combined<'_, C> {
             });
         }
         hurry.notify_one();
+        // If the node has failed, the pending requests of the gateway cannot end.
+        if !by_signal && let Ok(ended) = tokio::time::timeout(LAST_CLIENTS, &mut node).await {
+            let _ = tokio::time::timeout(LAST_CLIENTS, gateway).await;
+            let ended = ended.map_err(|error| Exit::Software.with(error))?;
+            return ended.map_err(|error| match error {
+                node::Error::Disk(_) => Exit::Io.with(error),
+                _ => Exit::Software.with(error),
+            });
+        }
         let rest = async {
             // The gateway stops first, because its pending requests need the node.
             let gateway = gateway.await.map_err(|error| Exit::Software.with(error))?;

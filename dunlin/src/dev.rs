@@ -23,6 +23,7 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
             config: &config,
             source,
             server: &config.server,
+            memory: &config.memory,
             tokens,
             namespaces: config.namespaces(),
             data: None,

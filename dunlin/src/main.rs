@@ -19,6 +19,7 @@ mod gateway;
 mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
+mod private_files;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: waits for signals, with a timeout"
@@ -43,12 +44,12 @@ use dunlin_tools::{bench, cli, terminal, verify};
 
 /// The commit of this build, or `unknown`.
 const COMMIT: &str = env!("DUNLIN_COMMIT");
-/// Version, commit and wire version.
+/// Version, commit, and the formats that it reads and writes.
 const VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     " (commit ",
     env!("DUNLIN_COMMIT"),
-    ", wire version 1)"
+    ", wire version 1 or 2)"
 );
 
 /// Dunlin: a clustered pub/sub server. Messages arrive in order, and lost messages are reported.
@@ -90,6 +91,8 @@ enum Command {
     Nodes(cli::nodes::Options),
     /// List, move or pin the shards of a cluster.
     Shards(cli::shards::Options),
+    /// Show the format of each process, or finish an upgrade.
+    Upgrade(cli::upgrade::Options),
     /// List, add or change the apps that are stored in a cluster or a single server.
     Apps(cli::apps::Options),
     /// List, retry or delete webhook deliveries.
@@ -185,6 +188,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Inspect(options) => cli::inspect::run(&options),
         Command::Nodes(options) => cli::nodes::run(&options),
         Command::Shards(options) => cli::shards::run(&options),
+        Command::Upgrade(options) => cli::upgrade::run(&options),
         Command::Apps(options) => cli::apps::run(&options),
         Command::Jobs(options) => cli::jobs::run(&options),
         Command::Import(options) => cli::import::run(&options),

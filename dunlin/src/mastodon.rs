@@ -35,6 +35,7 @@ pub(crate) fn serve(
             config,
             source,
             server: &config.server,
+            memory: &config.memory,
             tokens,
             namespaces: config.namespaces(),
             data: None,

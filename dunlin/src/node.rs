@@ -1,7 +1,6 @@
 //! `dunlin node`: a member of the cluster. It first joins the other nodes, and serves
 //! shards once it is registered.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use dunlin_config::flags::Flags;
 use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
+use node::core::cluster::stopping::Stage;
 use node::core::serving::checkpoint::ShardCheckpoint;
 use node::{Membership, NotDecided, PlacedShard, membership};
 use proto::id::{NodeId, NodeRef};
@@ -28,6 +28,9 @@ use crate::process::{self, Signals, report_end};
 use crate::roles::Host;
 use crate::roles::node::{Prepared, cluster_metrics, failed};
 
+/// What happens to the shards that a stopping node has not handed over.
+const REMAINING_SHARDS: &str = "standbys take over the remaining shards; those that only this node has go into its checkpoint, and the cluster waits a minute for it to return";
+
 pub(crate) fn run(flags: &Flags<Node>, variables: &Variables) -> Result<(), Failure> {
     let config = Node::resolve(flags)?;
     let threads = dunlin_config::threads(config.workers);
@@ -40,6 +43,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     let mut signals = Signals::listen()?;
     let (stop, shutdown) = watch::channel(false);
     let (stop_membership, membership_shutdown) = watch::channel(false);
+    crate::private_files::restrict(&config.storage.data);
     let bus = config.bus.connect(format!("node {}", config.name)).await?;
     let relay = Relay {
         bus: Arc::clone(&bus),
@@ -64,10 +68,16 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
     let inside = Inside {
         membership: Arc::clone(&membership),
         node: Arc::default(),
-        drains: Arc::default(),
+        stopping: watch::Sender::new(None),
     };
     let tenants = node::Tenants::of(&membership);
-    let prepared = Prepared::new(&host, tenants.clone(), config.namespaces(), workers)?;
+    let prepared = Prepared::new(
+        &host,
+        tenants.clone(),
+        config.namespaces(),
+        workers,
+        &config.memory,
+    )?;
     let status = json!({
         "mode": "node",
         "name": config.name.as_str(),
@@ -115,9 +125,11 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
                         error = membership.failed() => Err(failed(error)),
                     };
                     if matches!(lived, Ok(true)) {
-                        inside
-                            .drain(&me, config.drain_timeout(), &mut signals)
-                            .await;
+                        tokio::select! {
+                            () = inside.drain(&me, config.drain_timeout(), &mut signals) => {}
+                            // A node that has failed cannot hand over its shards.
+                            _ = first_ended.recv() => {}
+                        }
                         tokio::select! {
                             () = async { inside.keep(workers.rest().await).await } => {}
                             _ = signals.next() => tracing::error!(
@@ -146,6 +158,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         let ended = ended.map_err(|error| Exit::Software.with(error))?;
         ended.map_err(|error| match error {
             node::Error::Panicked(_) => Exit::Software.with(error),
+            node::Error::Disk(_) => Exit::Io.with(error),
             _ => Exit::Unavailable.with(error),
         })
     };
@@ -166,6 +179,7 @@ fn membership_config(config: &Node) -> membership::Config {
         certs: config.certs.clone(),
         namespaces: config.namespaces(),
         disk_wait: Duration::from_secs(config.disk_wait_s.into()),
+        first_format: dunlin_config::environment::first_format(),
         version: env!("CARGO_PKG_VERSION"),
     }
 }
@@ -178,7 +192,7 @@ struct Inside {
     /// Set when the node starts to serve.
     node: Arc<OnceLock<node::Inspector>>,
     /// Set when the node starts to stop.
-    drains: Arc<AtomicBool>,
+    stopping: watch::Sender<Option<Stage>>,
 }
 
 impl Inside {
@@ -198,23 +212,44 @@ impl Inside {
         }
     }
 
-    /// Hands the shards to other nodes before this node stops, until the timeout or a
-    /// second signal.
+    /// Hands the shards to other nodes before this node stops, and stays while its vote is
+    /// needed, until the timeout or a second signal.
     async fn drain(&self, me: &NodeRef, patience: Duration, signals: &mut Signals) {
-        self.drains.store(true, Ordering::Relaxed);
+        self.stopping.send_replace(Some(Stage::HandingOver));
         if patience.is_zero() {
             return;
         }
-        tokio::select! {
-            drained = tokio::time::timeout(patience, self.membership.drain(me)) => match drained {
-                Ok(true) => tracing::info!("all shards that other nodes can take are handed over"),
-                Ok(false) => tracing::warn!("there is no leader, so no shards can be moved away"),
-                Err(_) => tracing::warn!(
-                    seconds = patience.as_secs(),
-                    "not all shards were handed over in time; other nodes take over the rest"
+        let report = |stage| {
+            self.stopping.send_replace(Some(stage));
+            match stage {
+                Stage::HandingOver => tracing::info!("this node has shards to hand over again"),
+                Stage::VoteNeeded => tracing::warn!(
+                    "the vote of this node is needed: without it the other nodes have no majority, so it stays until another voter is back, until the drain limit, or until a second signal"
                 ),
-            },
-            _ = signals.next() => tracing::warn!("second signal: stopping now; other nodes take over the remaining shards"),
+                Stage::Done => {
+                    tracing::info!("all shards that other nodes can take are handed over")
+                }
+                Stage::NoMajority => {
+                    tracing::warn!("there is no leader, so no shards can be moved away")
+                }
+            }
+        };
+        let seconds = patience.as_secs();
+        tokio::select! {
+            drained = tokio::time::timeout(patience, self.membership.drain(me, report)) => {
+                match (drained, *self.stopping.borrow()) {
+                    (Ok(()), _) => {}
+                    (Err(_), Some(Stage::VoteNeeded)) => tracing::warn!(
+                        seconds,
+                        "stopping at the drain limit although the vote of this node is needed; nothing is served until a majority of the voters runs again"
+                    ),
+                    (Err(_), _) => tracing::warn!(
+                        seconds,
+                        "not all shards were handed over in time; {REMAINING_SHARDS}"
+                    ),
+                }
+            }
+            _ = signals.next() => tracing::warn!("second signal: stopping now; {REMAINING_SHARDS}"),
             // The shards cannot be handed over any more.
             _ = self.membership.failed() => {}
         }
@@ -283,8 +318,14 @@ fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -
             );
         }
         inside.membership.readiness()?;
-        if inside.drains.load(Ordering::Relaxed) {
-            return Err("the node is stopping and hands its shards to other nodes".into());
+        match *inside.stopping.borrow() {
+            None => {}
+            Some(Stage::VoteNeeded) => {
+                return Err("the node is stopping, but stays because its vote is needed".into());
+            }
+            Some(_) => {
+                return Err("the node is stopping and hands its shards to other nodes".into());
+            }
         }
         match inside.node.get() {
             Some(_) => Ok(()),

@@ -1,5 +1,5 @@
 //! The frame of every server process: it reads the tokens, starts logging, raises the
-//! limit of open files, handles signals, and stops in time.
+//! limit of open files, keeps new files private, handles signals, and stops in time.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -47,6 +47,7 @@ where
         }
     }
     open_files::raise_limit();
+    crate::private_files::set_umask();
     // The scheduler for one thread is cheaper. It also runs tasks in the order of their wake-ups,
     // so requests that arrive together are sent on together.
     let runtime = match threads {
@@ -57,6 +58,11 @@ where
             .build(),
     };
     let runtime = runtime.map_err(|error| Exit::Software.with(error))?;
+    let hangups = {
+        let _entered = runtime.enter();
+        signal(SignalKind::hangup()).map_err(|error| Exit::Software.with(error))?
+    };
+    runtime.spawn(log_hangups(hangups));
     let tokens = token_file.as_ref().map(TokenFile::tokens);
     if let Some(file) = token_file {
         runtime.spawn(file.follow());
@@ -72,6 +78,15 @@ where
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
+}
+
+/// SIGHUP comes from a closed terminal, from logrotate, or as a request to reload.
+async fn log_hangups(mut hangups: Signal) {
+    while hangups.recv().await.is_some() {
+        tracing::info!(
+            "SIGHUP has no effect: apps, tokens and certificates are read again when their files change, and SIGTERM stops the server"
+        );
+    }
 }
 
 /// Prints the greeting of a server. A closed stdout is not an error.

@@ -107,6 +107,7 @@ impl<'a> Host<'a> {
             leave: None,
             tenants: None,
             apps: None,
+            gateway_format: None,
         }
     }
 

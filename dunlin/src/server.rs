@@ -1,7 +1,7 @@
 //! `dunlin server`: one process for production, with a data directory.
 
 use dunlin_config::Single;
-use dunlin_config::environment::Variables;
+use dunlin_config::environment::{Variables, first_format};
 use dunlin_config::exit::Failure;
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
@@ -15,6 +15,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
     process::run(&config.server, threads, variables, |tokens| async {
         process::warn_about_file_limit(&config.clients);
         let data = &config.storage.data;
+        crate::private_files::restrict(data);
         let namespaces = config.namespaces();
         let kept = match (namespaces.has_only_durable(), namespaces.has_durable()) {
             (true, _) => "all channels survive a crash",
@@ -26,9 +27,12 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             config: &config,
             source,
             server: &config.server,
+            memory: &config.memory,
             tokens,
             namespaces,
-            data: Some(node::Single::open(data).map_err(crate::roles::node::failed)?),
+            data: Some(
+                node::Single::open(data, first_format()).map_err(crate::roles::node::failed)?,
+            ),
         };
         let greet = |clients, admin| {
             process::greet(&format!(

@@ -11,6 +11,7 @@ use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
 use tokio::sync::watch;
 
+use crate::core::memory::Shares;
 use crate::core::{admission, connection, leaving};
 use crate::mastodon::Mastodon;
 use crate::tls;
@@ -77,6 +78,8 @@ pub struct Limits {
     pub requests_max: usize,
     /// Limits of one connection.
     pub connection: connection::Limits,
+    /// The sizes of buffers.
+    pub shares: Shares,
 }
 
 impl Default for Limits {
@@ -92,6 +95,7 @@ impl Default for Limits {
             trusted_proxies: Vec::new(),
             requests_max: 4_096,
             connection: connection::Limits::default(),
+            shares: Shares::of(None),
         }
     }
 }
@@ -112,11 +116,12 @@ pub struct OutboxLimits {
 
 impl Default for OutboxLimits {
     fn default() -> Self {
+        let shares = Shares::of(None);
         Self {
             bytes_max: 1_024 * 1_024,
             age_max: Duration::from_secs(20),
-            total_bytes_max: 256 * 1_024 * 1_024,
-            send_buffer_bytes: 64 * 1_024,
+            total_bytes_max: shares.outbox_bytes,
+            send_buffer_bytes: shares.send_buffer_bytes,
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::door::Door;
+use crate::in_flight::SharedInFlight;
 use crate::mesh;
 use crate::metrics::Metrics;
 use crate::worker::Client;
@@ -23,6 +24,8 @@ pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) mesh: mesh::Handle,
     pub(crate) door: Door,
+    /// Limits the bodies of all requests together.
+    pub(crate) bodies: SharedInFlight,
     pub(crate) metrics: Arc<Metrics>,
     /// Whether load balancers should send clients to other gateways.
     pub(crate) draining: watch::Receiver<bool>,

@@ -28,6 +28,7 @@ mod cors;
 )]
 mod door;
 mod error;
+mod in_flight;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: starts a thread that reads the clock"
@@ -84,6 +85,7 @@ pub use gateway_core::{protocol, websocket};
 pub use metrics::{LiveGaps, Metrics, Reading, Tracer};
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::inspection::{Answer, Question};
 use proto_bus::BusHandle;
 pub use publisher::Publisher;
@@ -103,6 +105,8 @@ pub struct Gateway {
     pub hurry: Arc<Notify>,
     /// Counts the connections of apps.
     pub door: Door,
+    /// The format of the cluster; format 1 until the first beat of a node arrives.
+    pub format: watch::Receiver<Format>,
     task: JoinHandle<Result<(), Error>>,
 }
 
@@ -159,7 +163,7 @@ pub async fn start(
     }
     metrics.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
-    let door = seeker.door.clone();
+    let (door, format) = (seeker.door.clone(), seeker.format());
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
         mesh: seeker.handle(),
@@ -183,13 +187,15 @@ pub async fn start(
         inspector,
         hurry,
         door,
+        format,
         task,
     })
 }
 
 /// Waits until the apps of all sources are known, because a client with an unknown key never
 /// reconnects. A gateway that has apps does not wait long: nodes of the previous release send
-/// none. `false`: the shutdown has begun.
+/// none. Then waits while the cluster stores their webhooks, because no endpoint would receive the
+/// events until then. `false`: the shutdown has begun.
 async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> bool {
     const PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
     let mut apps = config.apps.clone();
@@ -198,6 +204,23 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
         let _ = apps
             .wait_for(|apps| !apps.is_partial || apps.iter().next().is_some())
             .await;
+        let mut undeclared = apps.borrow().undeclared;
+        while undeclared > 0 {
+            let patience = PATIENCE + std::time::Duration::from_millis(2 * undeclared as u64);
+            let progress = async {
+                apps.wait_for(|apps| apps.undeclared < undeclared)
+                    .await
+                    .is_ok()
+            };
+            if tokio::time::timeout(patience, progress).await != Ok(true) {
+                tracing::warn!(
+                    apps = undeclared,
+                    "serving apps whose webhooks the cluster has not stored yet, so their endpoints miss events; see the log of the leader"
+                );
+                break;
+            }
+            undeclared = apps.borrow().undeclared;
+        }
     };
     tokio::select! {
         () = known => true,
@@ -265,6 +288,7 @@ async fn serve(
         config: Arc::clone(&config),
         mesh: mesh.handle(),
         door: mesh.door(),
+        bodies: in_flight::SharedInFlight::new(config.limits.shares.in_flight_bytes),
         metrics: Arc::clone(&metrics),
         draining: shutdown.clone(),
     };

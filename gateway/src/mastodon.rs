@@ -17,6 +17,7 @@ use sqlx::postgres::PgConnectOptions;
 use tokio::runtime::Handle;
 
 use crate::core::broadcast::{Broadcast, Content};
+use crate::core::memory::Shares;
 use crate::core::worker::Transport;
 use crate::protocol::mastodon::Refusal;
 use crate::protocol::mastodon::message::Message;
@@ -33,8 +34,6 @@ const LIST_AGE: Duration = Duration::from_secs(60);
 /// How long settings are cached. Mastodon announces no change, so this only spares the database
 /// during a storm of connections.
 const SETTINGS_AGE: Duration = Duration::from_millis(100);
-/// Most entries of a cache.
-const CACHED_MAX: u64 = 100_000;
 
 /// The settings of an instance.
 #[derive(Clone)]
@@ -64,11 +63,11 @@ pub struct Mastodon {
 
 impl Mastodon {
     /// Connects to the database when it is needed. The tasks end with the last reference.
-    pub fn start(config: Config, metrics: Metrics) -> Arc<Self> {
+    pub fn start(config: Config, shares: &Shares, metrics: Metrics) -> Arc<Self> {
         let database = Database::new(config.database, config.pool, metrics.clone());
         let cache = |age| {
             Cache::builder()
-                .max_capacity(CACHED_MAX)
+                .max_capacity(shares.cache_entries as u64)
                 .time_to_live(age)
                 .build()
         };
@@ -76,8 +75,8 @@ impl Mastodon {
             exporter: OnceLock::new(),
             socket: config.socket,
             app: Arc::new(App::new(proto::mastodon::app(), "", "")),
-            tokens: Tokens::start(database.clone()),
-            filtering: Filtering::start(database.clone(), metrics.clone()),
+            tokens: Tokens::start(database.clone(), shares.cache_entries),
+            filtering: Filtering::start(database.clone(), shares.queue_bytes, metrics.clone()),
             lists: cache(LIST_AGE),
             settings: cache(SETTINGS_AGE),
             runtime: Handle::current(),

@@ -12,12 +12,13 @@ use handle::{Caller, Mail};
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{GatewayBeat, Message, Request, Requests};
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::ticks;
-use proto_bus::{BusHandle, Subscription};
+use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
@@ -29,6 +30,7 @@ use crate::core::uplink::Ticket;
 use crate::core::worker::{self, Publisher};
 use crate::door::Door;
 use crate::error::Error;
+use crate::in_flight::Permit;
 use crate::metrics::Metrics;
 use crate::worker::Mailbox;
 
@@ -53,11 +55,13 @@ struct Inboxes {
     mailbox: mpsc::Receiver<Mail>,
 }
 
-/// Publishes on the bus.
+/// Publishes on the bus, and chooses its server.
 struct Output {
     cluster: ClusterName,
     bus: BusHandle,
+    switcher: Switcher,
     metrics: Arc<Metrics>,
+    format: watch::Sender<Format>,
 }
 
 /// The running mesh.
@@ -69,6 +73,8 @@ pub(crate) struct Mesh {
     handle: Handle,
     edge: Edge,
     callers: HashMap<Ticket, Caller>,
+    /// The permits of unanswered publishes.
+    permits: HashMap<Ticket, Arc<Permit>>,
     shortcut: Shortcut,
 }
 
@@ -88,6 +94,7 @@ impl Mesh {
             handle: handle.with_shards(edge.shards()),
             edge,
             callers: HashMap::new(),
+            permits: HashMap::new(),
             shortcut: Shortcut::default(),
         }
     }
@@ -124,6 +131,8 @@ impl Mesh {
                     self.edge.handle(Timestamp::now(), Input::Tick, &mut effects);
                     let silent = self.edge.silent_nodes();
                     self.output.metrics.nodes_silent.set(silent as i64);
+                    let ours = Some(self.edge.cluster());
+                    self.output.switcher.tick(Timestamp::now(), ours, || self.edge.owners());
                 }
                 Some(bytes) = self.inboxes.inbox.next() => self.receive(bytes, Source::Inbox, &mut effects),
                 Some(bytes) = self.inboxes.links.next() => self.receive(bytes, Source::Links, &mut effects),
@@ -170,6 +179,11 @@ impl Mesh {
         match codec::decode(bytes) {
             Ok(message) => {
                 self.output.metrics.count_received(&message);
+                if let Message::NodeBeat(beat) = &message {
+                    self.output
+                        .switcher
+                        .beat(now, Some(self.edge.cluster()), beat);
+                }
                 self.edge.handle(now, Input::Message(message), effects);
             }
             Err(error) => {
@@ -181,7 +195,14 @@ impl Mesh {
 
     fn take(&mut self, mail: impl Iterator<Item = Mail>, effects: &mut Vec<Effect>) {
         let now = Timestamp::now();
-        for Mail { input, caller } in mail {
+        for Mail {
+            input,
+            caller,
+            permit,
+        } in mail
+        {
+            let ticket = caller.as_ref().map(|(ticket, _)| *ticket);
+            self.permits.extend(ticket.zip(permit));
             self.callers.extend(caller);
             self.edge.handle(now, input, effects);
         }
@@ -192,6 +213,7 @@ impl Mesh {
         effects: &mut Vec<Effect>,
         workers: &[Mailbox],
     ) -> Result<(), Error> {
+        self.output.set_format(self.edge.format());
         let mut requests: BTreeMap<NodeId, Vec<Request>> = BTreeMap::new();
         self.shortcut.begin_round(Timestamp::now(), effects.len());
         for effect in effects.drain(..) {
@@ -202,7 +224,7 @@ impl Mesh {
                     }
                     requests.entry(node).or_default().push(request);
                 }
-                Effect::PublishReply((ticket, result)) => match self.callers.remove(&ticket) {
+                Effect::PublishReply((ticket, result)) => match self.end_publish(ticket) {
                     Some(Caller::Backend(answer)) => {
                         let _ = answer.send(result);
                     }
@@ -227,7 +249,7 @@ impl Mesh {
                 Effect::Counts(counts) => {
                     self.output.metrics.bus_gateway_beats.inc();
                     self.output
-                        .publish(Address::GatewayBeats, &Message::GatewayCounts(counts));
+                        .publish(Address::GatewayBeats, &Message::GatewayDeliveries(counts));
                 }
                 Effect::Step { key, step } => self.tell_workers(key, step, workers).await,
                 Effect::LinkGap { node, link, missed } => {
@@ -275,6 +297,12 @@ impl Mesh {
             self.send(&node, requests);
         }
         Ok(())
+    }
+
+    /// Frees the room of a publish, and returns its caller.
+    fn end_publish(&mut self, ticket: Ticket) -> Option<Caller> {
+        self.permits.remove(&ticket);
+        self.callers.remove(&ticket)
     }
 
     /// Waits while the mailbox of a worker is full. The queue of the bus then fills and
@@ -334,6 +362,12 @@ impl Mesh {
 }
 
 impl Output {
+    fn set_format(&self, format: Format) {
+        if *self.format.borrow() != format {
+            self.format.send_replace(format);
+        }
+    }
+
     fn request(&self, from: &GatewayRef, map_version: u64, node: &NodeId, requests: Vec<Request>) {
         let message = Message::Requests(Requests {
             from: from.clone(),
@@ -349,7 +383,8 @@ impl Output {
             cluster: self.cluster.clone(),
             address,
         };
-        if let Err(error) = self.bus.publish(&subject, codec::encode(message)) {
+        let payload = codec::encode(*self.format.borrow(), message);
+        if let Err(error) = self.bus.publish(&subject, payload) {
             self.metrics.bus_refused.inc();
             tracing::warn!(%subject, %error, "the bus did not take a message");
         }

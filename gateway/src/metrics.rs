@@ -399,7 +399,10 @@ impl Metrics {
             Message::NodeBeat(_) => self.bus_beats.inc(),
             Message::Map(_) => self.bus_maps.inc(),
             // Only for nodes. The mesh counts them as malformed.
-            Message::Requests(_) | Message::GatewayBeat(_) | Message::GatewayCounts(_) => {}
+            Message::Requests(_)
+            | Message::GatewayBeat(_)
+            | Message::GatewayDeliveries(_)
+            | Message::GatewayCounts(_) => {}
         }
     }
 

@@ -114,7 +114,8 @@ async fn publish(State(context): State<Context>, request: Request) -> Response {
 async fn try_publish(context: &Context, request: Request) -> Result<(), Problem> {
     let app = &app_of_page(context, &request)?;
     let (head, body) = request.into_parts();
-    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX).await?;
+    let permit = context.bodies.permit(&app.id);
+    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
     let event = event::parse(body.text(), app)
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
     let published = api::publish(&context.mesh, app, &event, None).await;
@@ -140,7 +141,8 @@ async fn sign(State(context): State<Context>, request: Request) -> Result<Respon
     }
     let app = app_of_page(&context, &request)?;
     let (head, body) = request.into_parts();
-    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX).await?;
+    let permit = context.bodies.permit(&app.id);
+    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
     let invalid = |why: String| Problem::new(ErrorCode::BadRequest, why);
     let asked: Subscription =
         serde_json::from_slice(body.text()).map_err(|error| invalid(error.to_string()))?;

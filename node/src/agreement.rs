@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::catalog::Catalog;
+use proto::format::Format;
 use proto::id::{ClusterUuid, NodeId, NodeRef};
 use proto::inspection::{EventInfo, NodeInfo};
 use proto::shard::{ShardId, ShardMap, Sharding};
@@ -21,6 +22,7 @@ use crate::core::cluster::agreed::Agreed;
 use crate::core::cluster::detection::Cause;
 use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::lease::{Grant, NODE_LEASE};
+use crate::core::cluster::neighbours;
 use crate::core::cluster::placement::Targets;
 use crate::core::cluster::placement::exchange::Work;
 use crate::core::cluster::{Cluster, Command, RaftId, ReplicaSet};
@@ -95,6 +97,14 @@ impl MapSnapshot {
         }
     }
 
+    /// For a node without a cluster.
+    pub(crate) fn set_format(&mut self, format: Format) {
+        self.agreed = Arc::new(Agreed {
+            format,
+            ..Agreed::alone(Arc::clone(self.map()))
+        });
+    }
+
     pub(crate) fn set_catalog(&mut self, catalog: &Arc<Catalog>) {
         if catalog.version != self.catalog.version {
             self.catalog = Arc::clone(catalog);
@@ -130,11 +140,12 @@ impl MapWatch {
         };
         let another_leads = consensus.another_leads();
         let proposing = self.host.propose(&consensus, Command::Replicas(sets));
+        let within = PROPOSE + consensus.disk_delay();
         let why = tokio::select! {
-            proposed = timeout(PROPOSE, proposing) => match proposed {
+            proposed = timeout(within, proposing) => match proposed {
                 Ok(Ok(_)) => return,
                 Ok(Err(why)) => why,
-                Err(_) => format!("no decision within {PROPOSE:?}"),
+                Err(_) => format!("no decision within {within:?}"),
             },
             () = another_leads => "another node has become the leader".into(),
         };
@@ -187,6 +198,17 @@ impl MapWatch {
         let row = cluster.rows().get(usize::from(shard.0));
         let earlier = row.and_then(|row| row.as_ref()?.earlier.last());
         earlier.is_some_and(|node| cluster.gives_away(node))
+    }
+
+    /// The nodes whose beats this node should receive from the bus.
+    pub(crate) fn expected_on_bus(&self, me: &NodeRef) -> BTreeSet<NodeId> {
+        let known = Arc::clone(&self.snapshot.borrow());
+        let member = known.cluster.members().get(&me.id);
+        if member.is_some_and(|it| known.voters.contains(&it.registration.raft_id)) {
+            neighbours::expected_by_voter(&known.cluster, me, |it| self.host.monitor.silence(it))
+        } else {
+            neighbours::expected_by_learner(&known.cluster, me, &known.members)
+        }
     }
 
     /// Sends a beat to all voters. Must be called on a runtime.

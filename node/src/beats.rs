@@ -14,6 +14,8 @@ use tokio::sync::watch;
 
 use crate::agreement::MapWatch;
 use crate::core::cluster::detection::NODE_BEAT;
+use crate::core::cluster::detection::stalls::DiskReport;
+use crate::disk::Log;
 use crate::peers::wire::Beat;
 use crate::replicator::ShardAssignment;
 
@@ -45,6 +47,8 @@ pub(crate) struct Beats {
     pub(crate) agreement: MapWatch,
     pub(crate) workers: Vec<Progress>,
     pub(crate) duty: watch::Receiver<ShardAssignment>,
+    /// `None`: no channel is durable.
+    pub(crate) log: Option<Log>,
 }
 
 impl Beats {
@@ -90,12 +94,31 @@ impl Beats {
         })
     }
 
+    /// The longest sync time of the node's logs, and whether the log of durable channels is full.
+    /// Must not wait for the disk.
+    fn measure_disk(&self) -> (Duration, bool) {
+        let raft = self
+            .agreement
+            .host
+            .consensus()
+            .map(|consensus| consensus.sync_time());
+        let log = self.log.as_ref();
+        let longest = raft.max(log.map(Log::sync_time)).unwrap_or_default();
+        (longest, log.is_some_and(|log| *log.is_full.borrow()))
+    }
+
     fn beat(&self, leaves: bool) {
+        let (measured, is_full) = self.measure_disk();
+        let sync_time = self.agreement.host.disk_probe.sync_time(measured);
         let beat = Beat {
             from: self.me.clone(),
             leaves,
             has_lease: Timestamp::now() < self.duty.borrow().leases.node,
             misses: None,
+            disk: Some(DiskReport {
+                sync_ms: sync_time.as_millis() as u64,
+                is_full,
+            }),
         };
         self.agreement.beat(beat);
     }

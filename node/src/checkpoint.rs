@@ -31,6 +31,8 @@ pub(crate) struct Checkpoint {
     pub(crate) ago: Duration,
     /// Identifies the checkpoint, to recognise one that has been used.
     pub(crate) nonce: u64,
+    /// Whether there was a file, even without shards: the previous process stopped as planned.
+    pub(crate) is_found: bool,
 }
 
 /// The node that has written a checkpoint.
@@ -208,6 +210,7 @@ impl Frames {
             shards,
             ago: Duration::from_micros(ago),
             nonce,
+            is_found: true,
         })
     }
 

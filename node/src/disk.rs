@@ -1,55 +1,55 @@
 //! Shell: the log in the folder `log` of the data directory. [`crate::core::disk`] decides
-//! what is in it.
-//!
-//! One thread writes. It takes all entries that have arrived during the last sync and syncs
-//! them together. A write that fails is repeated until it succeeds, and no later one is
-//! confirmed before. A log with only webhook jobs, for which nothing waits, is synced less often;
-//! a write that fails is left out, and a compaction makes up for it.
+//! what is in it. One thread writes, and all others reach it through a [`Log`].
 
 pub(crate) mod compactor;
+mod end;
+mod progress;
+mod reading;
+mod room;
 mod segments;
+mod writer;
 
-use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use proto::id::Incarnation;
 use proto::namespace::Namespaces;
-use proto::time::UnixTime;
 use tokio::sync::{oneshot, watch};
 
 use crate::core::disk::Entry;
-use crate::core::disk::format::Stamp;
+use crate::core::disk::confirmations::LastSync;
 use crate::metrics::DiskMetrics;
+use crate::{Error, MapSnapshot};
+use progress::Progress;
 pub(crate) use segments::Segments;
+use writer::Writer;
 
-/// How soon a disk that is full or has failed is tried again.
-const RETRY: Duration = Duration::from_millis(200);
-/// The pause between the syncs of a log for which nothing waits.
-const LEISURE: Duration = Duration::from_millis(50);
 /// A group takes no further entries beyond this size.
 const GROUP_BYTES: u64 = 1_024 * 1_024;
+/// What a write takes in the queue besides its records.
+const WRITE_BYTES: u64 = 128;
 
 /// Called on the writer's thread when entries are on disk.
 type Then = Box<dyn FnOnce(&mut Segments) + Send>;
 
+/// An item of the writer's queue.
+struct Write {
+    entries: Vec<Entry>,
+    bytes: u64,
+    then: Then,
+}
+
 /// The way to the writer.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
-    writes: mpsc::Sender<(Vec<Entry>, Then)>,
+    writes: mpsc::Sender<Write>,
+    progress: Arc<Progress>,
+    /// Why the writer has ended.
+    failure: watch::Receiver<Option<String>>,
     /// Whether publications to durable channels have to be refused.
     pub(crate) is_full: watch::Receiver<bool>,
     /// Whether any channel is durable.
     pub(crate) is_awaited: bool,
-}
-
-struct Writer {
-    is_awaited: bool,
-    segments: Segments,
-    incarnation: Incarnation,
-    rules: u64,
-    is_full: watch::Sender<bool>,
-    metrics: Arc<DiskMetrics>,
 }
 
 impl Log {
@@ -58,37 +58,85 @@ impl Log {
         segments: Segments,
         incarnation: Incarnation,
         namespaces: &Namespaces,
+        snapshot: watch::Receiver<Arc<MapSnapshot>>,
         metrics: Arc<DiskMetrics>,
     ) -> std::io::Result<Self> {
         #[expect(
             clippy::disallowed_methods,
-            reason = "bound: the decisions that shards may hold"
+            reason = "bound: the decisions that shards may hold, or else the bytes in `Progress`"
         )]
         let (writes, queue) = mpsc::channel();
         let (is_full, watched) = watch::channel(false);
+        let (fail, failure) = watch::channel(None);
         let (rules, is_awaited) = (namespaces.durable_digest(), namespaces.has_durable());
-        let writer = Writer {
+        let progress = Arc::new(Progress::default());
+        let mut writer = Writer {
             is_awaited,
             segments,
             incarnation,
             rules,
+            snapshot,
+            progress: Arc::clone(&progress),
             is_full,
             metrics,
         };
-        std::thread::Builder::new()
-            .name("log".into())
-            .spawn(move || writer.run(&queue))?;
+        let run = move || {
+            if let Err(error) = writer.run(&queue) {
+                let folder = writer.segments.folder().display();
+                fail.send_replace(Some(format!("{folder}: {error}")));
+            }
+        };
+        std::thread::Builder::new().name("log".into()).spawn(run)?;
         Ok(Self {
             writes,
+            progress,
+            failure,
             is_full: watched,
             is_awaited,
         })
     }
 
-    /// Appends entries, and calls `synced` when they and all earlier ones are on disk.
+    /// Appends entries, and calls `synced` when they and all earlier ones are on disk. If nothing
+    /// waits for the log and too much is queued, the entries are left out, and it is called at once.
     pub(crate) fn write(&self, entries: Vec<Entry>, synced: impl FnOnce() + Send + 'static) {
-        // Without the writer nothing is confirmed, which is safe.
-        let _ = self.writes.send((entries, Box::new(|_| synced())));
+        if self.is_awaited || !self.progress.is_queue_full() {
+            return self.send(entries, Box::new(|_| synced()));
+        }
+        synced();
+        if !self.progress.set_holes(true) {
+            tracing::warn!(
+                "the disk is too slow for the log: a crash before the next compaction may lose or repeat webhook jobs"
+            );
+        }
+    }
+
+    /// The longer of the last completed sync and the age of the one in progress.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.progress.sync_age().max(self.last_sync().duration)
+    }
+
+    pub(crate) fn last_sync(&self) -> LastSync {
+        self.progress.last_sync()
+    }
+
+    /// Clears [`Segments::has_lost_end`], also for later starts, when all earlier writes are on
+    /// disk.
+    pub(crate) async fn forget_lost_end(&self) -> std::io::Result<()> {
+        self.with(Segments::forget_lost_end).await
+    }
+
+    /// Runs until shutdown.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub(crate) async fn watch(mut self, mut shutdown: watch::Receiver<bool>) -> Result<(), Error> {
+        tokio::select! {
+            _ = shutdown.wait_for(|stop| *stop) => Ok(()),
+            failure = self.failure.wait_for(Option::is_some) => {
+                let problem = failure.ok().and_then(|problem| problem.clone());
+                Err(Error::Disk(problem.unwrap_or_else(|| "its thread has ended".into())))
+            }
+        }
     }
 
     /// Uses the segments when everything so far is on disk.
@@ -98,82 +146,18 @@ impl Log {
     ) -> std::io::Result<T> {
         let (answer, answered) = oneshot::channel();
         let then = |segments: &mut Segments| drop(answer.send(act(segments)));
-        let _ = self.writes.send((Vec::new(), Box::new(then)));
+        self.send(Vec::new(), Box::new(then));
         answered.await.map_err(std::io::Error::other)?
     }
-}
 
-impl Writer {
-    fn run(mut self, queue: &mpsc::Receiver<(Vec<Entry>, Then)>) {
-        let (mut group, mut waiting) = (Vec::new(), Vec::new());
-        loop {
-            let patience = if *self.is_full.borrow() {
-                RETRY
-            } else {
-                Duration::MAX
-            };
-            let first = match queue.recv_timeout(patience) {
-                Err(RecvTimeoutError::Disconnected) => return,
-                first => first.ok(),
-            };
-            let mut bytes = 0;
-            for (entries, then) in first.into_iter().chain(queue.try_iter()) {
-                bytes += entries.iter().map(Entry::bytes).sum::<u64>();
-                group.extend(entries);
-                waiting.push(then);
-                if bytes >= GROUP_BYTES {
-                    break;
-                }
-            }
-            while let Err(error) = self.append(&group) {
-                self.report(Err(error));
-                if !self.is_awaited {
-                    self.segments.has_holes = true;
-                    break;
-                }
-                if self.is_full.is_closed() {
-                    return;
-                }
-                std::thread::sleep(RETRY);
-            }
-            waiting.drain(..).for_each(|then| then(&mut self.segments));
-            // A compaction waits for the state of each shard.
-            let is_urgent = group.is_empty() || group.iter().any(Entry::is_state);
-            group.clear();
-            let reserved = self.segments.reserve();
-            self.report(reserved);
-            self.metrics.bytes.set(self.segments.bytes() as i64);
-            if !self.is_awaited && !is_urgent && bytes < GROUP_BYTES {
-                std::thread::sleep(LEISURE);
-            }
-        }
-    }
-
-    fn append(&mut self, group: &[Entry]) -> std::io::Result<()> {
-        if group.is_empty() {
-            return Ok(());
-        }
-        let stamp = Stamp {
-            at: UnixTime::now(),
-            incarnation: self.incarnation,
-            rules: self.rules,
-        };
-        let _timer = self.metrics.sync_duration.start_timer();
-        self.segments.append(stamp, group)
-    }
-
-    fn report(&self, result: std::io::Result<()>) {
-        if *self.is_full.borrow() == result.is_err() {
-            return;
-        }
-        self.is_full.send_replace(result.is_err());
-        self.metrics.full.set(result.is_err().into());
-        let folder = self.segments.folder().display();
-        match result {
-            Ok(()) => tracing::info!(%folder, "the log can be written again"),
-            Err(error) => {
-                tracing::error!(%folder, %error, "the log cannot grow: publications to durable channels are refused until the disk has room")
-            }
-        }
+    fn send(&self, entries: Vec<Entry>, then: Then) {
+        let bytes = WRITE_BYTES + entries.iter().map(Entry::bytes).sum::<u64>();
+        self.progress.enqueue(bytes);
+        // Without the writer nothing is confirmed, which is safe.
+        let _ = self.writes.send(Write {
+            entries,
+            bytes,
+            then,
+        });
     }
 }

@@ -48,8 +48,12 @@ pub(crate) async fn run(
     let map = Arc::clone(snapshot.map());
     metrics.map_version.set(map.version as i64);
     let mut outbound = Outbound::new(config.node.clone(), config.namespaces.digest(), map);
+    if let Some(budget) = config.memory_budget {
+        outbound.fit_into(budget);
+    }
     let mut clock = LeaseClock::new(Arc::clone(&leases));
     outbound.lease(leases);
+    outbound.set_format(snapshot.agreed.format);
     let mut tick = ticks::every(TICK);
     let mut beat = ticks::every(BEAT);
     let mut round = Vec::with_capacity(ROUND);
@@ -62,6 +66,7 @@ pub(crate) async fn run(
             () = View::changed(&mut assignments) => {
                 let ShardAssignment { snapshot, leases } = assignments.borrow_and_update().clone();
                 outbound.lease(clock.lease(leases));
+                outbound.set_format(snapshot.agreed.format);
                 outbound.lose(Arc::clone(&snapshot.agreed.gone));
                 let map = Arc::clone(snapshot.map());
                 metrics.map_version.set(map.version as i64);

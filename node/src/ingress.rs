@@ -7,17 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::codec;
-use proto::deliveries::DeliveryDetails;
+use proto::deliveries::GatewayDeliveries;
 use proto::id::{GatewayRef, NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
-use proto::message::{
-    GatewayBeat, GatewayCounts, Message, NodeBeat, Reply, Request, Requests, ShardCounts,
-};
+use proto::message::{GatewayBeat, Message, NodeBeat, Reply, Request, Requests};
 use proto::namespace::Namespaces;
 use proto::shard::{ShardId, ShardMap};
+use proto::split::Split;
 use proto::time::Timestamp;
-use proto_bus::Subscription;
-use proto_bus::ticks;
+use proto_bus::{BusHandle, Subscription, Switcher, ticks};
 use tokio::sync::{mpsc, watch};
 
 use crate::core::busiest;
@@ -55,6 +53,8 @@ pub(crate) struct Ingress {
     /// The live gateways, as the workers know them.
     live_gateways: Arc<LiveGateways>,
     neighbours: Neighbours,
+    /// `None`: the node has no cluster, so no other node can be missing.
+    switcher: Option<Switcher>,
     workers: Vec<mpsc::Sender<worker::Mail>>,
     /// The busiest channels of each worker.
     busiest: Vec<watch::Receiver<Arc<busiest::Period>>>,
@@ -93,6 +93,7 @@ impl Ingress {
         Self {
             neighbours: Neighbours::new(config.node.clone(), namespaces.digest()),
             gateways: Gateways::default(),
+            switcher: None,
             live_gateways: Arc::default(),
             config,
             namespaces,
@@ -107,6 +108,14 @@ impl Ingress {
 
     pub(crate) fn with_busiest(self, busiest: Vec<watch::Receiver<Arc<busiest::Period>>>) -> Self {
         Self { busiest, ..self }
+    }
+
+    /// Lets the node switch to another server of this bus when it is split.
+    pub(crate) fn with_bus(self, bus: BusHandle) -> Self {
+        let split = Split::of_node(self.config.node.id.clone());
+        let switcher = Switcher::new(split, bus, self.config.cluster.clone());
+        let switcher = self.view.agreement.is_some().then_some(switcher);
+        Self { switcher, ..self }
     }
 
     /// Runs until shutdown. If a worker is full, this waits. The queue of the bus then fills
@@ -169,7 +178,11 @@ impl Ingress {
             }
             Ok(Message::GatewayCounts(counts)) => {
                 self.metrics.bus.beats_heard.inc();
-                self.gateway_counts(counts).await
+                self.deliveries(counts.into()).await
+            }
+            Ok(Message::GatewayDeliveries(report)) => {
+                self.metrics.bus.beats_heard.inc();
+                self.deliveries(report).await
             }
             Ok(Message::NodeBeat(beat)) => {
                 self.metrics.bus.beats_heard.inc();
@@ -258,22 +271,22 @@ impl Ingress {
         self.tell(mail).await
     }
 
-    async fn gateway_counts(&self, counts: GatewayCounts) -> Result<(), End> {
+    async fn deliveries(&self, report: GatewayDeliveries) -> Result<(), End> {
         // A gateway is known by its beats, and they also reveal gateways of other clusters.
-        let is_ours = counts.cluster == self.map().cluster;
-        if !is_ours || !self.gateways.knows(&counts.from) {
+        let is_ours = report.cluster == self.map().cluster;
+        if !is_ours || !self.gateways.knows(&report.from) {
             return Ok(());
         }
-        let mut mail: Vec<Vec<ShardCounts>> = self.workers.iter().map(|_| Vec::new()).collect();
-        for count in counts.counts {
-            let details = DeliveryDetails::from_counts(&count);
-            let shard = details.map_or(count.shard, |details| details.shard);
-            mail[self.worker(shard)].push(count);
+        let mut mail = vec![(Vec::new(), Vec::new()); self.workers.len()];
+        for counts in report.counts {
+            mail[self.worker(counts.shard)].0.push(counts);
         }
-        let from = counts.from;
-        for (worker, counts) in self.workers.iter().zip(mail) {
+        for details in report.details {
+            mail[self.worker(details.shard)].1.push(details);
+        }
+        for (worker, (counts, details)) in self.workers.iter().zip(mail) {
             if !counts.is_empty() {
-                let mail = worker::Mail::Counts(from.clone(), counts);
+                let mail = worker::Mail::Counts(report.from.clone(), counts, details);
                 worker.send(mail).await.map_err(|_| End::Stopped)?;
             }
         }
@@ -311,9 +324,16 @@ impl Ingress {
         }
     }
 
-    /// Reports silent gateways to the leader.
+    /// Checks for a split of the bus, and reports silent gateways to the leader.
     fn report(&mut self) {
-        let silence = self.gateways.report(Timestamp::now());
+        let (now, ours) = (Timestamp::now(), self.map().cluster);
+        if let (Some(switcher), Some(agreement)) = (&mut self.switcher, &self.view.agreement) {
+            switcher.tick(now, Some(ours), || {
+                agreement.expected_on_bus(&self.config.node)
+            });
+            self.gateways.take_side(now, switcher.split());
+        }
+        let silence = self.gateways.report(now);
         if let Some(silences) = self.silences.as_ref().filter(|_| silence.is_some()) {
             silences.send_replace(silence);
         }
@@ -334,6 +354,9 @@ impl Ingress {
         }
         let now = Timestamp::now();
         let node = &beat.from.id;
+        if let Some(switcher) = &mut self.switcher {
+            switcher.beat(now, Some(map.cluster), beat);
+        }
         match self.neighbours.beat(now, map.cluster, beat) {
             neighbours::BeatOutcome::Fine => {}
             neighbours::BeatOutcome::Echo => self.gateways.echo(now),

@@ -23,6 +23,8 @@ mod directory;
     reason = "shell: writes the log from a thread"
 )]
 mod disk;
+#[expect(clippy::disallowed_methods, reason = "shell: probes the disk")]
+mod disk_probe;
 #[expect(clippy::disallowed_methods, reason = "shell: listens to Redis")]
 pub mod feed;
 #[expect(clippy::disallowed_methods, reason = "shell: owns the clock of gossip")]
@@ -37,6 +39,7 @@ mod lease_clock;
     reason = "shell: reports work at intervals"
 )]
 mod load;
+mod memory;
 mod metrics;
 #[expect(clippy::disallowed_methods, reason = "shell: connects and answers")]
 mod peers;
@@ -84,7 +87,7 @@ pub use membership::recover::Recovery;
 pub use membership::single::Single;
 pub use membership::tenants::Tenants;
 pub use membership::{Membership, NotDecided, NotPlaced, PlacedShard};
-pub use metrics::{ClusterMetrics, Metrics};
+pub use metrics::{ClusterMetrics, MemoryMetrics, MemoryReading, Metrics};
 pub use node_core as core;
 pub use peers::tls;
 use proto::id::{Incarnation, NodeId, NodeRef};
@@ -99,10 +102,11 @@ pub use view::View;
 
 use crate::beats::{Beats, Progress};
 use crate::core::cluster::gateways::Silence;
-use crate::core::serving::checkpoint::ShardCheckpoint;
+use crate::core::serving::checkpoint::{ShardCheckpoint, latest};
 use crate::core::serving::shards::{Input, Part};
 use crate::disk::Log;
 use crate::disk::compactor::Compactor;
+use crate::memory::Memory;
 use crate::replicator::{Replicator, ShardAssignment};
 
 /// The configuration of a running node.
@@ -116,6 +120,8 @@ pub struct Config {
     pub namespaces: Namespaces,
     /// Number of tasks that share the shards. Worker n modulo this number serves shard n.
     pub workers: usize,
+    /// Most bytes of the state of all shards. `None`: there is no budget.
+    pub memory_budget: Option<usize>,
     /// The Redis of a Mastodon instance.
     pub feed: Option<feed::Config>,
 }
@@ -157,6 +163,9 @@ pub enum Error {
     /// The log cannot be begun or deleted.
     #[error("could not prepare the folder `log` in the data directory: {0}")]
     Log(std::io::Error),
+    /// Writing the log fails, and not for lack of room.
+    #[error("could not write the log {0}; check the disk, and start again")]
+    Disk(String),
     /// A task panicked, which is a bug. Its shards are no longer served, so the node stops.
     #[error("a task of the node panicked: {0}")]
     Panicked(tokio::task::JoinError),
@@ -171,6 +180,10 @@ pub struct Node {
     pub workers: Workers,
     tasks: JoinSet<Result<(), Error>>,
 }
+
+/// The queue of requests from the bus has at least this size. One event to many channels arrives
+/// as several MiB at once.
+const REQUESTS_BYTES_MIN: usize = 8 * 1_024 * 1_024;
 
 /// Longest time in which a task must return its shards. Copying the largest takes far less.
 const REST: Duration = Duration::from_secs(10);
@@ -212,7 +225,7 @@ impl Workers {
                 "some tasks have ended or are blocked, so their shards are not in the checkpoint"
             );
         }
-        kept
+        latest(kept)
     }
 }
 
@@ -262,6 +275,9 @@ async fn start_tasks(
         node_beats: subscribe(&config, &bus, Address::NodeBeats).await?,
         questions,
     };
+    if let Some(budget) = config.memory_budget {
+        ears.requests.limit_to((budget / 4).max(REQUESTS_BYTES_MIN));
+    }
     let config = Arc::new(config);
     let namespaces = Arc::new(config.namespaces.clone());
     let mut tasks = JoinSet::new();
@@ -272,7 +288,16 @@ async fn start_tasks(
     let (leaves, has_left) = watch::channel(false);
     let (silence, silences) = watch::channel(None);
     let silence = view.agreement.is_some().then_some(silence);
+    let has_lost_end = saved.has_lost_end();
     let log = start_log(&config, &view, &mut saved, &metrics).map_err(Error::Log)?;
+    if let Some(log) = log.as_ref().filter(|_| has_lost_end) {
+        let format = view.snapshot.borrow().agreed.format;
+        saved
+            .replace_epochs(log, format)
+            .await
+            .map_err(Error::Log)?;
+    }
+    let memory = Memory::new(config.memory_budget, Arc::clone(&metrics.memory));
     let mut restored = Vec::new();
     let (to_standbys, duty) = if let Some(agreement) = &view.agreement {
         let (replicator, duty) = Replicator::new(
@@ -281,7 +306,7 @@ async fn start_tasks(
             agreement.clone(),
             (saved, log.clone()),
             pairs.clone(),
-            Arc::clone(&metrics),
+            (Arc::clone(&metrics), memory.reporter()),
         );
         let (to_standbys, mail) = mpsc::channel(replicator::MAILBOX);
         tasks.spawn(without_failure(replicator.run(mail, shutdown.clone())));
@@ -290,6 +315,7 @@ async fn start_tasks(
             agreement: agreement.clone(),
             workers: turned.clone(),
             duty: duty.clone(),
+            log: log.clone().filter(|log| log.is_awaited),
         };
         let beating = beats
             .spawn(shutdown.clone(), has_left)
@@ -314,7 +340,7 @@ async fn start_tasks(
     } else {
         let mut snapshot = view.snapshot.clone();
         let first = ShardAssignment::alone(Arc::clone(&snapshot.borrow_and_update()));
-        restored = saved.successions(&config.node, first.snapshot.map(), &namespaces);
+        restored = saved.successions(&config.node, &first.snapshot.agreed, &namespaces);
         let (alone, duty) = watch::channel(first);
         let following = follow_snapshot(snapshot, alone, shutdown.clone());
         tasks.spawn(without_failure(following));
@@ -325,6 +351,7 @@ async fn start_tasks(
         mail,
         assignment: duty.clone(),
         workers: pairs.clone(),
+        memory_budget: config.memory_budget,
         metrics: Arc::clone(&metrics),
     };
     tasks.spawn(without_failure(webhooks.run(shutdown.clone())));
@@ -340,7 +367,7 @@ async fn start_tasks(
             part,
             namespaces,
             duty,
-            (jobs.clone(), Arc::clone(&metrics)),
+            (jobs.clone(), Arc::clone(&metrics), memory.reporter()),
         );
         worker.feed = config.feed.is_some().then(|| to_feed.clone());
         let own = restored.extract_if(.., |it| usize::from(it.tenure.shard.0) % of == index);
@@ -371,7 +398,7 @@ async fn start_tasks(
     let sending = egress::run(
         Arc::clone(&config),
         duty,
-        bus,
+        Arc::clone(&bus),
         egress::Channels {
             mailbox: effects,
             replicator: to_standbys.clone(),
@@ -387,6 +414,7 @@ async fn start_tasks(
         leaves,
     };
     if let Some(log) = log {
+        tasks.spawn(log.clone().watch(shutdown.clone()));
         let compactor = Compactor {
             log,
             workers: workers.clone(),
@@ -396,7 +424,8 @@ async fn start_tasks(
         tasks.spawn(without_failure(compactor.run(shutdown.clone())));
     }
     let ingress = ingress::Ingress::new(config, namespaces, view, mailboxes, out, silence, metrics)
-        .with_busiest(busiest);
+        .with_busiest(busiest)
+        .with_bus(bus);
     tasks.spawn(ingress.run(ears, shutdown));
     tracing::info!(%node, "node serves its shards");
     let inspector = Inspector::new(asks, jobs);
@@ -430,6 +459,7 @@ fn start_log(
         segments,
         config.node.incarnation,
         &config.namespaces,
+        view.snapshot.clone(),
         Arc::clone(&metrics.disk),
     )
     .map(Some)
@@ -496,7 +526,7 @@ impl Node {
     /// Nothing of the node is running then.
     ///
     /// # Errors
-    /// [`Error::Superseded`], [`Error::Panicked`].
+    /// [`Error::Superseded`], [`Error::Disk`], [`Error::Panicked`].
     pub async fn join(mut self) -> Result<(), Error> {
         while let Some(ended) = self.tasks.join_next().await {
             ended.map_err(Error::Panicked)??;

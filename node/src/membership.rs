@@ -6,6 +6,7 @@ mod affiliation;
 mod certificates;
 mod config;
 mod drain;
+mod format;
 pub(crate) mod host;
 mod identity;
 mod join;
@@ -21,7 +22,7 @@ pub mod single;
 pub mod tenants;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use proto::id::{NodeId, NodeRef};
@@ -36,7 +37,7 @@ use crate::View;
 use crate::agreement::{MapSnapshot, MapWatch};
 use crate::core::cluster::Claims;
 use crate::core::cluster::gossip::{GossipStates, NodeReport};
-use crate::core::cluster::placement::{self, Unprotected};
+use crate::core::cluster::placement::{self, FirstBalance, Unprotected};
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Outcome, Registration};
 use crate::core::disk::recovery::Label;
@@ -122,6 +123,7 @@ pub struct Membership {
     phase: watch::Receiver<Phase>,
     host: Arc<Host>,
     saved: Mutex<Saved>,
+    first_balance: Mutex<FirstBalance>,
     ended: watch::Receiver<bool>,
 }
 
@@ -150,6 +152,7 @@ impl Membership {
         let reset_key = identity::reset_key(&store)?;
         let host = Arc::new(Host::new(config.clone(), identity, store, metrics)?);
         let saved = keep::open(&host)?;
+        let is_forced = recover::take_forced(&host.store)?;
         let (datagrams, heard) = mpsc::channel(DATAGRAMS);
         let node = Arc::clone(&host) as _;
         let peers = Peers::bind(config.quic, tls, &reset_key, node, datagrams);
@@ -174,6 +177,8 @@ impl Membership {
         let (end, ended) = watch::channel(false);
         let driver = Driver {
             claims: keep::claims(&saved),
+            has_lost_end: saved.has_lost_end(),
+            follows_planned_stop: saved.checkpoint.is_found && !is_forced,
             labels: saved.recovered.iter().map(|it| it.label).collect(),
             host: Arc::clone(&host),
             peers,
@@ -195,6 +200,7 @@ impl Membership {
             phase: phase_seen,
             host,
             saved: Mutex::new(saved),
+            first_balance: Mutex::default(),
             ended,
         })
     }
@@ -247,13 +253,18 @@ impl Membership {
         }
     }
 
-    /// Whether each shard of the cluster has a standby, as far as there are nodes for it.
+    /// Whether each shard of the cluster has a standby, as far as there are nodes for it, and
+    /// the shards have been balanced since this node started.
     ///
     /// # Errors
     /// [`Unprotected`], for the readiness probe.
     pub fn protection(&self) -> Result<(), Unprotected> {
         let known = Arc::clone(&self.view.snapshot.borrow());
-        placement::protection(&known.cluster, &known.given_up)
+        placement::protection(&known.cluster, &known.given_up)?;
+        let unsettled = placement::unsettled(&known.cluster, &known.targets);
+        let balance = self.first_balance.lock();
+        let mut balance = balance.unwrap_or_else(PoisonError::into_inner);
+        balance.check(Timestamp::now(), unsettled)
     }
 
     /// The time since the last beat of a member. Only voters receive beats.
@@ -291,6 +302,10 @@ struct Driver {
     claims: Claims,
     /// The shards in its log.
     labels: Vec<Label>,
+    /// Whether that log has lost its end.
+    has_lost_end: bool,
+    /// Whether the previous process stopped as planned.
+    follows_planned_stop: bool,
     host: Arc<Host>,
     peers: Peers,
     shown: Shown,
@@ -440,6 +455,7 @@ impl Driver {
             failed = self.watch(consensus) => failed,
             // In a task of its own, because without a majority a decision can take forever.
             never = self.lead(consensus) => match never {},
+            never = consensus.supervise() => match never {},
             never = self.host.leases.grant(consensus) => match never {},
             failed = join::look_for_others(&self.host, &self.peers, consensus) => failed,
         }
@@ -458,7 +474,11 @@ impl Driver {
                 return Error::Failed(failure.clone());
             }
             let agreed = Arc::clone(&cluster.borrow_and_update());
-            self.host.monitor.observe(&agreed);
+            if let Err(error) = self.host.format.follow(agreed.format()).await {
+                return error;
+            }
+            self.host.monitor.observe(&agreed, &status);
+            self.host.monitor.set_disk_delay(consensus.disk_delay());
             // Here, because this loop never waits for a decision: the proposals of an
             // isolated leader may never be decided.
             consensus.mute(self.host.monitor.is_isolated(&agreed, &status));
@@ -493,7 +513,7 @@ impl Driver {
     async fn lead(&self, consensus: &Consensus) -> std::convert::Infallible {
         let mut cluster = consensus.cluster();
         let mut tick = proto_bus::ticks::every(TICK);
-        let mut leader = lead::Leader::new(Arc::clone(&self.host));
+        let mut leader = lead::Leader::new(Arc::clone(&self.host), self.follows_planned_stop);
         loop {
             let status = consensus.status();
             let agreed = Arc::clone(&cluster.borrow_and_update());

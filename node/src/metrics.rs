@@ -4,6 +4,7 @@
 mod agreeing;
 mod disk;
 mod jobs;
+mod memory;
 mod shards;
 mod summary;
 
@@ -22,6 +23,7 @@ use crate::core::cluster::placement::{self, Targets};
 use crate::core::cluster::raft_status::RaftStatus;
 pub(crate) use agreeing::{GossipMetrics, RaftMetrics};
 pub(crate) use disk::DiskMetrics;
+pub use memory::{MemoryMetrics, MemoryReading};
 use shards::ShardFamilies;
 pub(crate) use shards::ShardMetrics;
 
@@ -39,6 +41,8 @@ pub struct Metrics {
     pub bus: BusMetrics,
     shards: ShardFamilies,
     pub(crate) disk: Arc<DiskMetrics>,
+    /// The memory budget.
+    pub memory: Arc<MemoryMetrics>,
     /// Webhook deliveries.
     pub jobs: jobs::JobMetrics,
     /// Shards that this node serves.
@@ -260,7 +264,7 @@ impl Metrics {
             malformed: errors.with_label_values(&[bus, "malformed"]),
             shards: add(registry, ShardFamilies::new()?)?,
             jobs: jobs::JobMetrics::register(registry)?,
-            disk: Arc::new(DiskMetrics::register(registry)?),
+            disk: Arc::new(DiskMetrics::register(registry)?), memory: Arc::new(MemoryMetrics::register(registry)?),
             shards_owned: gauge("dunlin_shards_owned", "Shards that this node serves.")?,
             map_version: gauge(
                 "dunlin_map_version",
@@ -392,6 +396,7 @@ pub struct ClusterMetrics {
     is_leader: IntGauge,
     term: IntGauge,
     voters: IntGauge,
+    stalled: IntGauge,
     last_log: IntGauge,
     applied: IntGauge,
     leader_changes: IntCounter,
@@ -451,6 +456,10 @@ impl ClusterMetrics {
             )?,
             term: gauge("dunlin_raft_term", "The term of Raft.")?,
             voters: gauge("dunlin_raft_voters", "Nodes that vote.")?,
+            stalled: gauge(
+                "dunlin_nodes_disk_stalled",
+                "Nodes that get no shards because their disks are slow or full, as known to this node.",
+            )?,
             last_log: gauge(
                 "dunlin_raft_last_log_index",
                 "Index of the last log entry on this node.",
@@ -527,6 +536,8 @@ impl ClusterMetrics {
             *leader = status.leader;
         }
         let members = cluster.members();
+        let stalled = members.values().filter(|member| member.is_stalled);
+        self.stalled.set(stalled.count() as i64);
         let state_of = |raft_id: &u64| gossip.get(raft_id).map_or("unknown", |r| r.state);
         for state in GOSSIP_STATES {
             let count = members

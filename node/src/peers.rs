@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use proto::format::Format;
 use proto::id::NodeId;
 use quinn::{
     ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TokioRuntime,
@@ -25,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::core::cluster::RaftId;
 use tls::Tls;
-use wire::{BYTES_MAX, Call, Greeting, Hello, Refusal, Reply, decode, encode};
+use wire::{BYTES_MAX, Call, Greeting, Hello, Refusal, Reply, decode, encode, encode_in};
 
 /// Longest time to establish a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -64,6 +65,9 @@ const HELLO_BYTES_MAX: usize = 4_096;
 pub(crate) trait Serve: Send + Sync + 'static {
     /// The present hello of this node.
     fn hello(&self) -> Hello;
+
+    /// The version of its hellos.
+    fn format(&self) -> Format;
 
     /// Whether this node and another one can be in the same cluster. Called at both ends of
     /// every connection.
@@ -380,7 +384,8 @@ impl Peers {
         let connection = connected.ok_or_else(|| unreachable(reason))?;
         let greet = async {
             let (mut send, mut receive) = connection.open_bi().await?;
-            send.write_all(&encode(&self.node.hello())).await?;
+            send.write_all(&encode_in(self.node.format(), &self.node.hello()))
+                .await?;
             send.finish()?;
             Ok(receive.read_to_end(HELLO_BYTES_MAX).await?)
         };
@@ -478,7 +483,8 @@ impl Peers {
             Ok(_) => Greeting::Welcome(self.node.hello()),
             Err(refusal) => Greeting::Refused(refusal.clone()),
         };
-        send.write_all(&encode(&greeting)).await?;
+        send.write_all(&encode_in(self.node.format(), &greeting))
+            .await?;
         send.finish()?;
         match &checked {
             Ok(other) => self.hear_of(&other.address),

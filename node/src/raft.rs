@@ -1,9 +1,12 @@
 //! Shell: Raft, with `openraft`. No other module uses that library: the rest of the node
 //! proposes [`Command`]s and watches the resulting [`Cluster`].
 
+mod activity;
 mod log;
 mod network;
 pub(crate) mod recover;
+mod rounds;
+mod runtime;
 mod snapshots;
 mod state;
 pub mod store;
@@ -11,16 +14,16 @@ pub mod store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::error::{ClientWriteError, Fatal, RaftError};
+use openraft::raft::{AppendEntriesResponse, ClientWriteResponse};
 use openraft::{Config, Raft, ServerState, SnapshotPolicy};
 use proto::id::ClusterUuid;
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use crate::addresses::Addresses;
 use crate::core::cluster::raft_status::RaftStatus;
@@ -28,8 +31,9 @@ use crate::core::cluster::{Cluster, Command, Outcome, RaftId};
 use crate::core::wire::unpack;
 use crate::metrics::RaftMetrics;
 use crate::peers::Peers;
+use activity::SharedActivity;
 use log::Log;
-use network::{Network, Rpc};
+use network::{Network, Rpc, is_keep_alive};
 use snapshots::Snapshots;
 use state::State;
 use store::Store;
@@ -40,14 +44,17 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = RaftId,
         Node = Peer,
+        AsyncRuntime = runtime::Runtime,
 );
 
 type Entry = openraft::Entry<Types>;
+type WriteError = RaftError<RaftId, ClientWriteError<RaftId, Peer>>;
 
 /// Interval of the leader's heartbeats, in ms.
 const HEARTBEAT_MS: u64 = 50;
-/// Silence of the leader after which a voter starts an election, in ms. Each process
-/// chooses a value between these at its start.
+/// The election timeout, in ms. Each process chooses a value between these at its start. A
+/// candidate tries again after it. For a follower `openraft` adds the upper value as the lease of
+/// the leader, so an election starts after 450 to 600 ms of silence.
 const ELECTION_MS: (u64, u64) = (150, 300);
 /// Number of entries after which a snapshot replaces the log.
 const SNAPSHOT_AFTER: u64 = 1_000;
@@ -82,9 +89,10 @@ pub(crate) struct Consensus {
     raft: Raft<Types>,
     me: RaftId,
     cluster: watch::Receiver<Arc<Cluster>>,
-    muted: Arc<AtomicBool>,
-    /// The [`Timestamp`] of the last message from a leader.
-    led_at: Arc<AtomicU64>,
+    network: Network,
+    activity: SharedActivity,
+    /// Held by the proposal that is passed to Raft next.
+    next_proposal: Arc<Mutex<()>>,
     metrics: RaftMetrics,
 }
 
@@ -115,12 +123,14 @@ impl Consensus {
         let config = config.validate().expect("the constants are valid");
         let (shown, watched) = watch::channel(Arc::default());
         let (snapshots, applied) = Snapshots::open(store.clone())?;
+        let activity = SharedActivity::new(me);
         let network = Network {
             peers,
             addresses,
             cluster,
+            activity: activity.clone(),
         };
-        let failed = |error: openraft::error::Fatal<RaftId>| store::Error::Io {
+        let failed = |error: Fatal<RaftId>| store::Error::Io {
             file: format!("{store:?}"),
             problem: error.to_string(),
         };
@@ -129,17 +139,19 @@ impl Consensus {
             me,
             snapshot: snapshots.reach(),
             metrics: metrics.clone(),
+            activity: activity.clone(),
         };
         let state = State::new((snapshots, applied), shown, metrics.clone());
-        let raft = Raft::new(me, Arc::new(config), network, log, state)
+        let raft = Raft::new(me, Arc::new(config), network.clone(), log, state)
             .await
             .map_err(failed)?;
         Ok(Self {
             raft,
             me,
             cluster: watched,
-            muted: Arc::default(),
-            led_at: Arc::default(),
+            network,
+            activity,
+            next_proposal: Arc::default(),
             metrics,
         })
     }
@@ -171,15 +183,23 @@ impl Consensus {
         let last = metrics.last_log_index.unwrap_or(0);
         let near = |index: u64| index + 10 >= last;
         let replication = metrics.replication.iter().flatten();
-        let leads = metrics.state == ServerState::Leader;
+        let (now, activity) = (Timestamp::now(), self.activity.lock());
+        // The metrics stand still while Raft waits for the disk.
+        let later = Some(activity.latest_leader).filter(|it| *it > metrics.vote.leader_id);
+        let leads = metrics.state == ServerState::Leader && later.is_none();
         // A leader considers itself the leader, even after a restart, until it learns of
         // another.
-        let acked = metrics.millis_since_quorum_ack;
-        let in_vain = leads && acked.is_none_or(|ago| ago >= RaftStatus::QUORUM_SILENCE_MS);
+        let confirmed = activity
+            .confirmed_at
+            .map(|at| now.since(at).as_millis() as u64);
+        let mut acked = confirmed.into_iter().chain(metrics.millis_since_quorum_ack);
+        let has_quorum = acked.any(|ago| ago < RaftStatus::QUORUM_SILENCE_MS);
+        let in_vain = leads && (!has_quorum || activity.disk.hangs(now));
+        let leader = later.map(|it| it.node_id).or(metrics.current_leader);
         RaftStatus {
-            leader: metrics.current_leader.filter(|_| !in_vain),
+            leader: leader.filter(|_| !in_vain),
             leads,
-            term: metrics.current_term,
+            term: later.map_or(metrics.current_term, |it| it.term),
             voters: membership.voter_ids().collect(),
             unfinished: match &membership.get_joint_config()[..] {
                 [_, .., goal] => Some(goal.clone()),
@@ -203,8 +223,21 @@ impl Consensus {
 
     /// The status for operators.
     pub(crate) fn shown_status(&self) -> RaftStatus {
-        let silence = Timestamp::now().since(Timestamp(self.led_at.load(Ordering::Relaxed)));
+        let led_at = self.activity.lock().led_at;
+        let silence = Timestamp::now().since(led_at.unwrap_or(Timestamp(0)));
         self.status().shown(self.me, silence)
+    }
+
+    /// The longer of the last sync of Raft and the age of its write in progress. It never waits
+    /// for the disk. Raft writes rarely, so the last sync may be long ago.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.activity.lock().disk.sync_time(Timestamp::now())
+    }
+
+    /// The time that slow disks add to a decision: the leader and a follower each finish an
+    /// earlier write, and then sync the entry. It is estimated from the disk of this node.
+    pub(crate) fn disk_delay(&self) -> Duration {
+        self.activity.lock().disk.allowance(Timestamp::now(), 4)
     }
 
     /// Why Raft has ended on this node. It must have ended, or be about to.
@@ -246,7 +279,7 @@ impl Consensus {
     /// Stops or resumes the heartbeats of this node as the leader, so that another node can
     /// be elected.
     pub(crate) fn mute(&self, muted: bool) {
-        if self.muted.swap(muted, Ordering::Relaxed) == muted {
+        if std::mem::replace(&mut self.activity.lock().is_muted, muted) == muted {
             return;
         }
         self.raft.runtime_config().heartbeat(!muted);
@@ -259,7 +292,7 @@ impl Consensus {
 
     /// Whether the heartbeats are stopped.
     pub(crate) fn is_muted(&self) -> bool {
-        self.muted.load(Ordering::Relaxed)
+        self.activity.lock().is_muted
     }
 
     /// Returns when the leader or its term has changed, as far as this node knows. Requests
@@ -291,7 +324,7 @@ impl Consensus {
             ));
         }
         let timer = self.metrics.proposal_duration.start_timer();
-        match self.raft.client_write(command).await {
+        match self.write(command).await {
             Ok(written) => {
                 timer.observe_duration();
                 self.metrics.decided.inc();
@@ -310,15 +343,17 @@ impl Consensus {
         }
     }
 
-    /// The read index: a majority has confirmed after this call that this node leads, and
-    /// everything up to this index is decided. It is also applied here. `None`: this node
-    /// does not lead.
-    pub(crate) async fn read_index(&self) -> Option<u64> {
-        if self.is_muted() {
-            return None;
-        }
-        let read = self.raft.ensure_linearizable().await.ok()?;
-        Some(read.map_or(0, |log| log.index))
+    /// Passes a command to Raft once the earlier ones are written. `openraft` writes all commands
+    /// in its queue, with one sync each, before it reads any answer of a follower. With a slow
+    /// disk the queue would never be empty, and nothing would be decided. A command that waits
+    /// here is dropped when its caller gives up.
+    async fn write(&self, command: Command) -> Result<ClientWriteResponse<Types>, WriteError> {
+        let turn = self.next_proposal.lock().await;
+        self.raft.with_raft_state(|_| ()).await?;
+        let decided = self.raft.client_write_ff(command).await?;
+        drop(turn);
+        let decided = decided.await.map_err(|_| Fatal::Stopped)?;
+        decided.map_err(RaftError::APIError)
     }
 
     /// Adds a node as a learner, if this node leads.
@@ -349,10 +384,18 @@ impl Consensus {
     /// Handles a message of another node's [`Consensus`].
     pub(crate) async fn receive(&self, rpc: &[u8]) -> Result<Bytes, String> {
         let rpc: Rpc = unpack(rpc).map_err(|error| error.to_string())?;
-        if !matches!(rpc, Rpc::Vote(_)) {
-            self.led_at.store(Timestamp::now().0, Ordering::Relaxed);
-        }
+        let leader = match &rpc {
+            Rpc::Append(rpc) => Some(rpc.vote.leader_id),
+            Rpc::Snapshot(rpc) => Some(rpc.vote.leader_id),
+            Rpc::Vote(_) => None,
+        };
+        let now = Timestamp::now();
+        let follows = leader.is_some_and(|leader| self.activity.lock().receive_from(now, leader));
         let encoded = match rpc {
+            Rpc::Append(rpc) if follows && is_keep_alive(&rpc) => {
+                let confirmed = AppendEntriesResponse::<RaftId>::Success;
+                rmp_serde::to_vec(&Ok::<_, RaftError<RaftId>>(confirmed))
+            }
             Rpc::Append(rpc) => rmp_serde::to_vec(&self.raft.append_entries(rpc).await),
             Rpc::Vote(rpc) => rmp_serde::to_vec(&self.raft.vote(rpc).await),
             Rpc::Snapshot(rpc) => rmp_serde::to_vec(&self.raft.install_snapshot(rpc).await),
@@ -367,7 +410,7 @@ impl Consensus {
     }
 }
 
-fn propose_error(error: &RaftError<RaftId, ClientWriteError<RaftId, Peer>>) -> Error {
+fn propose_error(error: &WriteError) -> Error {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             Error::NotLeader(forward.leader_id)

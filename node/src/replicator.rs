@@ -12,6 +12,7 @@
 //! what the worker has sent. A stream whose queue is full is closed, and its records are
 //! sent again on the next one.
 
+mod memory;
 mod ways;
 mod writing;
 
@@ -41,6 +42,7 @@ use crate::core::shard::replication::Leases;
 use crate::core::wire;
 use crate::disk::Log;
 use crate::disk::compactor::Visit;
+use crate::memory::Reporter;
 use crate::metrics::{Begun, Metrics};
 use crate::peers::streams::Stream;
 use crate::saved::Saved;
@@ -67,7 +69,7 @@ pub(crate) enum Mail {
     Effect(ToReplicator),
     /// Measure or write the state of a replica.
     Visit(Visit),
-    /// Stop taking over shards, and return the state of those that were still to begin.
+    /// Stop taking over shards, and return the state of the replicas.
     Rest(oneshot::Sender<Vec<ShardCheckpoint>>),
 }
 
@@ -122,6 +124,7 @@ pub(crate) struct Replicator {
     replicas: Replicas,
     log: Option<Log>,
     confirmations: Confirmations,
+    memory: Reporter,
     /// The number of the last write that is on disk.
     synced: watch::Sender<u64>,
     lease: NodeLease,
@@ -151,7 +154,7 @@ impl Replicator {
         agreement: MapWatch,
         (saved, log): (Saved, Option<Log>),
         workers: Vec<mpsc::UnboundedSender<Input>>,
-        metrics: Arc<Metrics>,
+        (metrics, memory): (Arc<Metrics>, Reporter),
     ) -> (Self, watch::Receiver<ShardAssignment>) {
         let known = Arc::clone(&agreement.snapshot.borrow());
         let mut replicas = Replicas::new(me.clone(), namespaces, Arc::clone(&known.agreed));
@@ -174,6 +177,7 @@ impl Replicator {
             replicas,
             log,
             confirmations: Confirmations::default(),
+            memory,
             synced: watch::Sender::default(),
             lease: NodeLease::default(),
             applied: known.applied,
@@ -286,6 +290,7 @@ impl Replicator {
 
     fn tick(&mut self, now: Timestamp) {
         self.check_disk(now);
+        self.balance_memory(self.memory.is_short());
         let mut effects = Vec::new();
         self.pairs.tick(now, &mut effects);
         self.perform_pairs(effects);
@@ -432,7 +437,9 @@ impl Replicator {
                 }
                 pairs::Effect::Confirmed(_, confirmed) => confirmed.shard,
                 pairs::Effect::Refused(_, shard, _) | pairs::Effect::Lost(_, shard, _) => *shard,
-                pairs::Effect::Reopened(_) | pairs::Effect::Ended(_) => {
+                pairs::Effect::Reopened(_)
+                | pairs::Effect::Ended(_)
+                | pairs::Effect::RefusedApps(..) => {
                     for worker in &self.workers {
                         // The worker has ended if the node stops.
                         let _ = worker.send(Input::Pair(effect.clone()));
@@ -446,6 +453,8 @@ impl Replicator {
 
     fn perform_replicas(&mut self, effects: Vec<replicas::Effect>) {
         self.write();
+        // Before a worker gets a shard, so that it is not counted twice.
+        self.balance_memory(false);
         let (mut taken_over, mut moved) = (0, 0);
         for effect in effects {
             match effect {

@@ -1,23 +1,25 @@
 //! Shell: the shards that a node finds in its data directory when it starts. A checkpoint
 //! has all channels, so it is preferred to the log, which has the durable ones.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use proto::format::Format;
 use proto::id::NodeRef;
 use proto::namespace::Namespaces;
 use proto::random;
-use proto::shard::{ShardId, ShardMap};
+use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 use tokio::task::spawn_blocking;
 
 use crate::checkpoint::{self, Checkpoint, Writer};
+use crate::core::cluster::agreed::Agreed;
 use crate::core::disk::recovery::Recovered;
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::replicas::Succession;
 use crate::core::shard::{Shard, Tenure};
-use crate::disk::Segments;
+use crate::disk::{Log, Segments};
 use crate::raft::store::{Error, Store};
 
 /// The nonce of the last checkpoint that was used.
@@ -53,7 +55,7 @@ impl Saved {
 
     /// Makes sure that no later start uses what becomes outdated now.
     pub(crate) fn consume(mut self, data: &Path, store: &Store) -> Self {
-        if self.checkpoint.shards.is_empty() {
+        if !self.checkpoint.is_found {
             return self;
         }
         if let Err(why) = store.put(USED, &self.checkpoint.nonce) {
@@ -61,18 +63,46 @@ impl Saved {
             self.checkpoint = Checkpoint::default();
         }
         checkpoint::remove(data);
-        let kept: BTreeSet<ShardId> = self.checkpoint.shards.iter().map(|it| it.shard).collect();
-        self.recovered.retain(|it| !kept.contains(&it.label.shard));
+        let kept = self.checkpoint.shards.iter();
+        let kept: BTreeMap<ShardId, Fence> = kept.map(|kept| (kept.shard, kept.fence)).collect();
+        // The log has a later copy only if a task did not answer when the checkpoint was made.
+        self.recovered
+            .retain(|it| kept.get(&it.label.shard) < Some(&it.label.fence));
         self
+    }
+
+    /// Whether the log has lost its end.
+    pub(crate) fn has_lost_end(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.has_lost_end)
+    }
+
+    /// Gives all channels of a log that has lost its end new epochs, and writes them down, so that
+    /// no later start continues the old ones either. A checkpoint has lost nothing.
+    pub(crate) async fn replace_epochs(
+        &mut self,
+        log: &Log,
+        format: Format,
+    ) -> std::io::Result<()> {
+        let now = Timestamp::now();
+        for recovered in &mut self.recovered {
+            recovered
+                .shard
+                .replace_epochs(now, format, random::number());
+            if recovered.is_on_disk || log.is_awaited {
+                log.write(vec![recovered.rewrite(now)], || {});
+            }
+        }
+        log.forget_lost_end().await
     }
 
     /// The shards, for a node that owns all of them without a cluster.
     pub(crate) fn successions(
         self,
         me: &NodeRef,
-        map: &ShardMap,
+        agreed: &Agreed,
         namespaces: &Arc<Namespaces>,
     ) -> Vec<Succession> {
+        let map = &agreed.map;
         let now = Timestamp::now();
         let then = Timestamp(now.0.saturating_sub(self.checkpoint.ago.as_millis() as u64));
         let tenure = |shard| {
@@ -90,9 +120,11 @@ impl Saved {
             kept.records
                 .into_iter()
                 .for_each(|record| shard.replay(then, record));
+            shard.close_epochs(agreed.format);
             Some(Succession::alone(now, tenure, shard, false))
         });
-        let logged = self.recovered.into_iter().filter_map(|it| {
+        let logged = self.recovered.into_iter().filter_map(|mut it| {
+            it.shard.close_epochs(agreed.format);
             Some(Succession::alone(
                 now,
                 tenure(it.label.shard)?,

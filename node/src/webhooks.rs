@@ -42,13 +42,15 @@ pub(crate) struct Webhooks {
     pub(crate) mail: mpsc::UnboundedReceiver<Mail>,
     pub(crate) assignment: watch::Receiver<ShardAssignment>,
     pub(crate) workers: Vec<mpsc::UnboundedSender<shards::Input>>,
+    pub(crate) memory_budget: Option<usize>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Webhooks {
     /// Runs until shutdown.
     pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
-        let (mut dispatcher, sender) = (Dispatcher::default(), Arc::new(Sender::default()));
+        let mut dispatcher = Dispatcher::within(self.memory_budget);
+        let sender = Arc::new(Sender::default());
         let (mut requests, mut mail, mut effects) = (JoinSet::new(), Vec::new(), Vec::new());
         let mut measured_at = Timestamp(0);
         loop {

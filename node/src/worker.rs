@@ -1,5 +1,7 @@
 //! Shell: a task that owns some of the node's shards and drives them.
 
+mod memory;
+
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use crate::core::webhooks::dispatcher;
 use crate::disk::Log;
 use crate::disk::compactor::Visit;
 use crate::lease_clock::LeaseClock;
+use crate::memory::Reporter;
 use crate::metrics::{Metrics, ShardMetrics};
 use crate::replicator::{self, ShardAssignment};
 use crate::{Config, View, webhooks};
@@ -57,7 +60,7 @@ pub(crate) enum Mail {
     /// Publish messages from Redis. Return those whose shards are not served.
     Feed(Vec<Fed>, oneshot::Sender<Vec<Fed>>),
     /// A gateway reports how it has delivered publications.
-    Counts(GatewayRef, Vec<ShardCounts>),
+    Counts(GatewayRef, Vec<ShardCounts>, Vec<DeliveryDetails>),
     /// Return the state of a channel.
     Describe(ChannelKey, oneshot::Sender<Answer>),
     /// Return the latest publications of a channel.
@@ -101,7 +104,7 @@ pub(crate) struct Worker {
     assignments: watch::Receiver<ShardAssignment>,
     known: ShardAssignment,
     clock: LeaseClock,
-    /// Empty between inputs, and reused.
+    /// Emptied by each round of inputs, and reused.
     effects: Vec<Effect>,
     /// What this round sends to the replicator.
     for_replicator: Vec<replicator::Mail>,
@@ -116,6 +119,7 @@ pub(crate) struct Worker {
     by_shard: BTreeMap<ShardId, ShardMetrics>,
     /// The numbers of members that the gauges include, by app.
     members: HashMap<AppId, i64>,
+    memory: Reporter,
     reports: Reports,
     sketch: Sketch,
     /// The busiest channels of the last period, for the ingress.
@@ -132,7 +136,7 @@ impl Worker {
         part: Part,
         namespaces: Arc<Namespaces>,
         mut assignments: watch::Receiver<ShardAssignment>,
-        (jobs, metrics): (webhooks::Mailbox, Arc<Metrics>),
+        (jobs, metrics, memory): (webhooks::Mailbox, Arc<Metrics>, Reporter),
     ) -> Self {
         let known = assignments.borrow_and_update().clone();
         let agreed = Arc::clone(&known.snapshot.agreed);
@@ -142,7 +146,8 @@ impl Worker {
             namespaces,
             agreed,
             Arc::clone(&known.leases),
-        );
+        )
+        .minting_from(proto::random::number());
         Self {
             shards,
             assignments,
@@ -157,6 +162,7 @@ impl Worker {
             metrics,
             by_shard: BTreeMap::new(),
             members: HashMap::new(),
+            memory,
             reports: Reports::default(),
             sketch: Sketch::new(Timestamp::now()),
             busiest: watch::Sender::default(),
@@ -230,8 +236,8 @@ impl Worker {
                         let _ = answer.send(late.collect());
                         self.handle(all.into_iter().map(Input::Feed))
                     }
-                    Some(Mail::Counts(from, counts)) => {
-                        self.take_counts(&from, &counts);
+                    Some(Mail::Counts(from, counts, details)) => {
+                        self.take_counts(&from, &counts, &details);
                         continue;
                     }
                     Some(Mail::Describe(key, answer)) => {
@@ -342,6 +348,11 @@ impl Worker {
             Some(Lease::Pair) => self.metrics.paused.pair.inc_by(since),
             None => {}
         }
+        if self.memory.is_short() {
+            let mut effects = std::mem::take(&mut self.effects);
+            self.balance_memory(now, &mut effects);
+            self.effects = effects;
+        }
         self.handle([Input::Leases(Arc::clone(&self.known.leases))])
     }
 
@@ -408,21 +419,25 @@ impl Worker {
 
     /// Counts what a gateway reports about publications of this owner. Reports about an
     /// earlier owner are for that one.
-    fn take_counts(&mut self, from: &GatewayRef, counts: &[ShardCounts]) {
+    fn take_counts(
+        &mut self,
+        from: &GatewayRef,
+        counts: &[ShardCounts],
+        details: &[DeliveryDetails],
+    ) {
+        let metrics_of = |shard, fence| {
+            let is_current = self.shards.fence(shard) == Some(fence);
+            self.by_shard.get(&shard).filter(|_| is_current)
+        };
         for count in counts {
-            let details = DeliveryDetails::from_counts(count);
-            let shard = details.map_or(count.shard, |details| details.shard);
-            if self.shards.fence(shard) != Some(count.fence) {
-                continue;
-            }
-            let Some(metrics) = self.by_shard.get(&shard) else {
-                continue;
-            };
-            if let Some(details) = details {
-                metrics.add_latency(self.reports.take_details(from, &details));
-            } else {
-                let place = (shard, count.fence);
+            if let Some(metrics) = metrics_of(count.shard, count.fence) {
+                let place = (count.shard, count.fence);
                 metrics.spread(self.reports.take(place, from, count.fanout));
+            }
+        }
+        for details in details {
+            if let Some(metrics) = metrics_of(details.shard, details.fence) {
+                metrics.add_latency(self.reports.take_details(from, details));
             }
         }
     }
@@ -487,6 +502,9 @@ impl Worker {
                 other => other,
             };
             self.shards.handle(now, input, &mut effects);
+            if self.memory.is_due(now, self.shards.changed_memory()) {
+                self.balance_memory(now, &mut effects);
+            }
         }
         let for_egress = self.perform(&mut effects);
         self.effects = effects;
@@ -577,6 +595,7 @@ impl Worker {
 
     fn count(&self, count: Count) {
         match count {
+            Count::MemoryRefused(app) => self.metrics.memory.count_refusal(&app),
             Count::InterestHealed => self.metrics.interest_healed.inc(),
             Count::PresenceConverged(took) => {
                 let took = took.as_secs_f64();

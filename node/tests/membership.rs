@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use node::{ClusterMetrics, Config, MapSnapshot, Membership, Metrics, membership, store};
 use prometheus::Registry;
+use proto::format::Format;
 use proto::id::NodeRef;
 use proto::namespace::Namespaces;
 use proto::shard::{ShardId, ShardMap};
@@ -94,6 +95,7 @@ impl Running {
         let metrics = Metrics::register(&Registry::new(), bus.name()).expect("fresh");
         let config = Config {
             feed: None,
+            memory_budget: None,
             cluster: "test".parse().expect("valid"),
             node: self.registered().await,
             namespaces: Namespaces::default(),
@@ -156,6 +158,7 @@ fn config(scratch: &Scratch, name: &str, port: u16, join: &[u16]) -> membership:
         certs: scratch.path.clone(),
         namespaces: Namespaces::default(),
         disk_wait: Duration::ZERO,
+        first_format: Format::LATEST,
         version: "test",
     }
 }
@@ -314,7 +317,10 @@ async fn six_nodes_told_to_found_with_three_make_one_cluster() {
     }
     let mut uuids = Vec::new();
     for node in &nodes {
-        node.registered().await;
+        // Only a node that sends beats gets a vote.
+        node.serve().await;
+    }
+    for node in &nodes {
         uuids.push(node.map(ShardMap::is_sound).await.cluster);
     }
     assert!(uuids.iter().all(|uuid| *uuid == uuids[0]), "{uuids:?}");

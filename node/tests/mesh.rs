@@ -9,6 +9,7 @@ use prometheus::Registry;
 use prometheus::proto::MetricFamily;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{Answer, NodeInfo, Question};
 use proto::message::{
@@ -141,6 +142,7 @@ impl Mesh {
         let metrics = Arc::new(Metrics::register(&registry, bus.name()).expect("fresh"));
         let config = Config {
             feed: None,
+            memory_budget: None,
             cluster: "test".parse().expect("valid"),
             node: node_ref("n", 5),
             namespaces: Namespaces::default(),
@@ -180,7 +182,9 @@ impl Mesh {
     }
 
     fn send(&self, address: Address, message: &Message) {
-        let sent = self.bus.publish(&subject(address), codec::encode(message));
+        let sent = self
+            .bus
+            .publish(&subject(address), codec::encode(Format::LATEST, message));
         sent.expect("a bus in memory accepts it");
     }
 
@@ -319,6 +323,7 @@ async fn a_node_without_a_map_is_silent_until_it_has_one() {
         cluster: CLUSTER,
         map_version: 2,
         namespaces: Namespaces::default().digest(),
+        format: Format::One,
     };
     assert_eq!(next(&mut mesh.node_beats).await, Message::NodeBeat(beat));
     mesh.ask(gateway(1), publish(2, 1));
@@ -420,6 +425,7 @@ async fn a_node_that_has_been_replaced_ends_and_says_so() {
             cluster,
             map_version: 1,
             namespaces,
+            format: Format::One,
         })
     };
     // A stranger, an earlier incarnation, and then a later one.
@@ -460,6 +466,7 @@ async fn a_view_that_never_changes_ends_nothing() {
     let view = View::fixed((*map(1, me.clone(), me.clone())).clone(), member.clone());
     let config = Config {
         feed: None,
+        memory_budget: None,
         cluster: "test".parse().expect("valid"),
         node: me,
         namespaces: Namespaces::default(),

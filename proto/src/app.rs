@@ -224,6 +224,8 @@ impl App {
 pub struct Apps {
     /// Whether a source of apps has not answered yet.
     pub is_partial: bool,
+    /// The number of apps whose webhooks the cluster has not stored yet.
+    pub undeclared: usize,
     all: Vec<Arc<App>>,
     alias: Option<AppId>,
     by_key: HashMap<Arc<str>, Arc<App>>,
@@ -266,6 +268,7 @@ impl Apps {
     fn of(all: Vec<Arc<App>>) -> Self {
         Self {
             is_partial: false,
+            undeclared: 0,
             alias: None,
             by_key: all
                 .iter()

@@ -10,7 +10,9 @@ use crate::webhook::{Hidden, Webhooks};
 /// Most bytes of one app.
 pub const ENTRY_BYTES_MAX: usize = 32 * 1_024;
 /// Most bytes of all apps. Each change sends all of them to the gateways.
-const BYTES_MAX: usize = 4 * 1_024 * 1_024;
+const BYTES_MAX: usize = 8 * 1_024 * 1_024;
+/// A batch takes no further changes beyond this size, so that it does not delay the beats of Raft.
+const BATCH_BYTES: usize = 64 * 1_024;
 
 /// See the [module](self).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,20 +62,45 @@ impl Catalog {
         let mut entry = self.entries.get(id).cloned().unwrap_or_default();
         edit(&mut entry);
         let others = self.entries.iter().filter(|(other, _)| *other != id);
-        let (own, others) = (
-            entry.bytes(),
-            others.map(|(_, it)| it.bytes()).sum::<usize>(),
-        );
-        if own > ENTRY_BYTES_MAX || own + others > BYTES_MAX {
-            return Err(format!(
-                "an app may take {ENTRY_BYTES_MAX} bytes and all apps {BYTES_MAX}; this one takes {own} and the others {others}"
-            ));
-        }
+        check_size(entry.bytes(), others.map(|(_, it)| it.bytes()).sum())?;
         Ok(Change {
             version: self.version,
             id: id.clone(),
             entry,
         })
+    }
+
+    /// The changes that set the declared webhooks of apps, with consecutive versions. Also returns
+    /// the apps that are left out, with the limit that they would exceed.
+    pub fn declare(
+        &self,
+        declared: BTreeMap<AppId, Option<Webhooks>>,
+    ) -> (Vec<Change>, Vec<(AppId, String)>) {
+        let mut bytes: usize = self.entries.values().map(Entry::bytes).sum();
+        let (mut changes, mut refused) = (Vec::new(), Vec::new());
+        for (id, declared) in declared {
+            let known = self.entries.get(&id);
+            let mut entry = known.cloned().unwrap_or_default();
+            if entry.declared == declared {
+                continue;
+            }
+            entry.declared = declared;
+            let (own, others) = (entry.bytes(), bytes - known.map_or(0, Entry::bytes));
+            match check_size(own, others) {
+                Ok(()) => {
+                    bytes = own + others;
+                    let version = self.version + changes.len() as u64;
+                    changes.push(Change { version, id, entry });
+                }
+                Err(why) => refused.push((id, why)),
+            }
+        }
+        (changes, refused)
+    }
+
+    /// Applies changes with consecutive versions. `false`: they were made for another version.
+    pub fn apply_all(&mut self, changes: Vec<Change>) -> bool {
+        changes.into_iter().all(|change| self.apply(change))
     }
 
     /// Applies a change. `false`: it was made for another version.
@@ -91,9 +118,62 @@ impl Catalog {
     }
 }
 
+fn check_size(own: usize, others: usize) -> Result<(), String> {
+    if own > ENTRY_BYTES_MAX || own + others > BYTES_MAX {
+        return Err(format!(
+            "an app may take {ENTRY_BYTES_MAX} bytes and all apps {BYTES_MAX}; this one takes {own} and the others {others}"
+        ));
+    }
+    Ok(())
+}
+
+/// Divides changes into batches for one Raft command each. No batch is empty.
+pub fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
+    let (mut batches, mut bytes) = (Vec::<Vec<Change>>::new(), 0);
+    for change in changes {
+        let own = change.id.as_str().len() + change.entry.bytes();
+        match batches.last_mut() {
+            Some(batch) if bytes < BATCH_BYTES => batch.push(change),
+            _ => {
+                batches.push(vec![change]);
+                bytes = 0;
+            }
+        }
+        bytes += own;
+    }
+    batches
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn declarations_apply_in_batches_as_far_as_they_fit() {
+        let declared = |apps: usize| {
+            let webhooks = Webhooks {
+                key: "k".repeat(30_000).into(),
+                secrets: Vec::new(),
+                endpoints: Vec::new(),
+            };
+            let ids = (0..apps).map(|n| n.to_string().parse().unwrap());
+            ids.map(|id| (id, Some(webhooks.clone()))).collect()
+        };
+        let mut catalog = Catalog::default();
+        let (changes, refused) = catalog.declare(declared(300));
+        assert_eq!((changes.len(), refused.len()), (279, 21));
+
+        let mut other = Catalog::default();
+        assert!(other.apply(changes[0].clone()));
+        assert!(!other.apply_all(changes.clone()));
+        assert_eq!(other.version, 1, "no later change applies");
+
+        let batches = batches(changes);
+        assert_eq!(batches.len(), 93);
+        assert!(batches.into_iter().all(|batch| catalog.apply_all(batch)));
+        assert_eq!((catalog.version, catalog.entries.len()), (279, 279));
+        assert_eq!(catalog.declare(declared(3)), (Vec::new(), Vec::new()));
+    }
 
     #[test]
     fn of_two_changes_to_one_version_only_the_first_counts() {

@@ -80,8 +80,8 @@ error_codes! {
     OverQuota = "over_quota", 503, "Close connections, or raise connections_max.";
     /// The server has reached its limit of connections.
     OverCapacity = "over_capacity", 503, "Try again after the time in Retry-After.";
-    /// A queue is full. Nothing was published.
-    Overloaded = "overloaded", 503, "Try again after the time in Retry-After.";
+    /// A queue is full, or a node has no more memory for this app. Nothing was published.
+    Overloaded = "overloaded", 503, "Try again after the time in Retry-After. If it lasts, see `dunlin status`.";
     /// The owner of the channel cannot remember more idempotency keys. Nothing was published.
     IdempotencyFull = "idempotency_full", 503, "Try again with the same key after the time in Retry-After, or without a key.";
     /// The channel's owner has no standby, and the namespace requires one. Nothing was published.

@@ -103,8 +103,8 @@ pub struct NodeInfo {
     pub zone: String,
     /// Whether it votes without owning shards.
     pub witness: bool,
-    /// `leader`, `voter` or `learner`, followed by `, drains` or `, off the bus` if the
-    /// node gives its shards away.
+    /// `leader`, `voter` or `learner`, followed by `, drains`, `, off the bus` or
+    /// `, disk stalled` if the node gives its shards away.
     pub role: String,
     /// `alive`, `suspect` or `down`, according to gossip. Not used for decisions about
     /// owners.
@@ -172,6 +172,10 @@ pub enum EventKind {
     /// A node that has started again has got back the shards in its checkpoint.
     #[serde(rename = "came_back")]
     Restored,
+    /// The disk of a node is slow or full, so the node gives all its shards away. From format 2 on.
+    DiskStalled,
+    /// The disk of a node is no worse than those of the others any more. From format 2 on.
+    DiskUsable,
 }
 
 impl EventKind {
@@ -188,6 +192,8 @@ impl EventKind {
             Self::FailedOver => "failed_over",
             Self::StateLost => "began_anew",
             Self::Restored => "came_back",
+            Self::DiskStalled => "disk_stalled",
+            Self::DiskUsable => "disk_usable",
         }
     }
 }

@@ -12,6 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::channel::{ChannelKey, ChannelName};
+use crate::deliveries::GatewayDeliveries;
+use crate::format::Format;
 use crate::id::{AppId, ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use crate::inspection::{Answer, Question};
 use crate::namespace::Namespaces;
@@ -39,6 +41,8 @@ pub enum Message {
     /// Gateway to all nodes.
     GatewayBeat(GatewayBeat),
     /// Gateway to all nodes, after its beats.
+    GatewayDeliveries(GatewayDeliveries),
+    /// What [`encode`](crate::codec::encode) writes for `GatewayDeliveries` in format 1.
     GatewayCounts(GatewayCounts),
     /// Node to all gateways: the shard map has changed.
     Map(MapUpdate),
@@ -753,6 +757,9 @@ pub struct NodeBeat {
     pub map_version: u64,
     /// [`Namespaces::digest`] of its configuration.
     pub namespaces: u64,
+    /// The format of its cluster. On the wire, this is the version byte of the message.
+    #[serde(skip)]
+    pub format: Format,
 }
 
 /// Shows that a gateway is alive, and finds differences between its interest and the
@@ -782,16 +789,14 @@ pub struct ShardInterest {
     pub digest: InterestDigest,
 }
 
-/// Delivery figures of a gateway for some of the shards; the next messages have the others.
-/// It is a message of its own, because a receiver rejects a beat that has a part unknown to
-/// it.
+/// [`GatewayDeliveries`] in format 1.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GatewayCounts {
     /// The gateway.
     pub from: GatewayRef,
     /// Its cluster.
     pub cluster: ClusterUuid,
-    /// One element per shard.
+    /// Two elements per shard.
     pub counts: Vec<ShardCounts>,
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::ConnectionId;
-use crate::position::Position;
+use crate::position::{Epoch, Position};
 use crate::shard::Fence;
 
 /// Longest user id, in bytes.
@@ -39,7 +39,7 @@ pub struct User {
     pub info: Option<Arc<str>>,
 }
 
-/// How a publication is related to presence.
+/// How a publication is related to presence, or to the epoch of its channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mark {
@@ -47,6 +47,9 @@ pub enum Mark {
     Change(Change),
     /// A message that this user published.
     By(Arc<str>),
+    /// The channel has a new epoch from this entry on, which continues the named one. The named
+    /// epoch is valid only below this offset. Event and data are empty. Since format 2.
+    Branch(Epoch),
 }
 
 impl Mark {
@@ -55,6 +58,7 @@ impl Mark {
         match self {
             Self::Change(change) => change.bytes(),
             Self::By(user) => user.len(),
+            Self::Branch(_) => size_of::<Epoch>(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::ConnectionId;
-use crate::position::Offset;
+use crate::position::{Epoch, Offset};
 use crate::presence::{Change, Mark};
 use crate::time::UnixTime;
 
@@ -30,7 +30,7 @@ pub struct Publication {
     pub exclude: Option<ConnectionId>,
     /// When a gateway accepted it, for latency metrics.
     pub accepted_at: UnixTime,
-    /// Its relation to presence, if any.
+    /// Its relation to presence or to the epoch, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Box<Mark>>,
 }
@@ -40,7 +40,7 @@ impl Publication {
     pub fn change(&self) -> Option<&Change> {
         match self.mark.as_deref() {
             Some(Mark::Change(change)) => Some(change),
-            Some(Mark::By(_)) | None => None,
+            Some(Mark::By(_) | Mark::Branch(_)) | None => None,
         }
     }
 
@@ -48,7 +48,15 @@ impl Publication {
     pub fn by(&self) -> Option<&Arc<str>> {
         match self.mark.as_deref() {
             Some(Mark::By(user)) => Some(user),
-            Some(Mark::Change(_)) | None => None,
+            Some(Mark::Change(_) | Mark::Branch(_)) | None => None,
+        }
+    }
+
+    /// The previous epoch, if a new one continues it from this entry on.
+    pub fn branch(&self) -> Option<Epoch> {
+        match self.mark.as_deref() {
+            Some(Mark::Branch(previous)) => Some(*previous),
+            Some(Mark::Change(_) | Mark::By(_)) | None => None,
         }
     }
 

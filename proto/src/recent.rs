@@ -67,14 +67,27 @@ impl<K> Recent<K> {
 
     /// Removes all publications of these channels.
     pub fn drop_all(&mut self, is_dropped: impl Fn(&K) -> bool) {
+        self.retain(|key, _| !is_dropped(key));
+    }
+
+    /// Removes all publications except these.
+    pub fn retain(&mut self, stays: impl Fn(&K, Offset) -> bool) {
         let bytes = &mut self.bytes;
         self.entries.retain(|entry| {
-            let stays = !is_dropped(&entry.key);
+            let stays = stays(&entry.key, entry.offset);
             if !stays {
                 *bytes -= entry.bytes;
             }
             stays
         });
+        if self.entries.len() * 4 < self.entries.capacity() {
+            self.entries.shrink_to(self.entries.len() * 2);
+        }
+    }
+
+    /// The number of recorded publications.
+    pub fn count(&self) -> usize {
+        self.entries.len()
     }
 
     /// Size of all recorded publications, in bytes.

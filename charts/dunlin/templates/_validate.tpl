@@ -19,6 +19,9 @@
 {{- if and .Release.IsInstall (gt (int .Values.node.bootstrapExpect) $new) }}
 {{- $errors = append $errors "node.bootstrapExpect: the cluster would wait for more nodes than node.replicas." }}
 {{- end }}
+{{- if ge (include "dunlin.node.drain" . | int) (include "dunlin.node.grace" . | int) }}
+{{- $errors = append $errors "node.drainTimeoutSeconds: a node would be killed before it writes its checkpoint. Raise node.terminationGracePeriodSeconds." }}
+{{- end }}
 {{- if not (or .Values.apps .Values.gateway.existingSecret) }}
 {{- $errors = append $errors "apps: gateways need at least one app." }}
 {{- end }}

@@ -36,7 +36,7 @@ function(config) [
     |||,
     summary: 'A pod is close to its memory limit',
     meaning: 'Kubernetes kills {{ $labels.pod }} at the limit. A gateway then loses all its clients at once.',
-    first: 'Raise the limit, or lower `connections_max`.',
+    first: 'Raise the limit, or lower `connections_max` of a gateway or `memory_budget` of a node.',
     dashboard: 'dunlin-gateways',
   },
 ]

@@ -13,6 +13,36 @@ function(config) [
     dashboard: 'dunlin-nodes',
   },
   {
+    name: 'DunlinMemoryFull',
+    severity: 'critical',
+    // One refusal makes the expression true for a minute, so refusals must continue for another.
+    wait: 120,
+    // The series of an app begins with its first refusal. Unlike `rate`, this needs only one sample a minute.
+    expr: |||
+      sum by (%(process)s, app) (dunlin_memory_refusals_total) > (
+        sum by (%(process)s, app) (dunlin_memory_refusals_total offset %(m1)s)
+        or 0 * sum by (%(process)s, app) (dunlin_memory_refusals_total)
+      )
+    |||,
+    summary: 'A node refuses requests for lack of memory',
+    meaning: '{{ $labels.pod }} {{ $labels.instance }} refuses publishes, new channels and new members of the app {{ $labels.app }}, because it or its standby is full.',
+    first: '`dunlin status` names the full node, its largest app and the kind of memory.',
+    dashboard: 'dunlin-nodes',
+  },
+  {
+    name: 'DunlinMemoryEvicting',
+    severity: 'warning',
+    wait: 900,
+    // Evictions can be minutes apart, because each frees a tenth of the budget.
+    expr: |||
+      sum by (%(process)s) (increase(dunlin_memory_evicted_bytes_total[%(m10)s])) > 0
+    |||,
+    summary: 'History is shorter than configured',
+    meaning: '{{ $labels.pod }} {{ $labels.instance }} evicts history to stay within its memory budget. Clients that resume may get a gap.',
+    first: '`dunlin status` names the app with the most history.',
+    dashboard: 'dunlin-nodes',
+  },
+  {
     name: 'DunlinQuorumAtRisk',
     severity: 'critical',
     wait: 1800,

@@ -5,6 +5,10 @@ function(config)
     std.join(', ', q.process),
     q.max(q.select('dunlin_workers', 'role="node"'), q.process),
   ];
+  local share_of_budget(kinds) = '%s / (%s > 0)' % [
+    q.sum(q.select('dunlin_memory_used_bytes', kinds), q.process),
+    q.max(q.select('dunlin_memory_budget_bytes'), q.process),
+  ];
   {
     uid: 'dunlin-nodes',
     title: 'Dunlin: nodes',
@@ -214,6 +218,39 @@ function(config)
               ['in the queue', q.quantile('0.99', 'dunlin_job_latency_seconds')],
               ['at the endpoint', q.quantile('0.99', 'dunlin_job_duration_seconds')],
             ],
+          },
+        ],
+      },
+      {
+        title: 'Memory budget',
+        panels: [
+          {
+            title: 'Use of the memory budget',
+            about: 'Above 100 % of `all`, history is evicted. From 80 % of `pinned`, the largest apps are refused.',
+            unit: 'percentunit',
+            limit: 0.8,
+            queries: [
+              ['all ' + q.each, share_of_budget('')],
+              ['pinned ' + q.each, share_of_budget('kind!~"history|tombstones"')],
+            ],
+          },
+          {
+            title: 'Memory by app and kind',
+            about: 'The ten largest, added up over all nodes. Only `history` and `tombstones` can be evicted.',
+            unit: 'bytes',
+            queries: [['{{kind}} {{app}}', q.top(q.sum(q.select('dunlin_memory_used_bytes'), ['app', 'kind']))]],
+          },
+          {
+            title: 'Evicted memory',
+            about: 'Normal: 0. Otherwise history is shorter than configured.',
+            unit: 'bytes',
+            queries: [['{{kind}} {{app}}', q.top(q.increase('dunlin_memory_evicted_bytes_total', ['app', 'kind']))]],
+          },
+          {
+            title: 'Refused for lack of memory',
+            about: 'Normal: 0. Publishes, new channels and new members, by app.',
+            unit: 'cps',
+            queries: [['refused {{app}}', q.top(q.rate('dunlin_memory_refusals_total', ['app']))]],
           },
         ],
       },

@@ -265,6 +265,35 @@ spec:
               The node refuses publications to its durable channels. First step: Free space on the disk of {{ $labels.pod }} {{ $labels.instance }}.
             runbook_url: https://dunlin.example/operating/alerts.md#dunlinlogfull
             dashboard_url: https://grafana.example/d/dunlin-nodes
+        - alert: DunlinMemoryFull
+          expr: |-
+            sum by (cluster, namespace, pod, instance, app) (dunlin_memory_refusals_total) > (
+              sum by (cluster, namespace, pod, instance, app) (dunlin_memory_refusals_total offset 1m)
+              or 0 * sum by (cluster, namespace, pod, instance, app) (dunlin_memory_refusals_total)
+            )
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: |-
+              A node refuses requests for lack of memory
+            description: |-
+              {{ $labels.pod }} {{ $labels.instance }} refuses publishes, new channels and new members of the app {{ $labels.app }}, because it or its standby is full. First step: `dunlin status` names the full node, its largest app and the kind of memory.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemoryfull
+            dashboard_url: https://grafana.example/d/dunlin-nodes
+        - alert: DunlinMemoryEvicting
+          expr: |-
+            sum by (cluster, namespace, pod, instance) (increase(dunlin_memory_evicted_bytes_total[10m])) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: |-
+              History is shorter than configured
+            description: |-
+              {{ $labels.pod }} {{ $labels.instance }} evicts history to stay within its memory budget. Clients that resume may get a gap. First step: `dunlin status` names the app with the most history.
+            runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemoryevicting
+            dashboard_url: https://grafana.example/d/dunlin-nodes
         - alert: DunlinQuorumAtRisk
           expr: |-
             max by (cluster, namespace) (dunlin_gossip_members{state="alive"}) <= floor(max by (cluster, namespace) (dunlin_raft_voters) / 2) + 1
@@ -938,6 +967,6 @@ spec:
             summary: |-
               A pod is close to its memory limit
             description: |-
-              Kubernetes kills {{ $labels.pod }} at the limit. A gateway then loses all its clients at once. First step: Raise the limit, or lower `connections_max`.
+              Kubernetes kills {{ $labels.pod }} at the limit. A gateway then loses all its clients at once. First step: Raise the limit, or lower `connections_max` of a gateway or `memory_budget` of a node.
             runbook_url: https://dunlin.example/operating/alerts.md#dunlinmemorynearlimit
             dashboard_url: https://grafana.example/d/dunlin-gateways

@@ -79,6 +79,8 @@
                  ['dunlin_gossip_members', { state: 'alive' }, gauge(3)],
                  ['dunlin_gossip_members', { state: 'down' }, gauge(0)],
                  ['dunlin_disk_full', {}, gauge(0)],
+                 ['dunlin_memory_evicted_bytes_total', { app: 'a', kind: 'history' }, counter(0)],
+                 ['dunlin_memory_refusals_total', { app: 'a' }, counter(0)],
                  ['dunlin_jobs_oldest_age_seconds', { app: 'a', endpoint: 'e' }, gauge(0)],
                  ['dunlin_jobs_final_failures_total', { app: 'a', endpoint: 'e', reason: 'expired' }, counter(0)],
                  ['dunlin_redis_connected', {}, gauge(1)],

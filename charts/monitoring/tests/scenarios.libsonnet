@@ -9,6 +9,8 @@ local set(metric, labels, values) = { metric: metric, labels: labels, values: va
 local down(instances, target=true) = { down: instances, target: target };
 // A process that is away between these minutes after the change.
 local restarted(instance, from, to) = { restarted: instance, from: from, to: to };
+// A counter whose series begins with the change.
+local first_used(start, rate) = '_x%d %d+%dx%d' % [installation.before, start, rate, installation.after];
 local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
 
 [
@@ -50,6 +52,22 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     name: 'the disk of a node with durable channels is full',
     changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1))],
     fires: { '3': ['DunlinLogFull critical'] },
+  },
+  {
+    name: 'an app fills the memory budget of a node',
+    changes: [
+      set('dunlin_memory_refusals_total', { instance: 'n1' }, first_used(50, 100)),
+      set('dunlin_memory_evicted_bytes_total', { instance: 'n1' }, first_used(1000, 1000)),
+    ],
+    fires: { '1': [], '2': ['DunlinMemoryFull critical'], '17': ['DunlinMemoryFull critical'] + warnings(['MemoryEvicting']) },
+  },
+  {
+    name: 'a short burst causes refusals and one eviction',
+    changes: [
+      set('dunlin_memory_refusals_total', { instance: 'n1' }, first_used(50, 0)),
+      set('dunlin_memory_evicted_bytes_total', { instance: 'n1' }, gauge(0, 1000)),
+    ],
+    fires: { '1': [], '2': [], '3': [], '16': [] },
   },
   {
     name: 'an endpoint of webhooks is away',

@@ -37,7 +37,7 @@ enum Step {
     HotChannel,
 }
 
-/// The steps with their minutes. Webhooks begin late, because the older version cannot read them.
+/// The steps with their minutes.
 const HOUR: [(Step, u32); 11] = [
     (Step::Quiet, 3),
     (Step::Upgrade, 5),

@@ -63,7 +63,7 @@ fn wanted(arguments: &[String]) -> Option<Wanted> {
 }
 
 fn planted(name: &str) -> Option<Mistake> {
-    let mut all = Mistake::ALL.into_iter();
+    let mut all = Mistake::ALL.iter().copied();
     all.find(|mistake| format!("{mistake:?}") == name)
 }
 

@@ -87,6 +87,7 @@ impl Agreement {
         let agreed = if cluster.rows_version() == before.cluster.rows_version()
             && Arc::ptr_eq(cluster.gone(), before.cluster.gone())
             && Arc::ptr_eq(&map, &before.map)
+            && cluster.format() == before.cluster.format()
         {
             Arc::clone(&before.agreed)
         } else {

@@ -257,6 +257,14 @@ impl Client {
                 channel: number(name.expect("it names its channel")),
                 count: data["subscription_count"].as_u64().expect("a number") as u32,
             }),
+            // A node has no memory for another member. The client tries again on a new connection.
+            "pusher:subscription_error"
+                if frame["data"]["error"]
+                    .as_str()
+                    .is_some_and(|error| error.ends_with("overloaded")) =>
+            {
+                self.is_refused = true
+            }
             // It moves no subscription: a client may resume from an older position.
             "dunlin:position" | "pusher:ping" | "pusher:error" => {}
             _ => panic!("connection {connection} does not expect {frame}"),

@@ -25,6 +25,13 @@ pub enum Fault {
     ShortQueues(usize),
     /// The bus restarts and loses all messages on their way.
     BusAway,
+    /// The two servers of the bus lose their route.
+    BusSplit {
+        /// The processes at the second server, one bit for each: nodes, then gateways.
+        second: u32,
+        /// Whether nodes can reach the other server. Gateways always can.
+        nodes_switch: bool,
+    },
     /// The connection between a process and the bus is interrupted.
     BusCut {
         /// The process.
@@ -69,6 +76,18 @@ pub enum Fault {
         /// is correct afterwards.
         machine: bool,
     },
+    /// Each sync of a node's log takes this number of milliseconds.
+    SlowDisk(u8, u64),
+    /// No sync of a node's log returns.
+    HungDisk(u8),
+    /// Each sync of a node's log fails.
+    FailingDisk(u8),
+    /// The log of a node that is down loses its last groups.
+    LostEnd(u8),
+    /// Another app publishes more than the nodes can keep.
+    Flood,
+    /// An operator finishes the upgrade to format 2.
+    Upgrade,
     /// The wall clock of a node is set ahead by an hour.
     ClockSet(u8),
     /// One task of a node is paused: a shard worker, from 0, or `EGRESS`.
@@ -99,6 +118,7 @@ impl fmt::Display for Fault {
             Self::Stragglers(permille) => write!(f, "{permille}/1000 come again much later"),
             Self::ShortQueues(bound) => write!(f, "subscriptions hold {bound}"),
             Self::BusAway => f.write_str("the bus is away"),
+            Self::BusSplit { .. } => write!(f, "the bus is split: {self:?}"),
             Self::BusCut { process, out, into } => {
                 let what = match (out, into) {
                     (true, false) => "out",
@@ -140,6 +160,12 @@ impl fmt::Display for Fault {
                 let clock = if *machine { " with its clock" } else { "" };
                 write!(f, "{process} stands still{clock}{when}")
             }
+            Self::SlowDisk(node, ms) => write!(f, "a sync of n{node} takes {ms} ms"),
+            Self::HungDisk(node) => write!(f, "the disk of n{node} hangs"),
+            Self::FailingDisk(node) => write!(f, "the disk of n{node} fails"),
+            Self::LostEnd(node) => write!(f, "the log of n{node} loses its end"),
+            Self::Flood => f.write_str("another app floods the nodes"),
+            Self::Upgrade => f.write_str("the upgrade is finished"),
             Self::ClockSet(node) => write!(f, "the wall clock of n{node} is set ahead"),
             Self::Stall(node, task) => write!(f, "task {task} of n{node} stands still"),
             Self::Lag(node) => write!(f, "n{node} applies nothing"),

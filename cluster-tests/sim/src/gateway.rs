@@ -1,7 +1,7 @@
 //! A gateway: discovery, the edge and the workers, driven as `gateway/src/mesh.rs` and its
 //! seeker drive them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use gateway_core::worker;
 use gateway_core::workers::Workers;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::format::Format;
 use proto::id::{GatewayRef, NodeId};
 use proto::link::Receiver;
 use proto::message::{Batch, Message, Request, Requests};
@@ -168,6 +169,14 @@ impl Gateway {
         match &self.stage {
             Stage::Serving(serving) => serving.edge.follows(key),
             Stage::Seeking { .. } => false,
+        }
+    }
+
+    /// The owners in its map.
+    pub fn owners(&self) -> BTreeSet<NodeId> {
+        match &self.stage {
+            Stage::Serving(serving) => serving.edge.owners(),
+            Stage::Seeking { .. } => BTreeSet::new(),
         }
     }
 
@@ -362,6 +371,10 @@ impl Gateway {
     }
 
     fn discover(&mut self, now: Timestamp, effects: Vec<discovery::Effect>, out: &mut Outgoing) {
+        let Stage::Seeking { discovery, .. } = &self.stage else {
+            return;
+        };
+        let format = discovery.format();
         for effect in effects {
             match effect {
                 discovery::Effect::Request { node, me, request } => {
@@ -370,26 +383,32 @@ impl Gateway {
                         map_version: 0,
                         requests: vec![request],
                     });
-                    out.send(Address::Node(node), &message);
+                    out.send(Address::Node(node), format, &message);
                 }
                 discovery::Effect::Raised { .. } | discovery::Effect::Complain(_) => {}
                 discovery::Effect::Malformed => panic!("a gateway was sent what makes no sense"),
                 discovery::Effect::Found(found) => {
-                    self.serve(now, found, out);
+                    self.serve(now, found, format, out);
                     return;
                 }
             }
         }
     }
 
-    fn serve(&mut self, now: Timestamp, found: discovery::Found, out: &mut Outgoing) {
+    fn serve(
+        &mut self,
+        now: Timestamp,
+        found: discovery::Found,
+        format: Format,
+        out: &mut Outgoing,
+    ) {
         let discovery::Found {
             me,
             map,
             namespaces,
         } = found;
         let serving = Serving {
-            edge: Edge::new(me.clone(), &map, namespaces),
+            edge: Edge::new(me.clone(), &map, namespaces).with_format(format),
             workers: (0..WORKERS as u8)
                 .map(|number| Worker::new(number, me.clone(), now, self.counts))
                 .collect(),
@@ -487,7 +506,11 @@ impl Gateway {
                 }
                 Effect::Beat(mut beat) => {
                     mistakes::beat(self.mistake, &mut beat);
-                    out.send(Address::GatewayBeats, &Message::GatewayBeat(beat));
+                    out.send(
+                        Address::GatewayBeats,
+                        serving.edge.format(),
+                        &Message::GatewayBeat(beat),
+                    );
                 }
                 Effect::Step { key, step } => {
                     serving.windows.see(self.mistake, &key, &step);
@@ -527,7 +550,7 @@ impl Gateway {
                     map_version: serving.edge.map_version(),
                     requests: batch,
                 });
-                out.send(Address::Node(node.clone()), &message);
+                out.send(Address::Node(node.clone()), serving.edge.format(), &message);
             }
         }
     }
@@ -581,8 +604,8 @@ impl Serving {
 }
 
 impl Outgoing {
-    fn send(&mut self, to: Address, message: &Message) {
-        self.messages.push((to, codec::encode(message)));
+    fn send(&mut self, to: Address, format: Format, message: &Message) {
+        self.messages.push((to, codec::encode(format, message)));
     }
 }
 

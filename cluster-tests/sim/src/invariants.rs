@@ -7,8 +7,11 @@ pub mod bounded_queues;
 pub mod contiguous_offsets;
 pub mod counts_converge;
 pub mod exactly_once;
+pub mod format_1_until_finished;
+pub mod hung_disk_is_replaced;
 pub mod interest_heals;
 pub mod liveness;
+pub mod memory;
 pub mod no_duplicate_delivery;
 pub mod no_false_webhook;
 pub mod no_ghost;
@@ -22,6 +25,8 @@ pub mod retained_is_latest;
 mod rooms;
 pub mod rosters_converge;
 pub mod same_order_everywhere;
+pub mod split_heals;
+pub mod survives_a_zone;
 pub mod webhooks_arrive;
 
 use crate::trace::Trace;
@@ -42,7 +47,12 @@ pub type Verdict = Result<(), Violation>;
 pub type Check = fn(&Trace) -> Verdict;
 
 /// All promises, by name.
-pub const ALL: [(&str, Check); 21] = [
+pub const ALL: &[(&str, Check)] = &[
+    ("format_1_until_finished", format_1_until_finished::check),
+    ("hung_disk_is_replaced", hung_disk_is_replaced::check),
+    ("usage_is_exact", memory::usage_is_exact),
+    ("within_budget", memory::within_budget),
+    ("small_app_is_spared", memory::small_app_is_spared),
     ("one_owner", one_owner::check),
     ("no_stale_answer", no_stale_answer::check),
     ("acked_survives_one_crash", acked_survives_one_crash::check),
@@ -55,7 +65,9 @@ pub const ALL: [(&str, Check); 21] = [
     ("interest_heals", interest_heals::check),
     ("no_ghost_interest", no_ghost_interest::check),
     ("no_needless_death", no_needless_death::check),
+    ("split_heals", split_heals::check),
     ("bounded_queues", bounded_queues::check),
+    ("survives_a_zone", survives_a_zone::check),
     ("liveness", liveness::check),
     (
         "one_leave_per_lost_member",

@@ -27,9 +27,11 @@ pub mod agreement;
 pub mod client;
 pub mod clock;
 pub mod costs;
+pub mod disk;
 pub mod faults;
 pub mod gateway;
 pub mod invariants;
+pub mod machines;
 pub mod mistakes;
 pub mod network;
 pub mod node;
@@ -41,6 +43,7 @@ pub mod trace;
 pub mod worker;
 pub mod workload;
 pub mod world;
+pub mod zones;
 
 use std::fmt;
 

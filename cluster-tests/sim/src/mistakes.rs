@@ -39,6 +39,28 @@ pub enum Mistake {
     UnversionedInterest,
     /// The beats of gateways contain no digests of their interest.
     NoDigests,
+    /// A standby writes format 2 before the upgrade is finished.
+    FormatAssumed,
+    /// A restarted node claims only the shards that it owned.
+    StandbyNotClaimed,
+    /// A node continues its epochs although its log has lost its end.
+    LostEndIgnored,
+    /// A standby confirms records before they are on its disk.
+    ConfirmedUnsynced,
+    /// A node keeps all history, whatever its budget.
+    NeverEvicts,
+    /// An owner accepts what its standby has no memory for.
+    StandbyRefusalIgnored,
+    /// A node does not count the memory of its replicas.
+    ReplicasNotCounted,
+    /// A node that refuses one app refuses all.
+    AllAppsRefused,
+    /// A leader gives away the shards of a node that has stopped with their only copy.
+    StopNotAwaited,
+    /// A stopping node saves only the shards that it owns.
+    ReplicasNotSaved,
+    /// A node whose disk hangs is chosen as a standby like any other.
+    StalledDiskIgnored,
     /// An expired publish leaves a hole in the sequence.
     NoSkip,
     /// An owner forgets its results and repeats a publish when it is asked again.
@@ -90,6 +112,9 @@ pub enum Mistake {
     OneJudges,
     /// A node reports silent gateways although it does not receive its own beats.
     DeafJudges,
+    /// A node trusts its own beats as proof that it has the bus, and no process looks for another
+    /// server.
+    OwnEchoTrusted,
     /// A node counts the time without the bus as silence of the gateways.
     OutageIsSilence,
     /// A gateway with a new incarnation repeats the requests of the earlier one.
@@ -124,13 +149,26 @@ pub enum Mistake {
     AloneGoesOn,
     /// A node keeps its leases after its machine was paused.
     PauseUnnoticed,
+    /// The leader chooses the voters as if all nodes were in one zone.
+    VotesIgnoreZones,
     /// A node takes each gateway for a reader of its shared link.
     SharedAssumed,
 }
 
 impl Mistake {
     /// All mistakes.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: &[Self] = &[
+        Self::FormatAssumed,
+        Self::StandbyNotClaimed,
+        Self::LostEndIgnored,
+        Self::ConfirmedUnsynced,
+        Self::NeverEvicts,
+        Self::StandbyRefusalIgnored,
+        Self::ReplicasNotCounted,
+        Self::AllAppsRefused,
+        Self::StopNotAwaited,
+        Self::ReplicasNotSaved,
+        Self::StalledDiskIgnored,
         Self::NoTailBeat,
         Self::UnversionedInterest,
         Self::NoDigests,
@@ -159,6 +197,7 @@ impl Mistake {
         Self::UnreachableForsaken,
         Self::OneJudges,
         Self::DeafJudges,
+        Self::OwnEchoTrusted,
         Self::OutageIsSilence,
         Self::ResentInNextLife,
         Self::RestatedFromNow,
@@ -173,6 +212,7 @@ impl Mistake {
         Self::RestatedOutOfOrder,
         Self::StatedInPart,
         Self::PauseUnnoticed,
+        Self::VotesIgnoreZones,
         Self::SharedAssumed,
     ];
 }
@@ -419,6 +459,13 @@ impl AtNode {
 
     /// Changes the agreed state that a standby receives.
     pub fn agreed(&self, me: &NodeRef, agreed: &Arc<Agreed>) -> Arc<Agreed> {
+        if self.is(Mistake::FormatAssumed) {
+            let format = proto::format::Format::Two;
+            return Arc::new(Agreed {
+                format,
+                ..Agreed::clone(agreed)
+            });
+        }
         if !self.is(Mistake::ReplicaNotKept) {
             return Arc::clone(agreed);
         }
@@ -439,6 +486,9 @@ impl AtNode {
     pub fn echo(&self, now: Timestamp, echo: &mut Echo) {
         if self.is(Mistake::LeaseFromReceipt) {
             echo.sent_at = now.0;
+        }
+        if self.is(Mistake::StandbyRefusalIgnored) {
+            echo.refused_apps = Default::default();
         }
     }
 

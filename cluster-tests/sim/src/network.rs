@@ -87,6 +87,8 @@ pub struct Network {
     pub deaf: Vec<bool>,
     /// By process: whether it receives nothing on [`Subject::Shared`].
     pub shared_lost: Vec<bool>,
+    /// By process: whether it is at the second server of a split bus.
+    pub at_second: Vec<bool>,
     /// No repeated message arrives after this.
     stragglers_until: Moment,
 }
@@ -120,6 +122,7 @@ impl Network {
             muffled: vec![false; nodes],
             deaf: vec![false; nodes],
             shared_lost: vec![false; processes],
+            at_second: vec![false; processes],
             stragglers_until,
         }
     }
@@ -149,6 +152,9 @@ impl Network {
             stragglers,
         } = self.weather;
         if way.subject == Subject::Shared && self.shared_lost[self.index(way.to)] {
+            return [None, None];
+        }
+        if self.at_second[self.index(way.from)] != self.at_second[self.index(way.to)] {
             return [None, None];
         }
         let line = self.lines[self.index(way.to)];

@@ -2,8 +2,11 @@
 //! drive them. The mailbox of a paused task fills up.
 
 mod ingress;
+mod inheriting;
+mod memory;
 mod standing_by;
 mod webhooks;
+mod writing;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -15,14 +18,17 @@ use node_core::cluster::agreed::Agreed;
 use node_core::cluster::detection::Beats;
 use node_core::cluster::detection::bus::Buses;
 use node_core::cluster::detection::judge::Judge;
+use node_core::cluster::detection::stalls::Stalls;
 use node_core::cluster::gateways::Gateways;
 use node_core::cluster::gateways::LiveGateways;
 use node_core::cluster::gossip::{self, Gossip, GossipStates, NodeReport};
 use node_core::cluster::lease::{LeaseTable, NodeLease};
 use node_core::cluster::neighbours::Neighbours;
-use node_core::serving::checkpoint::ShardCheckpoint;
+use node_core::cluster::placement::Outages;
+use node_core::disk::recovery::Recovered;
+use node_core::serving::checkpoint::{ShardCheckpoint, latest};
 use node_core::serving::outbound::{Outbound, Parcel};
-use node_core::serving::pairs::Pairs;
+use node_core::serving::pairs::{Echo, Pairs};
 use node_core::serving::replicas::Replicas;
 use node_core::serving::shards::{Input, Part, Shards};
 use node_core::serving::wake::Wakes;
@@ -103,6 +109,15 @@ pub struct Node {
     pub rumours: GossipStates,
     mistake: AtNode,
     webhooks: Option<webhooks::Webhooks>,
+    memory: Option<memory::Memory>,
+    /// `None`: no channel is durable.
+    pub log: Option<writing::Log>,
+    /// The nodes for which it waits; used while this node leads.
+    pub outages: Outages,
+    /// Reports of nodes about their disks; used while this node leads.
+    pub stalls: Stalls,
+    /// Whether its earlier incarnation left a checkpoint.
+    pub follows_planned_stop: bool,
     buffer: Vec<Effect>,
 }
 
@@ -136,6 +151,10 @@ pub struct Start {
     pub has_webhooks: bool,
     /// The checkpoint of its earlier incarnation, and when it was made.
     pub checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
+    /// The shards in its log.
+    pub recovered: Vec<Recovered>,
+    /// Its memory budget.
+    pub budget: Option<usize>,
 }
 
 /// Why a node ends by itself.
@@ -157,6 +176,13 @@ pub struct Outgoing {
     pub proposals: Vec<Proposal>,
 }
 
+impl Outgoing {
+    fn echo(&mut self, echo: &Echo) {
+        self.echoes
+            .push((echo.to.clone(), node_core::wire::encode(echo).into()));
+    }
+}
+
 impl Node {
     /// A registered node that has not received anything from other nodes.
     pub fn new(start: Start, state: &State, trace: &mut Trace) -> Self {
@@ -170,6 +196,8 @@ impl Node {
             followers_min,
             has_webhooks,
             checkpoint,
+            recovered,
+            budget,
         } = start;
         let State {
             cluster,
@@ -196,6 +224,9 @@ impl Node {
                 Arc::clone(&leases),
             )
             .sharing_from(followers_min);
+            if namespaces.has_durable() {
+                shards.handle(now, Input::UseDisk, &mut Vec::new());
+            }
             if let Some(webhooks) = &webhooks {
                 shards.handle(
                     now,
@@ -239,6 +270,11 @@ impl Node {
             mistake: AtNode::new(mistake),
             webhooks,
             buffer: Vec::new(),
+            memory: budget.map(memory::Memory::new),
+            log: namespaces.has_durable().then(Default::default),
+            outages: Outages::default(),
+            stalls: Stalls::default(),
+            follows_planned_stop: checkpoint.is_some(),
             me,
             namespaces,
             map,
@@ -249,6 +285,10 @@ impl Node {
         }
         node.effects.clear();
         node.gateways.lose(&node.agreed.gone);
+        if node.log.is_some() {
+            node.replicas.use_disk(now);
+            node.replicas.recover(now, recovered);
+        }
         if let Some((at, kept)) = checkpoint {
             node.replicas.restore(now, now.since(at), kept);
         }
@@ -265,7 +305,7 @@ impl Node {
         // A paused task does not answer.
         let workers = self.workers.iter_mut().filter(|worker| !worker.stands);
         kept.extend(workers.flat_map(|worker| worker.shards.rest(now, &mut Vec::new())));
-        kept
+        latest(kept)
     }
 
     /// There is a new map, or a new leader.
@@ -423,6 +463,7 @@ impl Node {
         if self.egress_stands {
             return;
         }
+        self.outbound.set_format(self.agreed.format);
         self.outbound.lease(Arc::clone(&self.leases));
         self.outbound.lose(Arc::clone(&self.agreed.gone));
         if let Some(leads) = self.news_of_map.take() {
@@ -526,6 +567,7 @@ impl Node {
             worker.shards.handle(now, input, &mut effects);
         }
         loop {
+            self.balance_worker(now, at, &mut effects, trace);
             if !effects.is_empty() {
                 let mut round = Vec::new();
                 for effect in effects.drain(..) {
@@ -535,7 +577,16 @@ impl Node {
                             round.push(effect);
                         }
                         Effect::Replicator(effect) => self.replicate(now, effect, trace, out),
+                        Effect::Worker(ToWorker::Write(entry, receipt)) => {
+                            let log = self.log.as_mut().expect("only a node with a log writes");
+                            inheriting::note_records(&entry.records, trace);
+                            log.next.entries.push(entry);
+                            log.next.receipts.push(receipt);
+                        }
                         Effect::Worker(effect) => self.record_serving(&effect, trace),
+                        Effect::Count(Count::MemoryRefused(app)) if !memory::is_flood(&app) => {
+                            trace.add(Fact::SmallAppHit { node: self.number });
+                        }
                         // Every process here has a map of this cluster.
                         Effect::Count(Count::Unroutable) => {
                             panic!("n{} got a request for an unknown shard", self.number)
@@ -563,13 +614,16 @@ impl Node {
         let node = self.number;
         self.mistake.effect(effect);
         match effect {
+            ToEgress::Deliver { entry, .. } if memory::is_flood(&entry.key.app) => {}
             ToEgress::Deliver { entry, .. } => {
                 let position = Position {
                     epoch: entry.epoch,
                     offset: entry.publication.offset,
                 };
                 let is_message = entry.publication.change().is_none();
-                if is_message && !trace.is_inherited(&position) {
+                if let Some(from) = entry.publication.branch() {
+                    trace.branch(Some(from), position, entry.fence.0);
+                } else if is_message && !trace.is_inherited(&position) {
                     trace.add(Fact::Published {
                         node,
                         fence: entry.fence.0,
@@ -590,6 +644,11 @@ impl Node {
                 position: joined.position,
             }),
             ToEgress::Leased(leased) => {
+                if let Some(log) = self.log.as_mut().filter(|_| !leased.effects.is_empty())
+                    && let Some(inherited) = log.inherited.remove(&(leased.shard, leased.fence))
+                {
+                    inherited.record(node, trace);
+                }
                 for effect in &mut leased.effects {
                     self.record(effect, trace);
                 }

@@ -3,8 +3,11 @@
 //!
 //! A backend publishes once per millisecond, and repeats with its idempotency key what has no
 //! answer. Each channel has a client that resumes from its cursor.
+//!
+//! With an odd seed, an older copy of the log sometimes takes its place, which the server cannot
+//! notice. Clients then resume late, after new publications have taken the lost offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use node_core::cluster::agreed::Agreed;
@@ -17,12 +20,13 @@ use node_core::shard::Tenure;
 use node_core::shard::effect::{Effect, ToEgress, ToWorker};
 use node_core::shard::replication::Leases;
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{
     Digest, Idempotency, Join, Missed, Publish, Published, Reply, Request, Sequenced, Since,
 };
 use proto::namespace::Namespaces;
-use proto::position::Position;
+use proto::position::{Epoch, Position};
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::{Timestamp, UnixTime};
@@ -41,6 +45,8 @@ pub enum Mistake {
     ConfirmsEarly,
     /// A compaction deletes old segments before the last shard is written.
     DeletesEarly,
+    /// Channels continue in the epochs that the log has.
+    EpochsContinue,
 }
 
 #[derive(Default)]
@@ -48,6 +54,9 @@ struct Client {
     cursor: Option<Position>,
     /// The numbers of the publications that it has received.
     received: Vec<u64>,
+    is_joined: bool,
+    /// It has received something that the log has lost.
+    is_ahead: bool,
 }
 
 /// What survives a power cut.
@@ -56,6 +65,10 @@ struct World {
     mistake: Option<Mistake>,
     now: u64,
     segments: Vec<Vec<u8>>,
+    /// An older copy of the segments. `None`: the log never loses what was synced.
+    backup: Option<Vec<Vec<u8>>>,
+    /// The data that was delivered at each position.
+    named: HashMap<Position, Arc<str>>,
     clients: BTreeMap<u64, Client>,
     published: u64,
     unanswered: BTreeSet<u64>,
@@ -85,6 +98,8 @@ pub fn run(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
         mistake,
         now: 1_000_000,
         segments: vec![format::HEAD.to_vec()],
+        backup: (seed % 2 == 1).then(|| vec![format::HEAD.to_vec()]),
+        named: HashMap::new(),
         clients: BTreeMap::new(),
         published: 0,
         unanswered: BTreeSet::new(),
@@ -105,7 +120,7 @@ pub fn run(seed: u64, mistake: Option<Mistake>) -> Result<u64, String> {
     world.sync(&mut server)?;
     for (number, client) in &world.clients {
         let expected = (*number..world.published).step_by(CLIENTS as usize);
-        if !client.received.iter().copied().eq(expected) {
+        if world.backup.is_none() && !client.received.iter().copied().eq(expected) {
             return Err(format!(
                 "client {number} has received {:?}",
                 client.received
@@ -160,7 +175,10 @@ impl World {
             compacts: None,
         };
         self.handle(&mut server, Input::UseDisk)?;
-        for it in recovery.finish() {
+        for mut it in recovery.finish() {
+            if self.mistake != Some(Mistake::EpochsContinue) {
+                it.shard.close_epochs(Format::Two);
+            }
             let tenure = Tenure {
                 shard: it.label.shard,
                 fence: FENCE,
@@ -171,6 +189,23 @@ impl World {
             self.handle(&mut server, Input::Begin(Box::new(succession)))?;
         }
         self.handle(&mut server, Input::Agreed(agreed))?;
+        for (number, client) in &mut self.clients {
+            let (key, id) = server.channel(*number);
+            let shard = server.shards.served().find(|(served, _)| *served == id);
+            let head = shard
+                .and_then(|(_, shard)| shard.describe(&key))
+                .map(|state| state.position.offset);
+            client.is_joined = false;
+            client.is_ahead |= client
+                .cursor
+                .is_some_and(|cursor| Some(cursor.offset) > head);
+        }
+        if number > 0 && self.backup.is_some() && self.random.chance(300) {
+            for _ in 0..2 * CLIENTS {
+                self.publish(&mut server, self.published)?;
+                self.published += 1;
+            }
+        }
         for version in 0..CLIENTS {
             let since = self
                 .clients
@@ -253,6 +288,9 @@ impl World {
             &server.unsynced,
         ));
         server.unsynced.clear();
+        if self.backup.is_some() && self.random.chance(20) {
+            self.backup = Some(self.segments.clone());
+        }
         let end = SHARDS - u16::from(self.mistake == Some(Mistake::DeletesEarly));
         server.compacts = match server.compacts {
             None if self.random.chance(30) => {
@@ -291,6 +329,9 @@ impl World {
             _ => {}
         }
         last.extend(group);
+        if let Some(backup) = self.backup.as_ref().filter(|_| self.random.chance(300)) {
+            self.segments.clone_from(backup);
+        }
         self.now += self.random.below(3_000);
     }
 
@@ -325,7 +366,25 @@ impl World {
                     .try_for_each(|it| self.observe(server, it));
             }
             ToEgress::Deliver { entry, .. } => {
-                self.receive(&entry.publication);
+                let position = Position {
+                    epoch: entry.epoch,
+                    offset: entry.publication.offset,
+                };
+                if self
+                    .named
+                    .insert(position, Arc::clone(&entry.publication.data))
+                    .is_some()
+                {
+                    return Err(format!("{position} names two publications"));
+                }
+                let number = entry.key.channel.as_str()[1..].parse().expect("a number");
+                if let Some(client) = self
+                    .clients
+                    .get_mut(&number)
+                    .filter(|client| client.is_joined)
+                {
+                    client.receive(entry.epoch, &entry.publication);
+                }
                 return Ok(());
             }
             ToEgress::Reply { reply, .. } => reply,
@@ -344,30 +403,46 @@ impl World {
                 version,
                 result: Ok(joined),
             } => {
-                let Missed::Publications(missed) = joined.missed else {
-                    return Err(format!("client {version} has a gap: {:?}", joined.missed));
-                };
-                let cursor = *self
-                    .clients
-                    .entry(version)
-                    .or_default()
-                    .cursor
-                    .get_or_insert(joined.position);
-                missed
-                    .iter()
-                    .filter(|it| it.offset > cursor.offset)
-                    .for_each(|it| self.receive(it));
+                let client = self.clients.entry(version).or_default();
+                let was_ahead = std::mem::take(&mut client.is_ahead);
+                client.is_joined = true;
+                match joined.missed {
+                    Missed::Gap(gap) if self.backup.is_none() => {
+                        return Err(format!("client {version} has a gap: {gap:?}"));
+                    }
+                    Missed::Gap(_) => client.cursor = Some(joined.position),
+                    Missed::Publications(_) if was_ahead => {
+                        return Err(format!(
+                            "client {version} has what the log has lost, and gets no gap"
+                        ));
+                    }
+                    Missed::Publications(missed) => {
+                        let cursor = *client.cursor.get_or_insert(joined.position);
+                        for publication in missed
+                            .iter()
+                            .filter(|publication| publication.offset > cursor.offset)
+                        {
+                            client.receive(joined.position.epoch, publication);
+                        }
+                    }
+                }
             }
             other => return Err(format!("unexpected answer: {other:?}")),
         }
         Ok(())
     }
+}
 
-    fn receive(&mut self, publication: &Publication) {
-        let number: u64 = publication.data.parse().expect("a number");
-        let client = self.clients.entry(number % CLIENTS).or_default();
-        client.received.push(number);
-        client.cursor.as_mut().expect("it is subscribed").offset = publication.offset;
+impl Client {
+    fn receive(&mut self, epoch: Epoch, publication: &Publication) {
+        if publication.branch().is_none() {
+            self.received
+                .push(publication.data.parse().expect("a number"));
+        }
+        self.cursor = Some(Position {
+            epoch,
+            offset: publication.offset,
+        });
     }
 }
 

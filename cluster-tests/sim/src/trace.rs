@@ -1,11 +1,15 @@
 //! The facts of a run, which the invariants check. They contain no text, because a run has
 //! tens of thousands of them, and nearly all runs are discarded.
 
+mod lineage;
+
 use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::sync::Arc;
 
 use proto::error::ErrorCode;
 use proto::position::{Epoch, Gap, Offset, Position};
+use proto::publication::Publication;
 
 use super::clock::Moment;
 use super::faults::Fault;
@@ -132,6 +136,18 @@ pub enum Fact {
         shard: u16,
         /// The standby.
         standby: u8,
+    },
+    /// The leader has changed the voters.
+    Voters {
+        /// One bit for each node that votes, from the lowest.
+        nodes: u128,
+    },
+    /// A zone died 5 s ago, and nothing else has failed.
+    ZoneDied {
+        /// The time of its death.
+        at: Moment,
+        /// The number of shards that are still not served.
+        unserved: u16,
     },
     /// Two nodes could act as the owner of a shard at the same time.
     TwoOwners {
@@ -332,6 +348,37 @@ pub enum Fact {
         /// The limit.
         bound: usize,
     },
+    /// The memory of a node whose tasks all run.
+    Memory {
+        /// The node.
+        node: u8,
+        /// Its bytes.
+        sample: MemorySample,
+    },
+    /// A node has evicted history of the small app, or refused one of its requests.
+    SmallAppHit {
+        /// The node.
+        node: u8,
+    },
+    /// The pinned bytes of a node are so high that it refuses all apps.
+    AllRefused {
+        /// The node.
+        node: u8,
+    },
+    /// A node of a cluster with format 1 has sent something that only format 2 has.
+    TooNew {
+        /// The node.
+        node: u8,
+        /// What it has sent.
+        what: &'static str,
+    },
+    /// The disk of a node has hung for a while, and nothing else has failed.
+    DiskHung {
+        /// The node.
+        node: u8,
+        /// The number of shards that are not on two other nodes.
+        shards: usize,
+    },
     /// A fault begins.
     Begins(Fault),
     /// A fault ends.
@@ -347,6 +394,22 @@ pub enum Fact {
     Settled,
     /// The run has ended.
     End,
+}
+
+/// The memory of a node, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemorySample {
+    /// The budget.
+    pub budget: usize,
+    /// What a visit of all shards finds.
+    pub total: usize,
+    /// The part of `total` that cannot be evicted.
+    pub pinned: usize,
+    /// Whether the counters show the same, for each app and kind.
+    pub is_exact: bool,
+    /// Whether the node may have received whole shards since the flood began, or records that it
+    /// had no way to refuse.
+    pub is_disturbed: bool,
 }
 
 /// A fact and its time.
@@ -374,6 +437,9 @@ pub struct Trace {
     /// Publications that an earlier owner had not announced when a new owner inherited
     /// them.
     inherited: HashSet<Position>,
+    lineage: lineage::Lineage,
+    /// The publications that owners have recorded, whether they were announced or not.
+    pub recorded: HashMap<Position, Arc<Publication>>,
     now: Moment,
     step: u64,
 }
@@ -470,8 +536,14 @@ impl Trace {
         self.entries.push(Entry {
             at: self.now,
             step: self.step,
-            fact,
+            fact: self.lineage.apply(fact),
         });
+    }
+
+    /// A channel has a new epoch from this position on. `from` is the epoch that it continues.
+    pub fn branch(&mut self, from: Option<Epoch>, at: Position, fence: u64) {
+        self.lineage.insert(from, at);
+        self.heads.entry(at.epoch).or_insert((at.offset, fence));
     }
 
     /// All facts with their indices.
@@ -570,6 +642,14 @@ impl fmt::Display for Fact {
             ),
             Self::Afresh { shard, fence } => {
                 write!(f, "shard {shard} begins anew under fence {fence}")
+            }
+            Self::Voters { nodes } => {
+                f.write_str("the voters are")?;
+                let mut voters = (0..u128::BITS).filter(|node| (nodes >> node) & 1 == 1);
+                voters.try_for_each(|node| write!(f, " n{node}"))
+            }
+            Self::ZoneDied { unserved, .. } => {
+                write!(f, "{unserved} shards are not served 5 s after a zone died")
             }
             Self::Forsaken { shard, standby } => {
                 write!(f, "shard {shard} begins anew without n{standby}")
@@ -744,6 +824,14 @@ impl fmt::Display for Fact {
                 length,
                 bound,
             } => write!(f, "{process}: {length} in {queue}, of {bound} at most"),
+            Self::Memory { node, sample } => write!(f, "n{node}: {sample:?}"),
+            Self::SmallAppHit { node } => write!(f, "n{node} evicts or refuses the small app"),
+            Self::AllRefused { node } => write!(f, "n{node} refuses all apps"),
+            Self::TooNew { node, what } => write!(f, "n{node} sends {what} in format 1"),
+            Self::DiskHung { node, shards } => write!(
+                f,
+                "{shards} shards lack a copy beside n{node}, whose disk hangs"
+            ),
             Self::Begins(fault) => write!(f, "--- {fault}"),
             Self::Ends(fault) => write!(f, "--- over: {fault}"),
             Self::Healing => f.write_str("=== no fault is left"),

@@ -103,10 +103,14 @@ pub fn is_keyed(order: Order) -> bool {
 
 /// The namespaces of the world.
 pub fn namespaces() -> Namespaces {
+    namespaces_with(false)
+}
+
+fn namespaces_with(is_durable: bool) -> Namespaces {
     let namespace = |pattern: &str, channel| Namespace {
         slow: Default::default(),
         presence: Default::default(),
-        is_durable: false,
+        is_durable: is_durable && !is_alone(channel),
         pattern: pattern.into(),
         app: None,
         history: kept(channel),
@@ -125,6 +129,11 @@ pub fn namespaces() -> Namespaces {
             ..namespace("room-*", 0)
         },
     ])
+}
+
+/// The same namespaces, with all replicated channels of the clients' app on disk.
+pub fn durable_namespaces() -> Namespaces {
+    namespaces_with(true).durable_by_default(true)
 }
 
 /// The order for a publish request.

@@ -6,10 +6,13 @@ mod agreeing;
 mod clients;
 mod judging;
 mod leases;
+mod machines;
 mod messages;
 mod processes;
 mod samples;
+mod split;
 mod timing;
+mod voting;
 mod ways;
 mod weather;
 
@@ -36,6 +39,7 @@ use super::clock::{Clock, Moment};
 use super::faults::{Fault, Plan, Profile};
 use super::gateway;
 use super::gateway::{Gateway, Wish};
+use super::machines::Machines;
 use super::mistakes::Mistake;
 use super::network::{Network, SUBJECTS, Subject};
 use super::node as nodes;
@@ -44,7 +48,9 @@ use super::random::Random;
 use super::trace::{Channel, Connection, Fact, Order, Process, Trace};
 use super::workload;
 use super::workload::{CHANNELS, Client};
+use super::zones::Zones;
 use timing::Timing;
+use voting::Votes;
 use ways::{Passage, Ways};
 
 /// When the last fault ends.
@@ -206,6 +212,7 @@ struct Slot {
     life: u32,
     clock: Clock,
     program: Program,
+    switcher: split::Switcher,
     pause: Option<Pause>,
     /// Workers of a gateway that are scheduled to run.
     woken: [bool; gateway::WORKERS],
@@ -222,6 +229,7 @@ struct Slot {
     stands_after_beat: bool,
     /// Its checkpoint, if it stopped by itself, and when it was made.
     checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
+    machine: machines::Machine,
 }
 
 #[derive(Debug)]
@@ -269,11 +277,16 @@ pub struct World {
     queue: BinaryHeap<Reverse<Scheduled>>,
     network: Network,
     agreement: Agreement,
+    votes: Votes,
+    zones: Zones,
     /// Connections between nodes.
     ways: Ways,
     /// Nodes, then gateways.
     slots: Vec<Slot>,
     plan: Plan,
+    machines: Machines,
+    /// The version of the rows when the flood began.
+    rows_before_flood: Option<u64>,
     /// By fault of the plan: whether it is active.
     open: Vec<bool>,
     clients: Vec<Client>,
@@ -317,7 +330,13 @@ impl World {
         let is_plain = options.plain || options.mistake.is_some();
         let mut of_plan = random.fork();
         let of_network = random.fork();
-        let plan = Plan::draw(&mut of_plan, FAULTS_END, options.nodes, options.gateways);
+        let mut plan = Plan::draw(&mut of_plan, FAULTS_END, options.nodes, options.gateways);
+        let zones = Zones::draw(seed, options.nodes, &mut plan);
+        let is_zone_alone = zones.lone_death.is_some();
+        if !is_zone_alone {
+            split::draw(seed, options, &mut plan.windows);
+        }
+        let machines = Machines::draw(seed, options, &mut plan, is_zone_alone);
         let profile = plan.profile;
         let sharding = Sharding {
             seed: random.draw(),
@@ -331,6 +350,7 @@ impl World {
                 life: 0,
                 clock: Clock::new(&mut random),
                 program: Program::Down,
+                switcher: split::Switcher::new(process),
                 pause: None,
                 woken: [false; gateway::WORKERS],
                 most: [0; 3],
@@ -340,6 +360,7 @@ impl World {
                 deaf_until: Moment(0),
                 stands_after_beat: false,
                 checkpoint: None,
+                machine: Default::default(),
             })
             .collect();
         let channels = workload::channels();
@@ -358,6 +379,7 @@ impl World {
                 FAULTS_END,
             ),
             agreement: Agreement::new(usize::from(options.nodes)),
+            votes: Votes::new(usize::from(options.nodes)),
             ways: Ways::default(),
             open: vec![false; plan.windows.len()],
             plan,
@@ -367,7 +389,13 @@ impl World {
             publish_every_ms: random.between(20, 120),
             event_name: "e".into(),
             shards: channels.iter().map(|key| sharding.shard_of(key)).collect(),
-            namespaces: Arc::new(workload::namespaces()),
+            namespaces: Arc::new(if machines.is_durable {
+                workload::durable_namespaces()
+            } else {
+                workload::namespaces()
+            }),
+            machines,
+            rows_before_flood: None,
             founding: Founding {
                 uuid: ClusterUuid(u128::from(random.draw())),
                 sharding,
@@ -379,7 +407,8 @@ impl World {
                 _ => 0,
             },
             timing: Timing::draw(&mut random, profile),
-            bare_every: random.chance(500).then_some(2),
+            bare_every: (random.chance(500) && zones.lone_death.is_none()).then_some(2),
+            zones,
             subscription_bound: SUBSCRIPTION,
             lives_since: vec![Moment(0); usize::from(options.gateways)],
             healing: None,

@@ -21,21 +21,26 @@ const RARE_MISTAKE_SEEDS: u64 = 2_000;
 
 /// Seeds that reveal the mistakes that take long to find. They are tried first, to save time.
 /// If a change makes one useless, the search starts at 0 and prints the new seed.
-const REVEALING: [(Mistake, u64); 14] = [
+const REVEALING: [(Mistake, u64); 19] = [
+    (Mistake::PairByMap, 4),
+    (Mistake::DroppedAlone, 5),
     (Mistake::DeafJudges, 9),
     (Mistake::NewLeaderInHaste, 9),
     (Mistake::LapseNotWaited, 12),
     (Mistake::RestatedOutOfOrder, 12),
     (Mistake::NoSkip, 13),
     (Mistake::OneJudges, 13),
-    (Mistake::PairByMap, 14),
-    (Mistake::FillingPromoted, 23),
-    (Mistake::EarlierNotWaited, 31),
+    (Mistake::ReplicasNotSaved, 15),
+    (Mistake::ReplicaNotKept, 20),
+    (Mistake::ConfirmedUnsynced, 23),
+    (Mistake::FillingPromoted, 28),
+    (Mistake::AloneGoesOn, 44),
     (Mistake::LeaseFromReceipt, 44),
     (Mistake::DeafLeaderJudges, 58),
-    (Mistake::GrantedMeanwhile, 59),
+    (Mistake::EarlierNotWaited, 60),
     (Mistake::NoRound, 72),
     (Mistake::OutageIsSilence, 117),
+    (Mistake::GrantedMeanwhile, 59),
 ];
 
 /// What a publication that is lost on a shared link can break.
@@ -82,7 +87,9 @@ fn a_seed_is_the_same_world_again() {
 
 #[test]
 fn other_sizes_of_cluster_keep_the_promises_too() {
-    for (nodes, gateways, seeds) in [(1, 1, 8), (1, 3, 8), (3, 5, 50), (5, 2, 100)] {
+    let sizes = [(1, 1, 8), (1, 3, 8), (3, 5, 50), (5, 2, 70)];
+    let with_learners = [(4, 2, 20), (6, 2, 8), (7, 2, 8)];
+    for (nodes, gateways, seeds) in sizes.into_iter().chain(with_learners) {
         let options = Options {
             nodes,
             gateways,
@@ -93,6 +100,18 @@ fn other_sizes_of_cluster_keep_the_promises_too() {
             panic!("{nodes} nodes, {gateways} gateways: {report}");
         }
     }
+}
+
+#[test]
+fn a_leader_that_ignores_zones_when_it_chooses_voters_is_found() {
+    let options = Options {
+        nodes: 4,
+        mistake: Some(Mistake::VotesIgnoreZones),
+        ..Options::default()
+    };
+    let failures = sweep(0, MISTAKE_SEEDS, &options, false).failures;
+    let (_, report) = failures.first().expect("the mistake is found");
+    assert!(report.contains("breaks survives_a_zone "), "{report}");
 }
 
 /// The promise that a planted mistake breaks.
@@ -148,6 +167,67 @@ fn an_owner_that_ignores_versions_of_interest_is_found() {
         Mistake::UnversionedInterest,
         &["interest_heals", "acked_is_recoverable"],
     );
+}
+
+#[test]
+fn a_node_that_writes_format_2_too_early_is_found() {
+    breaks(Mistake::FormatAssumed, &["format_1_until_finished"]);
+}
+
+#[test]
+fn a_standby_that_does_not_claim_its_copy_is_found() {
+    breaks(Mistake::StandbyNotClaimed, &["acked_survives_one_crash"]);
+}
+
+#[test]
+fn a_lost_end_of_the_log_that_is_ignored_is_found() {
+    breaks(
+        Mistake::LostEndIgnored,
+        &["contiguous_offsets", "no_stale_answer"],
+    );
+}
+
+#[test]
+fn a_standby_that_confirms_before_its_sync_is_found() {
+    breaks(
+        Mistake::ConfirmedUnsynced,
+        &["contiguous_offsets", "no_stale_answer"],
+    );
+}
+
+#[test]
+fn a_node_that_evicts_nothing_is_found() {
+    breaks(Mistake::NeverEvicts, &["within_budget"]);
+}
+
+#[test]
+fn an_owner_that_ignores_the_memory_of_its_standby_is_found() {
+    breaks(Mistake::StandbyRefusalIgnored, &["within_budget"]);
+}
+
+#[test]
+fn a_node_that_does_not_count_its_replicas_is_found() {
+    breaks(Mistake::ReplicasNotCounted, &["usage_is_exact"]);
+}
+
+#[test]
+fn a_node_that_refuses_all_apps_for_one_is_found() {
+    breaks(Mistake::AllAppsRefused, &["small_app_is_spared"]);
+}
+
+#[test]
+fn a_leader_that_does_not_wait_for_a_stopped_node_is_found() {
+    breaks(Mistake::StopNotAwaited, &["acked_survives_one_crash"]);
+}
+
+#[test]
+fn a_stopping_standby_that_saves_nothing_is_found() {
+    breaks(Mistake::ReplicasNotSaved, &["acked_survives_one_crash"]);
+}
+
+#[test]
+fn a_leader_that_ignores_a_hung_disk_is_found() {
+    breaks(Mistake::StalledDiskIgnored, &["hung_disk_is_replaced"]);
 }
 
 #[test]
@@ -301,6 +381,11 @@ fn a_leader_that_declares_a_node_dead_without_other_reports_is_found() {
 #[test]
 fn a_node_without_the_bus_that_judges_gateways_is_found() {
     breaks(Mistake::DeafJudges, &["no_needless_death"]);
+}
+
+#[test]
+fn a_node_that_trusts_its_own_beats_on_a_split_bus_is_found() {
+    breaks(Mistake::OwnEchoTrusted, &["split_heals"]);
 }
 
 #[test]

@@ -87,7 +87,7 @@ async fn decide_until_it_ends(cluster: &mut Cluster) -> Result<()> {
         // The node may exit while the command runs, also as the leader.
         let _ = run(["nodes", "drain", "n3", "--admin", &at]).await?;
         let mut node = cluster.nodes.remove("n3").context("it runs")?;
-        node.terminate().await?;
+        node.terminate_despite_its_vote().await?;
         cluster.add_node("n3", &[]).await?;
         eventually("it is back", async || {
             is_ready(&cluster.node("n3").admin).await

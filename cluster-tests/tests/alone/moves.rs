@@ -97,9 +97,7 @@ async fn nodes_are_restarted_one_after_another_without_interruption() -> Result<
             let status = ended.with_context(|| node.log())?;
             assert!(status.success(), "{status}: {}", node.log());
             let log = node.log();
-            // The second text is that of the previous release.
-            let texts = ["are handed over", "has nothing left that others could have"];
-            assert!(texts.iter().any(|text| log.contains(text)), "{log}");
+            assert!(log.contains("are handed over"), "{log}");
             cluster.add_node(name, &[]).await?;
             cluster.ready().await;
             spread(&cluster).await;

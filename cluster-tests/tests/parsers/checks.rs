@@ -15,6 +15,7 @@ use gateway_core::token;
 use node_core::feed::envelope::Message;
 use proto::app::App;
 use proto::codec;
+use proto::format::Format;
 use proto::time::UnixTime;
 use serde_json::Value;
 
@@ -55,8 +56,11 @@ fn app() -> App {
 
 fn wire(bytes: &[u8]) {
     if let Ok(message) = codec::decode(bytes) {
-        let encoded = codec::encode(&message);
-        assert_eq!(codec::encode(&codec::decode(&encoded).unwrap()), encoded);
+        let encoded = codec::encode(Format::LATEST, &message);
+        assert_eq!(
+            codec::encode(Format::LATEST, &codec::decode(&encoded).unwrap()),
+            encoded
+        );
     }
     if let Ok(entry) = codec::decode_entry(bytes) {
         assert_eq!(

@@ -31,6 +31,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::{NotDecided, NotPlaced, PlacedShard};
+use proto::format::Format;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
@@ -74,6 +75,7 @@ mod shards;
     reason = "shell: measures the runtime from a thread"
 )]
 pub mod telemetry;
+mod upgrade;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: asks for vitals at intervals"
@@ -169,6 +171,8 @@ pub struct Admin {
     pub tenants: Option<node::Tenants>,
     /// The apps of all sources. `None` if this process has no gateway.
     pub apps: Option<watch::Receiver<Vec<Listed>>>,
+    /// The format in which the gateway writes. `None` if this process has no gateway.
+    pub gateway_format: Option<watch::Receiver<Format>>,
 }
 
 impl Admin {
@@ -253,6 +257,7 @@ impl Admin {
             .merge(shards::reading())
             .merge(apps::reading())
             .merge(jobs::reading())
+            .merge(upgrade::reading())
             .layer(from_fn_with_state(
                 (self.clone(), Scope::ClusterRead),
                 guard,
@@ -264,6 +269,7 @@ impl Admin {
             .merge(shards::changing())
             .merge(apps::changing())
             .merge(jobs::changing())
+            .merge(upgrade::changing())
             .layer(from_fn_with_state(
                 (self.clone(), Scope::ClusterAdmin),
                 guard,

@@ -4,16 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_core::messages::{APPS_MAX, BUSY_MAX, Order, Process, Report, Task, ToAll, Troubles};
+use admin_core::messages::{
+    APPS_MAX, BUSY_MAX, MemoryVitals, Order, Process, Report, Task, ToAll, Troubles,
+};
 use admin_core::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
 };
 use apps_core::FromGateway;
 use dunlin_apps::Mail;
 use dunlin_apps::announcer::Announcer;
+use node::core::budget::Kind;
 use prometheus::Histogram;
 use prometheus::core::Metric;
 use proto::app::Apps;
+use proto::format::Format;
 use proto::id::{GatewayId, NodeId};
 use proto::inspection::{Answer, Question};
 use proto::subject::Address;
@@ -74,6 +78,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         parts,
         process: Process {
             version: env!("CARGO_PKG_VERSION").into(),
+            format: Format::LATEST.into(),
             admin: address,
             ..Process::default()
         },
@@ -98,11 +103,13 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                         reporter.report(now).await;
                     }
                 }
-                ToAll::Apps([FromGateway::Connections(from, counts)]) => {
-                    reporter.tell_follower(Mail::Connections(from, counts));
-                }
-                ToAll::Apps([message]) => if let Some(announcer) = &announcer {
-                    announcer.receive(message);
+                ToAll::Apps(envelope) => match envelope.open() {
+                    FromGateway::Connections(from, counts) => {
+                        reporter.tell_follower(Mail::Connections(from, counts));
+                    }
+                    message => if let Some(announcer) = &announcer {
+                        announcer.receive(message);
+                    },
                 },
             },
             order = orders.next() => match order {
@@ -127,6 +134,8 @@ impl Reporter {
                 one_copy: view.snapshot.borrow().agreed.one_copy() as u32,
             };
             self.node.measure(now, &totals);
+            self.node
+                .measure_memory(now, memory_totals(metrics.memory.read()));
         }
         if let Some(part) = &self.parts.gateway {
             let reading = part.metrics.read();
@@ -240,6 +249,23 @@ impl Reporter {
                 .relay
                 .send(Address::Vitals, &Report::Done { id, error });
         });
+    }
+}
+
+fn memory_totals(reading: node::MemoryReading) -> MemoryVitals {
+    let sum = reading.used.sum;
+    let kinds = Kind::ALL.into_iter().filter(|kind| sum.get(*kind) > 0);
+    let most_pinned = reading.used.most_pinned;
+    MemoryVitals {
+        budget_bytes: reading.budget_bytes,
+        used_bytes: kinds
+            .map(|kind| (kind.as_str().to_owned(), sum.get(kind) as u64))
+            .collect(),
+        pinned_bytes: sum.pinned() as u64,
+        evicted_bytes: reading.evicted_bytes,
+        refusals: reading.refusals,
+        most_evictable: reading.used.most_evictable,
+        most_pinned: most_pinned.map(|(app, kind)| (app, kind.as_str().to_owned())),
     }
 }
 

@@ -45,6 +45,8 @@ pub fn init(format: LogFormat, level: &str) {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)
+        // The report of a failed write would panic, as after a terminal is closed.
+        .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     // A second call, as in tests, has no effect.
     let _ = match format {
@@ -101,6 +103,7 @@ pub struct Exporter {
     bus_dropped: IntCounter,
     bus_unsent: IntCounter,
     bus_reconnects: IntCounter,
+    bus_switches: IntCounter,
     ready: IntGauge,
     scrape_duration: Histogram,
     /// The bus counters at the last scrape. The lock serialises scrapes.
@@ -128,11 +131,11 @@ impl Exporter {
         let build = IntGaugeVec::new(
             Opts::new(
                 "dunlin_build_info",
-                "Version of this build in the labels; always 1.",
+                "Version of this build in the labels; always 1. `protocol` is the highest format that it reads.",
             ),
             &["version", "commit", "protocol"],
         )?;
-        let wire = proto::codec::WIRE_VERSION.to_string();
+        let wire = proto::format::Format::LATEST.to_string();
         build
             .with_label_values(&[env!("CARGO_PKG_VERSION"), commit, &wire])
             .set(1);
@@ -182,6 +185,10 @@ impl Exporter {
             "dunlin_bus_reconnects_total",
             "Reconnects to the bus after a lost connection.",
         )?;
+        let switches = counter(
+            "dunlin_bus_switches_total",
+            "Switches to another NATS server, because it delivered the beats of nodes that the earlier one did not. A route between the servers is missing.",
+        )?;
         let scrape_duration = Histogram::with_opts(
             HistogramOpts::new(
                 "dunlin_metrics_scrape_duration_seconds",
@@ -196,6 +203,7 @@ impl Exporter {
             Box::new(dropped.clone()),
             Box::new(unsent.clone()),
             Box::new(reconnects.clone()),
+            Box::new(switches.clone()),
             Box::new(scrape_duration.clone()),
             Box::new(ready.clone()),
             Box::new(number),
@@ -213,6 +221,7 @@ impl Exporter {
             bus_dropped: dropped.with_label_values(&[bus.name()]),
             bus_unsent: unsent.with_label_values(&[bus.name()]),
             bus_reconnects: reconnects.with_label_values(&[bus.name()]),
+            bus_switches: switches.with_label_values(&[bus.name()]),
             bus,
             ready,
             scrape_duration,
@@ -276,6 +285,7 @@ impl Exporter {
             (&self.bus_dropped, stats.dropped, known.dropped),
             (&self.bus_unsent, stats.unsent, known.unsent),
             (&self.bus_reconnects, stats.reconnects, known.reconnects),
+            (&self.bus_switches, stats.switches, known.switches),
         ] {
             counter.inc_by(now.saturating_sub(before));
         }

@@ -164,6 +164,7 @@ fn admin(ready: Result<(), String>) -> Admin {
         leave: None,
         tenants: None,
         apps: None,
+        gateway_format: None,
     }
 }
 
@@ -532,5 +533,5 @@ fn the_list_names_the_nodes_that_are_missing_in_it() {
     let first: Vec<_> = list.channels.iter().take(3).map(|it| &it.channel).collect();
     assert_eq!(first, ["d39", "c39", "d38"]);
     let problems: Vec<_> = list.nodes.iter().map(|node| &node.problem).collect();
-    assert!(matches!(problems[..], [None, Some(why), None] if why.contains("earlier version")));
+    assert!(matches!(problems[..], [None, Some(why), None] if why.contains("did not answer")));
 }

@@ -222,6 +222,7 @@ impl Known {
                     map,
                     standbys,
                     pins,
+                    format: admin.format(),
                 })
             }
             answers => {

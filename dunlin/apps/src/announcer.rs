@@ -1,7 +1,8 @@
 //! Sends the catalog of apps from the leader to the gateways, and stores the webhooks that
 //! gateways declare.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use admin_core::messages::Order;
@@ -12,7 +13,7 @@ use proto::pace::Pace;
 use proto::subject::Address;
 use proto::time::Timestamp;
 use proto::webhook::Webhooks;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::relay::Relay;
@@ -22,20 +23,57 @@ const ANNOUNCE: Duration = Duration::from_millis(500);
 /// The pause after each page. Requests and changes meanwhile share the next pages.
 const PAUSE: Duration = Duration::from_millis(5);
 
-type Declaration = (AppId, Option<Webhooks>);
+/// How long declarations are collected, so that those of one gateway are stored together.
+const COLLECT: Duration = Duration::from_millis(10);
+/// Most declarations that wait. Gateways repeat the others.
+const DECLARED_MAX: usize = 65_536;
+
+/// The declarations that wait to be stored. The latest one of each app counts.
+#[derive(Default)]
+struct Declarations {
+    by_app: Mutex<BTreeMap<AppId, Option<Webhooks>>>,
+    arrived: Notify,
+}
+
+impl Declarations {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<AppId, Option<Webhooks>>> {
+        self.by_app.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn insert(&self, id: AppId, webhooks: Option<Webhooks>) {
+        let mut by_app = self.lock();
+        if by_app.len() < DECLARED_MAX {
+            by_app.insert(id, webhooks);
+        }
+        self.arrived.notify_one();
+    }
+
+    /// Waits for declarations, and takes them when no further app arrives.
+    async fn take(&self) -> BTreeMap<AppId, Option<Webhooks>> {
+        self.arrived.notified().await;
+        loop {
+            let before = self.lock().len();
+            sleep(COLLECT).await;
+            let mut by_app = self.lock();
+            if by_app.len() == before {
+                return std::mem::take(&mut by_app);
+            }
+        }
+    }
+}
 
 /// See the [module](self).
 pub struct Announcer {
     wanted: Arc<Notify>,
-    declarations: mpsc::Sender<Declaration>,
+    declarations: Arc<Declarations>,
 }
 
 impl Announcer {
     /// Runs until the process ends.
     pub fn start(tenants: Tenants, relay: Relay) -> Self {
-        let (wanted, (declarations, declared)) = (Arc::default(), mpsc::channel(64));
+        let (wanted, declarations) = (Arc::default(), Arc::default());
         tokio::spawn(announce(tenants.clone(), relay, Arc::clone(&wanted)));
-        tokio::spawn(store(tenants, declared));
+        tokio::spawn(store(tenants, Arc::clone(&declarations)));
         Self {
             wanted,
             declarations,
@@ -45,8 +83,7 @@ impl Announcer {
     pub fn receive(&self, message: FromGateway) {
         match message {
             FromGateway::Wanted => self.wanted.notify_one(),
-            // The gateway repeats it if there is no room.
-            FromGateway::Declare(id, webhooks) => drop(self.declarations.try_send((id, webhooks))),
+            FromGateway::Declare(id, webhooks) => self.declarations.insert(id, webhooks),
             FromGateway::Connections(..) => {}
         }
     }
@@ -81,26 +118,32 @@ async fn announce(tenants: Tenants, relay: Relay, wanted: Arc<Notify>) {
     }
 }
 
-async fn store(tenants: Tenants, mut declared: mpsc::Receiver<Declaration>) {
+async fn store(tenants: Tenants, declarations: Arc<Declarations>) {
     let mut log = Pace::new(Duration::from_secs(30));
-    while let Some((id, webhooks)) = declared.recv().await {
-        let Some(catalog) = tenants.catalog().filter(|_| tenants.speaks()) else {
-            continue;
-        };
-        if catalog.entries.get(&id).and_then(|it| it.declared.as_ref()) == webhooks.as_ref() {
-            continue;
+    let mut warn = |app: &AppId, apps: usize, why: &str| {
+        if log.allows(Timestamp::now()) {
+            tracing::warn!(%app, apps, %why, "the webhooks of an app are not in force yet");
         }
-        let stored = async {
-            tenants
-                .change(catalog.edit(&id, |entry| entry.declared = webhooks)?)
-                .await
+    };
+    loop {
+        let declared = declarations.take().await;
+        let catalog = tenants.catalog();
+        let Some(catalog) = catalog.filter(|_| !declared.is_empty() && tenants.speaks()) else {
+            continue;
         };
-        match stored.await {
-            Ok(true) => tracing::info!(app = %id, "a gateway has changed the webhooks of an app"),
-            Err(why) if log.allows(Timestamp::now()) => {
-                tracing::warn!(app = %id, %why, "the webhooks of an app are not in force yet")
-            }
-            _ => {}
+        let (changes, refused) = catalog.declare(declared);
+        if let Some((app, why)) = refused.first() {
+            warn(app, refused.len(), why);
+        }
+        let Some(app) = changes.first().map(|change| change.id.clone()) else {
+            continue;
+        };
+        let apps = changes.len();
+        match tenants.change_all(changes).await {
+            Ok(true) => tracing::info!(%app, apps, "a gateway has changed the webhooks of an app"),
+            // The gateway repeats the declarations that are not stored.
+            Ok(false) => {}
+            Err(why) => warn(&app, apps, &why),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Reads apps from a table in Soketi's layout. The whole table is read every few seconds, so no
 //! client waits for the database, and the apps stay while it is away.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use config_core::import::{self, Verdict};
@@ -26,7 +27,8 @@ enum Database {
 
 /// Runs until the process ends. The configuration has checked the name of the table.
 pub(super) async fn follow(url: SecretUrl, table: String, follower: mpsc::Sender<Mail>) {
-    let (mut connection, mut known, mut apps, mut is_away) = (None, None, Vec::new(), false);
+    let (mut connection, mut known, mut apps, mut is_away) =
+        (None, None, Vec::<AppConfig>::new(), false);
     loop {
         let read = timeout(PATIENCE, read(connection.take(), &url, &table)).await;
         match read.unwrap_or_else(|late| Err(sqlx::Error::Io(late.into()))) {
@@ -36,7 +38,8 @@ pub(super) async fn follow(url: SecretUrl, table: String, follower: mpsc::Sender
                     tracing::info!(database = ?url, "the table of apps can be read again");
                 }
                 if known.as_ref() != Some(&rows) {
-                    apps = rows.iter().filter_map(|row| app(row, &apps)).collect();
+                    let before = apps.iter().map(|app| (app.id.as_str(), app)).collect();
+                    apps = rows.iter().filter_map(|row| app(row, &before)).collect();
                     known = Some(rows);
                     let _ = follower.send(Mail::Database(apps.clone())).await;
                 }
@@ -96,9 +99,9 @@ where
 }
 
 /// The app of a row. If the row has become invalid, the app stays as it was.
-fn app(row: &Value, before: &[AppConfig]) -> Option<AppConfig> {
+fn app(row: &Value, before: &HashMap<&str, &AppConfig>) -> Option<AppConfig> {
     let id = row["id"].as_str().unwrap_or_default();
-    let known = before.iter().find(|app| app.id.as_str() == id);
+    let known = before.get(id).copied();
     match import::from_row(row)
         .and_then(|(app, import)| Ok((AppConfig::from_json(app)?, import.notes)))
     {

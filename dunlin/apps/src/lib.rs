@@ -15,13 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apps_core::quota::Quota;
-use apps_core::{FromGateway, Mirror, Page};
+use apps_core::{Envelope, FromGateway, Mirror, Page};
 use config_core::import::Verdict;
 use dunlin_config::Clients;
 use dunlin_config::app::AppConfig;
 use dunlin_config::reload::{Source, WithApps};
 use proto::app::Apps;
 use proto::app::changes::Changes;
+use proto::format::Format;
 use proto::id::{AppId, GatewayId};
 use proto::subject::Address;
 use proto::time::Timestamp;
@@ -35,8 +36,10 @@ use crate::relay::Relay;
 const OFTEN: Duration = Duration::from_millis(100);
 /// How often a serving gateway repeats requests.
 const SELDOM: Duration = Duration::from_secs(2);
-/// Most declarations that are sent at a time.
-const DECLARATIONS_MAX: usize = 16;
+/// Declarations that are sent before other tasks run.
+const DECLARATIONS_TOGETHER: usize = 256;
+/// The time that the leader gets for each declaration before they are repeated.
+const DECLARATION_TIME: Duration = Duration::from_micros(200);
 
 /// An app with its source, for operators.
 #[derive(Debug, Clone, Serialize)]
@@ -80,6 +83,7 @@ pub struct Served {
     pub name: GatewayId,
     pub door: gateway::Door,
     pub ready: watch::Receiver<bool>,
+    pub format: watch::Receiver<Format>,
     pub metrics: Arc<gateway::Metrics>,
 }
 
@@ -138,12 +142,14 @@ impl Follower {
 
     async fn run(mut self, relay: Relay, served: Served) {
         let send = |message: FromGateway| {
+            let envelope = Envelope::new(*served.format.borrow(), message);
             relay
                 .is_connected()
-                .then(|| relay.send(Address::Watch, &[message]))
+                .then(|| relay.send(Address::Watch, &envelope))
         };
         let mut quota = Quota::default();
         let (mut ask_at, mut share_at) = (Instant::now(), Instant::now());
+        let mut declare_at = Instant::now();
         loop {
             let asks = self.mirror.is_behind() || self.mirror.declarations().next().is_some();
             tokio::select! {
@@ -161,9 +167,13 @@ impl Follower {
                 },
                 () = sleep_until(ask_at), if asks => {
                     ask_at = Instant::now() + if *served.ready.borrow() { SELDOM } else { OFTEN };
-                    let wanted = self.mirror.is_behind().then_some(FromGateway::Wanted);
-                    for message in wanted.into_iter().chain(self.mirror.declarations().take(DECLARATIONS_MAX)) {
-                        send(message);
+                    if self.mirror.is_behind() {
+                        send(FromGateway::Wanted);
+                    }
+                    if Instant::now() < declare_at {
+                        ask_at = ask_at.min(declare_at);
+                    } else {
+                        declare_at = declare(&self.mirror, &send).await;
                     }
                 }
                 () = sleep_until(share_at), if !self.counted.is_empty() => {
@@ -238,15 +248,11 @@ impl Follower {
             .map(|it| it.app.id.clone())
             .collect();
         let catalog = self.mirror.catalog();
-        let mut apps = Apps::new(served().map(|it| {
-            let mut app = it.app.app();
-            // Until then there may be an owner that would publish the report.
-            app.reports_cache_misses &= catalog.is_some_and(|it| it.version > 0);
-            app
-        }));
+        let mut apps = Apps::new(served().map(|listed| listed.app.app()));
         apps.is_partial = catalog.is_none()
             || self.database.is_none()
             || self.mirror.declarations().next().is_some();
+        apps.undeclared = self.mirror.undeclared();
         let overridden = |it: &Listed| {
             Some(format!(
                 "app {} of the {} is not served: the {} has an app with the same id or key, and wins",
@@ -265,6 +271,19 @@ impl Follower {
         self.listed.send_replace(listed);
         self.alias.iter().cloned().fold(apps, Apps::with_alias)
     }
+}
+
+/// Sends all open declarations. Returns when they may be repeated.
+async fn declare(mirror: &Mirror, send: impl Fn(FromGateway) -> Option<()>) -> Instant {
+    let mut count = 0;
+    for message in mirror.declarations() {
+        send(message);
+        count += 1;
+        if count % DECLARATIONS_TOGETHER == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+    Instant::now() + DECLARATION_TIME * count as u32
 }
 
 /// Sends the apps of the configuration file whenever it changes.

@@ -6,6 +6,7 @@ use std::ffi::{OsStr, OsString};
 use clap::Command;
 use clap::builder::Resettable;
 use proto::app::Secret;
+use proto::format::Format;
 use proto::id::{ID_BYTES_MAX, NodeId};
 use sha2::{Digest, Sha256};
 
@@ -21,6 +22,8 @@ const COMMIT: &str = "DUNLIN_COMMIT";
 /// Seconds by which a test shifts the wall clock.
 #[cfg(debug_assertions)]
 const CLOCK_OFFSET: &str = "DUNLIN_TEST_CLOCK_OFFSET_S";
+/// The format with which a test begins a cluster or a data directory.
+const FIRST_FORMAT: &str = "DUNLIN_TEST_FORMAT";
 
 /// Makes clap ignore empty variables, which Compose (`${X:-}`) and Helm charts set.
 pub fn without_empty_variables(command: Command) -> Command {
@@ -80,7 +83,7 @@ impl Variables {
         }
         let mut names = BTreeSet::from([ADMIN_TOKEN.to_owned(), COMMIT.to_owned()]);
         #[cfg(debug_assertions)]
-        names.insert(CLOCK_OFFSET.to_owned());
+        names.extend([CLOCK_OFFSET, FIRST_FORMAT].map(String::from));
         add(command, &mut names);
         Self(names)
     }
@@ -164,6 +167,15 @@ pub fn clock_offset_s() -> Result<Option<i64>, String> {
     text.parse()
         .map(Some)
         .map_err(|_| format!("{CLOCK_OFFSET}: expected a number of seconds"))
+}
+
+/// The format of new clusters and data directories. In debug builds, a test can ask for format 1.
+pub fn first_format() -> Format {
+    if cfg!(debug_assertions) && text(FIRST_FORMAT).is_some_and(|number| number == "1") {
+        Format::One
+    } else {
+        Format::LATEST
+    }
 }
 
 fn host() -> String {

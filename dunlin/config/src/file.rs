@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use config_core::import::Verdict;
+use config_core::memory::Limit;
 use gateway::core::connection;
 use proto::id::{AppId, NodeId};
 use proto::namespace::{HistoryLimits, Namespace, Presence, Slow, Standby};
@@ -17,7 +18,9 @@ use toml::de::DeTable;
 
 use super::address::LISTEN;
 use super::app::AppConfig;
-use super::keys::{BusKeys, ClientKeys, GatewayKeys, NodeKeys, ServerKeys, StorageKeys};
+use super::keys::{
+    BusKeys, ClientKeys, GatewayKeys, MemoryKeys, NodeKeys, ServerKeys, StorageKeys,
+};
 use super::written;
 use crate::exit::{Exit, Failure};
 
@@ -37,6 +40,8 @@ pub struct File {
     #[schemars(flatten)]
     pub(crate) storage: StorageKeys,
     #[schemars(flatten)]
+    pub(crate) memory: MemoryKeys,
+    #[schemars(flatten)]
     pub(crate) sections: Sections,
     /// What has become of the variables of another server.
     #[schemars(skip)]
@@ -44,6 +49,9 @@ pub struct File {
     /// Whether a flag or a variable has replaced apps of the file.
     #[schemars(skip)]
     pub are_apps_replaced: bool,
+    /// The memory limit of the process, from which defaults are derived. `None`: it is unknown.
+    #[schemars(skip)]
+    pub(crate) memory_limit: Option<Limit>,
 }
 
 /// Keys that have no flags.
@@ -62,7 +70,7 @@ pub(crate) struct Sections {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitsConfig {
-    /// Maximum connections of clients. 0 uses the limit of open files, which is also the upper bound. Further connections are refused with code 4100 or status 503.
+    /// Maximum connections of clients. 0 allows as many as fit into the memory limit and the limit of open files; the latter is also the upper bound. Further connections are refused with code 4100 or status 503.
     #[serde(deserialize_with = "written::count")]
     pub connections_max: u32,
     /// Maximum connections from one IPv4 address or one IPv6 /64 network, which can be a whole office or mobile network. Further connections are refused with code 4100 or status 429.
@@ -245,6 +253,8 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             gateway: read_keys(text, &mut problems),
             node: read_keys(text, &mut problems),
             storage: read_keys(text, &mut problems),
+            memory: read_keys(text, &mut problems),
+            memory_limit: None,
             foreign: BTreeMap::new(),
             are_apps_replaced: false,
             sections: read_keys(text, &mut problems),
@@ -354,10 +364,13 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
 
     /// Refuses numbers such as 0x10 or 1_000 as texts, because TOML changes them.
     fn check_numerals(&self, text: &str) -> Result<(), Contradiction> {
+        let numerals: HashSet<&str> = text.split(|c: char| !c.is_ascii_digit()).collect();
+        // The set spares a search of the whole text for each app.
+        let is_written = |value: &str| numerals.contains(value) || text.contains(value);
         for (i, app) in self.sections.apps.iter().enumerate() {
             let values = [app.id.as_str(), &app.key, app.secret.expose()];
             for (name, value) in ["id", "key", "secret"].into_iter().zip(values) {
-                if value.bytes().all(|byte| byte.is_ascii_digit()) && !text.contains(value) {
+                if value.bytes().all(|byte| byte.is_ascii_digit()) && !is_written(value) {
                     let message = format!("apps[{i}].{name}: expected a text in quotes");
                     return Err((format!("{name} ="), message));
                 }
@@ -386,6 +399,7 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
     }
 
     fn check_namespaces(&self) -> Result<(), Contradiction> {
+        let ids: HashSet<&AppId> = self.sections.apps.iter().map(|app| &app.id).collect();
         for (i, namespace) in self.sections.namespaces.iter().enumerate() {
             let pattern = &namespace.r#match;
             let at = format!("namespaces[{i}]");
@@ -406,7 +420,7 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             }
             if let Some(id) = &namespace.app
                 && !self.sections.apps.is_empty()
-                && !self.sections.apps.iter().any(|app| app.id == *id)
+                && !ids.contains(id)
             {
                 return Err((
                     format!("app = \"{id}\""),

@@ -56,6 +56,7 @@ impl<C: Config> Flags<C> {
     /// Reads the file, and replaces its values by flags and variables.
     pub(super) fn over_file(&self) -> Result<File, Failure> {
         let mut file = File::read(self.file()?.as_deref())?;
+        file.memory_limit = crate::memory::read_limit();
         for group in C::groups(&mut file) {
             let overruled = group.overrule(&self.matches);
             overruled.map_err(|error| Exit::Usage.with(error))?;

@@ -126,15 +126,15 @@ pub(crate) struct ClientKeys {
     #[arg(long, env = "DUNLIN_OUTBOX_AGE_MAX_S", value_name = "SECONDS", value_parser = values::within(values::seconds::<u64>, 1..=3_600))]
     #[serde(deserialize_with = "written::seconds")]
     pub(crate) outbox_age_max_s: Option<u64>,
-    /// Maximum bytes queued for all clients of a gateway, at least `outbox_bytes_max` [default: 268435456].
+    /// Maximum bytes queued for all clients of a gateway, at least `outbox_bytes_max` [default: 268435456, or less with little memory].
     ///
     /// When the limit is exceeded, the clients with the longest queues are disconnected.
     #[arg(long, env = "DUNLIN_OUTBOX_BYTES_TOTAL_MAX", value_name = "BYTES", value_parser = values::by(values::bytes::<usize>))]
     #[serde(deserialize_with = "written::bytes")]
     pub(crate) outbox_bytes_total_max: Option<usize>,
-    /// Size of the kernel's send buffer for one client, 4096 to 16777216 bytes [default: 65536].
+    /// Size of the kernel's send buffer for one client, 4096 to 16777216 bytes [default: 65536, or less with little memory].
     ///
-    /// Messages for a client that does not read fill this buffer first, then the queue of the gateway.
+    /// Messages for a client that does not read fill this buffer first, then the queue of the gateway. Linux cuts the size at `net.core.wmem_max`, usually 208 KiB.
     #[arg(long, env = "DUNLIN_SEND_BUFFER_BYTES", value_name = "BYTES", value_parser = values::by(values::bytes::<usize>))]
     #[serde(deserialize_with = "written::bytes")]
     pub(crate) send_buffer_bytes: Option<usize>,
@@ -254,13 +254,25 @@ pub(crate) struct StorageKeys {
     pub durable: Option<bool>,
 }
 
+/// Keys of servers with channels.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct MemoryKeys {
+    /// Memory for channels and their history, at least 16MiB; 0 means no budget [default: a third of the memory limit, at most 1GiB without a cgroup limit; of a node half].
+    ///
+    /// The memory limit is that of the cgroup, or the memory of the machine. Beyond the budget, history is evicted, and then requests are refused with `overloaded`.
+    #[arg(long, env = "DUNLIN_MEMORY_BUDGET", value_name = "BYTES", value_parser = values::by(config_core::memory::parse_budget))]
+    #[serde(deserialize_with = "written::memory_budget")]
+    pub(crate) memory_budget: Option<usize>,
+}
+
 /// Keys of nodes.
 #[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct NodeKeys {
     /// Seconds for which the cluster waits for a node that has the only copy of a shard on its disk, as after a power cut [default: 600].
     ///
-    /// Applies if any channel is durable; with only webhooks, up to 60 s of it apply. The shard is not served meanwhile. Afterwards its channels begin without history on another node.
+    /// Applies if any channel is durable; up to 60 s of it apply with only webhooks, and to a node that has stopped as planned. The shard is not served meanwhile. Afterwards its channels begin without history on another node. Idempotency keys last only two minutes, so a request that is repeated after a longer wait may be published twice.
     #[arg(long, env = "DUNLIN_DISK_WAIT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u32>))]
     #[serde(deserialize_with = "written::seconds")]
     pub disk_wait_s: Option<u32>,
@@ -308,6 +320,7 @@ pub(crate) struct NodeKeys {
     pub witness: Option<bool>,
     /// Maximum seconds that a stopping node takes to hand its shards to other nodes, 0 to 3600 [default: 20].
     ///
+    /// The node also stays for this time while the others need its vote for a majority.
     /// With 0 the node stops at once, and other nodes take over its shards.
     #[arg(long, env = "DUNLIN_DRAIN_TIMEOUT_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u64>))]
     #[serde(deserialize_with = "written::seconds")]

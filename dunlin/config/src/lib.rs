@@ -19,8 +19,10 @@ use flags::{Config, Flags, Group};
 use gateway::core::admission::{self, AddressLimits};
 use gateway::core::connection;
 use gateway::core::leaving::Pace;
+use gateway::core::memory::{CLIENT_BYTES, MASTODON_CLIENT_BYTES, Shares, TLS_CLIENT_BYTES};
 use gateway::core::workers::WORKERS_MAX;
 use gateway::{OutboxLimits, tls};
+pub use memory::Memory;
 use open_files::Room;
 use proto::app::Rate;
 use proto::app::Secret;
@@ -48,6 +50,7 @@ pub mod flags;
 pub mod foreign;
 mod keys;
 mod mastodon;
+mod memory;
 pub mod metric_names;
 pub mod node_name;
 pub mod open_files;
@@ -110,6 +113,8 @@ pub struct Clients {
     pub are_apps_replaced: bool,
     #[serde(skip)]
     pub mastodon: bool,
+    #[serde(skip)]
+    pub(crate) shares: Shares,
     pub limits: LimitsConfig,
     pub apps: Vec<AppConfig>,
 }
@@ -139,6 +144,8 @@ pub struct Dev {
     pub server: Server,
     #[serde(flatten)]
     pub clients: Clients,
+    #[serde(flatten)]
+    pub memory: Memory,
     namespaces: Vec<NamespaceConfig>,
 }
 
@@ -171,6 +178,8 @@ pub struct Node {
     pub server: Server,
     #[serde(flatten)]
     pub storage: Storage,
+    #[serde(flatten)]
+    pub memory: Memory,
     pub disk_wait_s: u32,
     #[schemars(with = "String")]
     pub quic: SocketAddr,
@@ -219,7 +228,12 @@ impl Server {
 const CLIENT_PORT: u16 = 6001;
 
 impl Clients {
-    fn from_file(file: &File, ip: Ipv4Addr, server: &Server) -> Result<Self, String> {
+    fn from_file(
+        file: &File,
+        ip: Ipv4Addr,
+        server: &Server,
+        shares: Shares,
+    ) -> Result<Self, String> {
         let default = server
             .instance
             .as_ref()
@@ -244,7 +258,7 @@ impl Clients {
         let outbox_bytes_total_max = file
             .clients
             .outbox_bytes_total_max
-            .unwrap_or(outbox_bytes_max.max(outbox.total_bytes_max));
+            .unwrap_or(outbox_bytes_max.max(shares.outbox_bytes));
         if outbox_bytes_total_max < outbox_bytes_max {
             return Err(format!(
                 "outbox_bytes_total_max: {outbox_bytes_total_max} bytes for all clients must not be less than outbox_bytes_max, {outbox_bytes_max} bytes for one client",
@@ -264,7 +278,7 @@ impl Clients {
             send_buffer_bytes: file
                 .clients
                 .send_buffer_bytes
-                .unwrap_or(outbox.send_buffer_bytes),
+                .unwrap_or(shares.send_buffer_bytes),
             tls_cert: file.clients.tls_cert.clone(),
             tls_key: file.clients.tls_key.clone(),
             trusted_proxies: file.clients.trusted_proxies.clone(),
@@ -286,6 +300,7 @@ impl Clients {
             mastodon: server.mastodon,
             foreign: file.foreign.clone(),
             are_apps_replaced: file.are_apps_replaced,
+            shares,
             limits: file.sections.limits.clone(),
             apps: file.sections.apps.clone(),
         })
@@ -325,7 +340,7 @@ impl Clients {
         let room = self.room(files);
         // Without free files the kernel would refuse connections without a message.
         let most = match limits.connections_max as usize {
-            0 => room.clients,
+            0 => room.clients.min(self.clients_in_memory()),
             most => most.min(room.clients),
         };
         let connects = Rate {
@@ -345,13 +360,24 @@ impl Clients {
                 of_address,
             },
             trusted_proxies: trusted_proxies.map(|proxies| proxies.0).unwrap_or_default(),
-            requests_max: room.requests,
+            requests_max: room.requests.min(self.shares.requests),
+            shares: self.shares,
             connection: connection::Limits::new(
                 limits.subscriptions_max,
                 limits.subscribes_per_s,
                 limits.messages_per_s,
             ),
         }
+    }
+
+    /// How many clients fit into the memory.
+    fn clients_in_memory(&self) -> usize {
+        let client_bytes = match (&self.tls_cert, self.mastodon) {
+            (Some(_), _) => TLS_CLIENT_BYTES,
+            (None, true) => MASTODON_CLIENT_BYTES,
+            (None, false) => CLIENT_BYTES,
+        };
+        self.shares.clients_bytes / client_bytes
     }
 
     /// The actual number of workers, also on machines with more cores than a gateway can use.
@@ -418,7 +444,7 @@ impl Bus {
 
 impl Config for Dev {
     fn groups(file: &mut File) -> Vec<&mut dyn Group> {
-        vec![&mut file.server, &mut file.clients]
+        vec![&mut file.server, &mut file.clients, &mut file.memory]
     }
 }
 
@@ -442,8 +468,15 @@ impl Dev {
 
     fn from_file(file: &File) -> Result<Self, String> {
         let server = Server::from_file(file, 9601)?;
+        let memory = Memory::of_combined(file);
         Ok(Self {
-            clients: Clients::from_file(file, Ipv4Addr::LOCALHOST, &server)?,
+            clients: Clients::from_file(
+                file,
+                Ipv4Addr::LOCALHOST,
+                &server,
+                memory.gateway_shares(),
+            )?,
+            memory,
             server,
             namespaces: file.sections.namespaces.clone(),
         })
@@ -485,7 +518,8 @@ impl Gateway {
 
     fn from_file(file: &File) -> Result<Self, String> {
         let server = Server::from_file(file, 9601)?;
-        let clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server)?;
+        let shares = memory::gateway_shares(file);
+        let clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server, shares)?;
         let name = file.bus.name.clone().or_else(|| {
             // Several gateways on one machine can have port 0; the process id
             // distinguishes them.
@@ -536,6 +570,7 @@ impl Config for Node {
             &mut file.bus,
             &mut file.server,
             &mut file.storage,
+            &mut file.memory,
             &mut file.node,
         ]
     }
@@ -580,6 +615,7 @@ impl Node {
             bus: Bus::from_file(file)?,
             server: Server::from_file(file, 9611)?,
             storage,
+            memory: Memory::of_node(file),
             disk_wait_s: file.node.disk_wait_s.unwrap_or(600),
             quic,
             quic_advertise,

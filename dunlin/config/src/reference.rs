@@ -10,7 +10,18 @@ use super::file::File;
 use super::{Dev, Gateway, Node, Single};
 
 /// Defaults that are described in words: command, key, description.
-const IN_WORDS: [(&str, &str, &str); 12] = [
+const IN_WORDS: [(&str, &str, &str); 15] = [
+    (
+        "dev",
+        "memory_budget",
+        "a third of the memory limit; at most 1GiB without a cgroup limit",
+    ),
+    (
+        "server",
+        "memory_budget",
+        "a third of the memory limit; at most 1GiB without a cgroup limit",
+    ),
+    ("node", "memory_budget", "half of the memory limit"),
     ("server", "apps", "none"),
     ("server", "data", "required"),
     ("server", "limits", "see below"),

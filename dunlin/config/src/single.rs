@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::file::{File, NamespaceConfig, StandbyConfig};
 use super::flags::{Config, Flags, Group};
-use super::{Clients, Server, checked, namespaces};
+use super::{Clients, Memory, Server, checked, namespaces};
 use crate::exit::{Exit, Failure};
 
 /// Settings of servers with a data directory.
@@ -28,6 +28,8 @@ pub struct Single {
     pub server: Server,
     #[serde(flatten)]
     pub clients: Clients,
+    #[serde(flatten)]
+    pub memory: Memory,
     namespaces: Vec<NamespaceConfig>,
 }
 
@@ -52,7 +54,12 @@ impl Storage {
 
 impl Config for Single {
     fn groups(file: &mut File) -> Vec<&mut dyn Group> {
-        vec![&mut file.storage, &mut file.server, &mut file.clients]
+        vec![
+            &mut file.storage,
+            &mut file.server,
+            &mut file.clients,
+            &mut file.memory,
+        ]
     }
 }
 
@@ -77,9 +84,16 @@ impl Single {
             ));
         }
         let server = Server::from_file(file, 9601)?;
+        let memory = Memory::of_combined(file);
         Ok(Self {
             storage,
-            clients: Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server)?,
+            clients: Clients::from_file(
+                file,
+                Ipv4Addr::UNSPECIFIED,
+                &server,
+                memory.gateway_shares(),
+            )?,
+            memory,
             server,
             namespaces,
         })

@@ -290,3 +290,8 @@ pub(super) fn seconds<'de, D: Deserializer<'de>, N: Number>(d: D) -> Result<N, D
 pub(super) fn bytes<'de, D: Deserializer<'de>, N: Number>(d: D) -> Result<N, D::Error> {
     number(d, values::bytes)
 }
+
+/// A memory budget.
+pub(super) fn memory_budget<'de, D: Deserializer<'de>>(d: D) -> Result<Option<usize>, D::Error> {
+    number(d, config_core::memory::parse_budget)
+}

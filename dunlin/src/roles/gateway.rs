@@ -12,7 +12,7 @@ use dunlin_config::reload::{Source, WithApps};
 use dunlin_config::{Clients, Server, open_files};
 use gateway::core::leaving::Pace;
 use gateway::mastodon::{self, Mastodon};
-use gateway::{Gateway, Mode};
+use gateway::{Gateway, Limits, Mode, OutboxLimits};
 use proto::id::{AppId, GatewayRef};
 use proto::namespace::Namespaces;
 use tokio::sync::watch;
@@ -63,12 +63,18 @@ pub(crate) async fn start<C: WithApps>(
     shutdown: watch::Receiver<bool>,
 ) -> Result<Started, Failure> {
     let (name, bus) = (options.gateway.id.clone(), Arc::clone(&host.relay.bus));
+    let (limits, outbox) = (clients.limits(open_files::raise_limit()), clients.outbox());
+    log_limits(&limits, &outbox);
     let follower = Follower::new(clients, options.alias);
     let apps = follower.apps.subscribe();
     let mastodon = match &host.server.instance {
         Some(instance) => {
             let metrics = mastodon::Metrics::register(&host.registries.mastodon).map_err(bug)?;
-            Some(Mastodon::start(instance.gateway.clone(), metrics))
+            Some(Mastodon::start(
+                instance.gateway.clone(),
+                &limits.shares,
+                metrics,
+            ))
         }
         None => None,
     };
@@ -83,8 +89,8 @@ pub(crate) async fn start<C: WithApps>(
         activity_timeout: clients.activity_timeout(),
         http_idle_timeout: clients.http_idle_timeout(),
         tls: clients.tls(),
-        limits: clients.limits(open_files::raise_limit()),
-        outbox: clients.outbox(),
+        limits,
+        outbox,
         namespaces: options.namespaces,
         drain_delay: options.drain_delay,
         leaving: options.leaving,
@@ -106,6 +112,7 @@ pub(crate) async fn start<C: WithApps>(
         name,
         door: gateway.door.clone(),
         ready: gateway.ready.clone(),
+        format: gateway.format.clone(),
         metrics,
     };
     let listed = follower.listed.subscribe();
@@ -117,6 +124,30 @@ pub(crate) async fn start<C: WithApps>(
     })
 }
 
+/// Logs the limits that follow from the memory, and warns if the kernel cuts the send buffer.
+fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
+    let send_buffer_bytes = outbox.send_buffer_bytes;
+    tracing::info!(
+        memory_mib = limits.shares.memory.map(|bytes| bytes >> 20),
+        connections_max = limits.admission.connections_max,
+        outbox_bytes_total_max = outbox.total_bytes_max,
+        send_buffer_bytes,
+        window_bytes_max = limits.shares.window_bytes,
+        in_flight_bytes_max = limits.shares.in_flight_bytes,
+        "limits of the gateway"
+    );
+    let wmem_max = std::fs::read_to_string("/proc/sys/net/core/wmem_max");
+    if let Ok(wmem_max) = wmem_max.unwrap_or_default().trim().parse::<usize>()
+        && wmem_max < send_buffer_bytes
+    {
+        tracing::warn!(
+            send_buffer_bytes,
+            wmem_max,
+            "the kernel cuts send_buffer_bytes at net.core.wmem_max; raise that with sysctl"
+        );
+    }
+}
+
 impl Started {
     /// Shows the apps at the admin address, and serves the metrics that `clients` asks for until
     /// shutdown.
@@ -126,6 +157,7 @@ impl Started {
         clients: &Clients,
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), Failure> {
+        admin.gateway_format = Some(self.gateway.format.clone());
         admin.apps = Some(self.listed.clone());
         let (port, mastodon) = (self.gateway.address.port(), self.part.mastodon.as_deref());
         admin.export(clients, port, mastodon, shutdown).await

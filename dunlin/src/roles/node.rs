@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dunlin_admin::reporter::NodePart;
 use dunlin_apps::relay::Relay;
+use dunlin_config::Memory;
 use dunlin_config::exit::{Exit, Failure};
 use node::{ClusterMetrics, Metrics, Node, Saved, Tenants, feed, membership};
 use proto::id::{NodeId, NodeRef};
@@ -21,6 +22,7 @@ pub(crate) struct Prepared {
     feed: Option<feed::Config>,
     namespaces: Namespaces,
     workers: usize,
+    memory_budget: Option<usize>,
 }
 
 impl Prepared {
@@ -29,7 +31,9 @@ impl Prepared {
         tenants: Tenants,
         namespaces: Namespaces,
         workers: usize,
+        memory: &Memory,
     ) -> Result<Self, Failure> {
+        memory.log();
         let feed = match &host.server.instance {
             Some(instance) => Some(feed::Config {
                 address: instance.redis.clone(),
@@ -45,6 +49,7 @@ impl Prepared {
             feed,
             namespaces,
             workers,
+            memory_budget: memory.budget(),
         })
     }
 
@@ -71,6 +76,7 @@ impl Prepared {
             node: me,
             namespaces: self.namespaces,
             workers: self.workers,
+            memory_budget: self.memory_budget,
         };
         let view = self.tenants.view.clone();
         let node = node::start(config, view, saved, self.relay.bus, self.metrics, shutdown);

@@ -17,6 +17,7 @@ pub mod subscribe;
 mod table;
 pub mod token;
 pub mod top;
+pub mod upgrade;
 
 use dunlin_config::app_argument::{AppArgument, AppText};
 use dunlin_config::exit::{Exit, Failure};

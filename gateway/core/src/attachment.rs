@@ -5,6 +5,8 @@
 //! for the publications in between. While the channel is not attached, nothing is
 //! delivered, and everything waits for the answer of the owner.
 //!
+//! A new epoch is a gap, unless it begins with a branch that is the next publication.
+//!
 //! The latest publications stay in a short window, for clients that resume: see `resuming`.
 
 use std::collections::BTreeMap;
@@ -19,6 +21,7 @@ use proto::presence::{User, Users};
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
+use super::branches::{self, Excerpt};
 use super::workers::{WorkerId, Workers};
 use counting::Counting;
 use presence::Presence;
@@ -195,6 +198,9 @@ pub struct Attachment {
     stale: bool,
     /// The owner must be asked for what comes after `position`.
     owed: bool,
+    /// The last answer had another epoch than `position`. Only a join from `position` itself
+    /// shows whether that epoch continues it.
+    has_other_epoch: bool,
     held: BTreeMap<Offset, Arc<Publication>>,
     held_epoch: Option<Epoch>,
     held_bytes: usize,
@@ -332,7 +338,7 @@ impl Attachment {
             self.hold(epoch, publication);
             return self.owe();
         };
-        if epoch != position.epoch {
+        if epoch != position.epoch && !branches_at(&publication, position) {
             self.hold(epoch, publication);
             self.attached = false;
             return self.owe();
@@ -362,21 +368,27 @@ impl Attachment {
         match (&joined.missed, self.position) {
             (Missed::Gap(gap), Some(position)) => match since {
                 Since::Delivered(asked) => self.close_gap(*gap, kept, asked, position, steps),
-                // The epoch of the client has ended, and this gateway is still in the same
-                // one.
+                // The epoch of the client has ended before the position of this gateway.
                 Since::Cursor(asked)
-                    if asked.epoch == position.epoch && answered.epoch != position.epoch =>
+                    if answered.epoch != position.epoch
+                        && gap.reason != GapReason::Expired
+                        && concerns(gap, asked, position) =>
                 {
                     self.close_gap(*gap, kept, asked, position, steps);
                 }
                 Since::Cursor(_) | Since::Now => {}
             },
             (Missed::Publications(publications), Some(position)) => {
-                if position.epoch == answered.epoch {
-                    for publication in publications {
-                        self.deliver_if_next(now, position.epoch, publication, steps);
-                    }
-                }
+                let asked = match since {
+                    Since::Delivered(asked) | Since::Cursor(asked) => asked.epoch,
+                    Since::Now => answered.epoch,
+                };
+                let excerpt = Excerpt {
+                    asked,
+                    latest: answered.epoch,
+                    publications,
+                };
+                self.deliver_excerpt(now, position, excerpt, steps);
             }
             // The gateway had no position, so it has missed nothing.
             (missed, None) => {
@@ -389,6 +401,7 @@ impl Attachment {
         // workers must receive its end first.
         let position = self.position.unwrap_or(answered);
         self.attached = position.epoch == answered.epoch;
+        self.has_other_epoch = !self.attached;
         if self.attached {
             self.deliver_held(now, steps);
         }
@@ -428,7 +441,7 @@ impl Attachment {
         position: Position,
         steps: &mut Vec<Step>,
     ) {
-        let went_on = position.epoch == asked.epoch && position.offset > asked.offset;
+        let went_on = position.offset > asked.offset;
         if gap.reason == GapReason::Expired && went_on {
             // If they have not closed it completely, the owner is asked again.
             return;
@@ -477,16 +490,18 @@ impl Attachment {
         }
     }
 
-    fn deliver_if_next(
+    /// Delivers the part of an answer that continues `position`.
+    fn deliver_excerpt(
         &mut self,
         now: Timestamp,
-        epoch: Epoch,
-        publication: &Arc<Publication>,
+        position: Position,
+        excerpt: Excerpt<'_>,
         steps: &mut Vec<Step>,
     ) {
-        let next = self.position.map(|position| position.offset.next());
-        if next == Some(publication.offset) {
-            self.deliver(now, epoch, Arc::clone(publication), steps);
+        let next = excerpt.after(position);
+        let positions = branches::positions(position.epoch, excerpt.latest, next);
+        for (publication, position) in next.iter().zip(positions) {
+            self.deliver(now, position.epoch, Arc::clone(publication), steps);
         }
     }
 
@@ -501,6 +516,9 @@ impl Attachment {
             epoch,
             offset: publication.offset,
         });
+        if publication.branch().is_some() {
+            self.fetch_in(epoch);
+        }
         let publication = self.fold(epoch, publication);
         self.keep_for_newcomers(now, epoch, &publication);
         self.keep(&publication, steps);
@@ -525,7 +543,14 @@ impl Attachment {
         let Some(position) = self.position else {
             return;
         };
-        if self.held_epoch != Some(position.epoch) {
+        let Some(epoch) = self.held_epoch else {
+            return;
+        };
+        let next = self.held.get(&position.offset.next());
+        if epoch != position.epoch && !next.is_some_and(|next| branches_at(next, position)) {
+            // They may follow a branch that is newer than the answer.
+            let last = self.held.last_key_value();
+            self.stale |= last.is_some_and(|(offset, _)| *offset > position.offset);
             self.drop_held();
             return;
         }
@@ -537,7 +562,7 @@ impl Attachment {
             let publication = entry.remove();
             self.held_bytes -= publication.bytes();
             if publication.offset == next {
-                self.deliver(now, position.epoch, publication, steps);
+                self.deliver(now, epoch, publication, steps);
             }
         }
         self.drop_held();
@@ -562,6 +587,11 @@ impl Attachment {
         self.held_epoch = None;
         self.held_bytes = 0;
     }
+}
+
+/// Whether a publication is a branch that directly follows this position.
+fn branches_at(publication: &Publication, position: Position) -> bool {
+    publication.branch() == Some(position.epoch) && publication.offset == position.offset.next()
 }
 
 #[cfg(test)]

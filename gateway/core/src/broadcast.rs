@@ -84,6 +84,15 @@ impl Broadcast {
         }
     }
 
+    /// The places that it takes in a queue: one, and one more for each 2 KiB. A queue of 4,096
+    /// places then holds 8 MiB at most.
+    pub fn places(&self) -> usize {
+        match &self.content {
+            Content::Publication(publication) => 1 + publication.bytes() / 2_048,
+            _ => 1,
+        }
+    }
+
     /// Sets the shard whose owner receives the number of deliveries.
     #[must_use]
     pub fn from(self, shard: ShardId, fence: Fence) -> Self {
@@ -140,6 +149,11 @@ impl Broadcast {
     /// left with one of several connections.
     pub fn is_silent(&self) -> bool {
         self.is_of_watchers() || self.is_quiet()
+    }
+
+    /// Whether it begins an epoch that continues the previous one.
+    pub fn is_branch(&self) -> bool {
+        matches!(&self.content, Content::Publication(it) if it.branch().is_some())
     }
 
     fn is_quiet(&self) -> bool {

@@ -20,6 +20,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::format::Format;
 use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::message::{Message, NodeBeat, Reply, Request};
 use proto::namespace::Namespaces;
@@ -122,6 +123,7 @@ pub struct Discovery {
 struct Heard {
     at: Timestamp,
     has_map: bool,
+    format: Format,
     asked_at: Option<Timestamp>,
 }
 
@@ -163,13 +165,25 @@ impl Discovery {
                 | Message::Map(_),
             ) => {}
             Input::Message(
-                Message::Requests(_) | Message::GatewayBeat(_) | Message::GatewayCounts(_),
+                Message::Requests(_)
+                | Message::GatewayBeat(_)
+                | Message::GatewayDeliveries(_)
+                | Message::GatewayCounts(_),
             ) => {
                 effects.push(Effect::Malformed);
             }
             Input::Tick => self.tick(now, effects),
         }
         self.ask(now, effects);
+    }
+
+    /// The format of the node that is asked for the map; format 1 while there is none.
+    pub fn format(&self) -> Format {
+        let asked = self
+            .asked
+            .as_ref()
+            .and_then(|(node, _)| self.nodes.get(node));
+        asked.map_or(Format::One, |node| node.format)
     }
 
     fn beat(&mut self, now: Timestamp, beat: NodeBeat) {
@@ -189,6 +203,7 @@ impl Discovery {
         let heard = Heard {
             at: now,
             has_map,
+            format: beat.format,
             asked_at,
         };
         self.nodes.insert(beat.from.id, heard);
@@ -349,6 +364,7 @@ mod tests {
                 cluster: ClusterUuid(1),
                 map_version,
                 namespaces: 0,
+                format: Format::One,
             };
             self.tell(at, Input::Message(Message::NodeBeat(beat)))
         }

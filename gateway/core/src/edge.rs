@@ -6,12 +6,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::deliveries::GatewayDeliveries;
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::inspection;
 use proto::inspection::Question;
 use proto::message::{
-    GatewayBeat, GatewayCounts, InterestDigest, LinkKind, Message, QueryAnswer, QueryKind, Request,
+    GatewayBeat, InterestDigest, LinkKind, Message, QueryAnswer, QueryKind, Request,
 };
 use proto::namespace::Namespaces;
 use proto::position::Position;
@@ -24,6 +26,7 @@ use super::attachment::{Attachment, FollowId, Place, Step};
 use super::deliveries::{Deliveries, Totals};
 use super::uplink::{Answer, Order, Ticket, Uplink};
 use super::workers::WorkerId;
+use crate::memory::Shares;
 
 mod asking;
 mod beats;
@@ -57,8 +60,6 @@ const NAMESPACES_RETRY: Duration = Duration::from_secs(10);
 /// How long delivered publications are kept for clients that resume. Clients of a gateway
 /// that has died take as long to connect to another one.
 const WINDOW_AGE: Duration = Duration::from_secs(30);
-/// Bytes of all these publications. Beyond this, the windows reach back less far.
-const WINDOW_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// Channels that are asked about in one tick after a loss on a link that cannot be
 /// repaired. An owner of 100,000 channels does not receive all questions at once.
 const REFRESH_PER_TICK: usize = 512;
@@ -208,7 +209,7 @@ pub enum Effect {
     /// Announce this gateway to all nodes. The driver fills in the number of connections.
     Beat(GatewayBeat),
     /// Report the deliveries to all nodes.
-    Counts(GatewayCounts),
+    Counts(GatewayDeliveries),
     /// Send a step to its workers.
     Step {
         /// The channel.
@@ -308,8 +309,8 @@ pub struct Edge {
     refreshing: HashSet<(ShardId, ChannelKey)>,
     /// Shards whose interest is being restated.
     restating: BTreeMap<ShardId, Restating>,
-    /// Whether all nodes support presence, and everything introduced with it.
-    states: bool,
+    /// The highest format in the beats of this cluster's nodes.
+    format: Format,
     /// The number of queries so far, and those without an answer.
     queries: u64,
     asking: BTreeMap<u64, querying::Asking>,
@@ -415,11 +416,11 @@ impl Edge {
             version: 0,
             joins: HashMap::new(),
             timers: Timers::default(),
-            windows: Recent::new(WINDOW_BYTES_MAX, WINDOW_AGE),
+            windows: Recent::new(Shares::of(None).window_bytes, WINDOW_AGE),
             refresh: VecDeque::new(),
             refreshing: HashSet::new(),
             restating: BTreeMap::new(),
-            states: false,
+            format: Format::One,
             queries: 0,
             asking: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -429,6 +430,20 @@ impl Edge {
             steps: Vec::new(),
             fresh: Vec::new(),
         }
+    }
+
+    /// The same edge, in a cluster that is known to have this format.
+    #[must_use]
+    pub fn with_format(self, format: Format) -> Self {
+        Self { format, ..self }
+    }
+
+    /// Sets the bytes of the windows of all channels, beyond which they reach back less far. Call
+    /// it before the first input.
+    #[must_use]
+    pub fn with_window_bytes(mut self, bytes_max: usize) -> Self {
+        self.windows = Recent::new(bytes_max, WINDOW_AGE);
+        self
     }
 
     /// Applies one input. Nothing else changes an edge.
@@ -502,7 +517,10 @@ impl Edge {
             Input::Message(Message::Map(update)) => self.map(now, None, &update, effects),
             // These are for nodes.
             Input::Message(
-                Message::Requests(_) | Message::GatewayBeat(_) | Message::GatewayCounts(_),
+                Message::Requests(_)
+                | Message::GatewayBeat(_)
+                | Message::GatewayDeliveries(_)
+                | Message::GatewayCounts(_),
             ) => {
                 effects.push(Effect::Malformed);
             }
@@ -513,6 +531,11 @@ impl Edge {
     /// This gateway with its current incarnation.
     pub fn me(&self) -> &GatewayRef {
         &self.me
+    }
+
+    /// The format in which this gateway writes.
+    pub fn format(&self) -> Format {
+        self.format
     }
 
     /// The cluster that this gateway belongs to.

@@ -22,8 +22,8 @@ pub const SLICE: usize = 32;
 const SMALL_RUN: usize = 2 * SLICE;
 /// Publications that one sweep delivers together at most.
 const TOGETHER: usize = 64;
-/// Publications that may wait here. At this limit the worker takes no more from the edge,
-/// the edge waits, and finally the bus drops messages.
+/// [Places](Broadcast::places) for waiting publications. At this limit the worker takes no more
+/// from the edge, the edge waits, and finally the bus drops messages.
 const WAITING_MAX: usize = 4_096;
 
 /// Jobs of one worker.
@@ -65,7 +65,7 @@ pub struct Slice {
 impl Fanout {
     /// Adds a publication of a live channel.
     pub fn push(&mut self, channel: ChannelIndex, broadcast: Arc<Broadcast>, audience: usize) {
-        self.waiting += 1;
+        self.waiting += broadcast.places();
         if let Some(job) = self.jobs.get_mut(&channel) {
             job.waiting.push_back(broadcast);
             return;
@@ -96,6 +96,12 @@ impl Fanout {
         self.jobs.contains_key(&channel)
     }
 
+    /// What waits for the next sweeps of a channel.
+    pub fn waiting(&self, channel: ChannelIndex) -> impl Iterator<Item = &Arc<Broadcast>> {
+        let job = self.jobs.get(&channel);
+        job.into_iter().flat_map(|job| &job.waiting)
+    }
+
     /// Whether the worker should take no more publications.
     pub fn is_full(&self) -> bool {
         self.waiting >= WAITING_MAX
@@ -114,7 +120,7 @@ impl Fanout {
         if job.sweep.is_none() {
             let count = job.waiting.len().min(TOGETHER);
             let broadcasts: Arc<[_]> = job.waiting.drain(..count).collect();
-            self.waiting -= count;
+            self.waiting -= places(&*broadcasts);
             if let Some(last) = broadcasts.last() {
                 hub.set_position(channel, last.position());
             }
@@ -163,7 +169,7 @@ impl Fanout {
         let job = self.jobs.get_mut(&channel)?;
         job.sweep = None;
         if unfollowed.is_some() || job.waiting.is_empty() {
-            self.waiting -= job.waiting.len();
+            self.waiting -= places(&job.waiting);
             self.jobs.remove(&channel);
         } else if hub.audience(channel) <= SLICE {
             self.small.push_back(channel);
@@ -177,11 +183,15 @@ impl Fanout {
     /// publications, because its index may be reused.
     pub fn forget(&mut self, channel: ChannelIndex) {
         if let Some(job) = self.jobs.remove(&channel) {
-            self.waiting -= job.waiting.len();
+            self.waiting -= places(&job.waiting);
             self.small.retain(|waiting| *waiting != channel);
             self.large.retain(|waiting| *waiting != channel);
         }
     }
+}
+
+fn places<'a>(broadcasts: impl IntoIterator<Item = &'a Arc<Broadcast>>) -> usize {
+    broadcasts.into_iter().map(|it| it.places()).sum()
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@
 pub mod address;
 pub mod admission;
 pub mod attachment;
+mod branches;
 pub mod broadcast;
 pub mod budget;
 pub mod connection;
@@ -29,8 +30,10 @@ pub mod edge;
 pub mod fanout;
 pub mod hub;
 pub mod idempotency;
+pub mod in_flight;
 pub mod leaving;
 pub mod limits;
+pub mod memory;
 pub mod outbox;
 pub mod protocol;
 pub mod requests;

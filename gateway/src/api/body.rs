@@ -7,10 +7,11 @@ use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_ENCODING;
 use flate2::read::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use proto::error::ErrorCode;
 
+use crate::in_flight::Permit;
 use crate::problem::Problem;
 use crate::protocol::pusher::auth;
 
@@ -28,6 +29,7 @@ pub(crate) struct Received {
     sent: Bytes,
     /// The decompressed body. Equal to `sent` if it was not compressed.
     unpacked: Bytes,
+    _permit: Permit,
 }
 
 impl Received {
@@ -45,15 +47,20 @@ impl Received {
     }
 }
 
-/// Reads a body. `bytes_max` limits both the sent and the decompressed size.
+/// Reads a body. `bytes_max` limits both the sent and the decompressed size. The body counts
+/// in `permit`; without room for it, the request is refused.
 pub(crate) async fn read_body(
     headers: &HeaderMap,
     body: Body,
     bytes_max: usize,
+    mut permit: Permit,
 ) -> Result<Received, Problem> {
     let encoding = Encoding::of(headers).map_err(Problem::closing)?;
-    let sent = read(body, bytes_max).await?;
+    let sent = read(body, bytes_max, &mut permit).await?;
     let unpacked = encoding.unpack(&sent, bytes_max)?;
+    if !permit.grow(unpacked.len().saturating_sub(sent.len())) {
+        return Err(overloaded());
+    }
     if [&b"\xff\xfe"[..], b"\xfe\xff"]
         .iter()
         .any(|mark| unpacked.starts_with(mark))
@@ -61,7 +68,11 @@ pub(crate) async fn read_body(
         let message = "the body is UTF-16; send JSON as UTF-8";
         return Err(Problem::new(ErrorCode::BadRequest, message));
     }
-    Ok(Received { sent, unpacked })
+    Ok(Received {
+        sent,
+        unpacked,
+        _permit: permit,
+    })
 }
 
 /// The compression of a body (RFC 9110, 8.4.1).
@@ -132,7 +143,7 @@ fn within(packed: impl Read, bytes_max: usize) -> std::io::Result<Vec<u8>> {
     Ok(unpacked)
 }
 
-async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
+async fn read(body: Body, bytes_max: usize, permit: &mut Permit) -> Result<Bytes, Problem> {
     let late = |_| {
         let message = format!(
             "the body did not arrive within {} s",
@@ -144,27 +155,55 @@ async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     if announced > DRAINED_MAX {
         return Err(too_large(bytes_max).closing());
     }
-    if announced > bytes_max as u64 {
-        // Read to its end, so that the connection can be used for the next request.
-        tokio::time::timeout(BODY_TIMEOUT, drain(body))
-            .await
-            .map_err(late)?;
-        return Err(too_large(bytes_max));
+    let refusal = if announced > bytes_max as u64 {
+        too_large(bytes_max)
+    } else if permit.grow(announced as usize) {
+        let collecting = collect(body, announced as usize, bytes_max, permit);
+        let collected = tokio::time::timeout(BODY_TIMEOUT, collecting).await;
+        return collected.map_err(late)?.map_err(Problem::closing);
+    } else {
+        overloaded()
+    };
+    // Read to its end, so that the connection can be used for the next request.
+    tokio::time::timeout(BODY_TIMEOUT, drain(body))
+        .await
+        .map_err(late)?;
+    Err(refusal)
+}
+
+/// `announced`: the bytes that `permit` has already.
+async fn collect(
+    mut body: Body,
+    announced: usize,
+    bytes_max: usize,
+    permit: &mut Permit,
+) -> Result<Bytes, Problem> {
+    let mut all = Vec::with_capacity(announced);
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| {
+            let message = format!("the body did not arrive: {error}");
+            Problem::new(ErrorCode::BadRequest, message)
+        })?;
+        let data = frame.into_data().unwrap_or_default();
+        let length = all.len() + data.len();
+        if length > bytes_max {
+            return Err(too_large(bytes_max));
+        }
+        if !permit.grow(length.saturating_sub(announced.max(all.len()))) {
+            return Err(overloaded());
+        }
+        all.extend_from_slice(&data);
     }
-    let read = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect());
-    match read.await.map_err(late)? {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(too_large(bytes_max).closing()),
-        Err(error) => Err(Problem::new(
-            ErrorCode::BadRequest,
-            format!("the body did not arrive: {error}"),
-        )
-        .closing()),
-    }
+    Ok(all.into())
 }
 
 async fn drain(mut body: Body) {
     while let Some(Ok(_)) = body.frame().await {}
+}
+
+fn overloaded() -> Problem {
+    let message = "too many requests are in flight at this gateway; nothing was published";
+    Problem::new(ErrorCode::Overloaded, message)
 }
 
 fn too_large(bytes_max: usize) -> Problem {
@@ -177,6 +216,7 @@ fn too_large(bytes_max: usize) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::in_flight::SharedInFlight;
     use axum::http::HeaderValue;
     use flate2::Compression;
     use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
@@ -231,6 +271,28 @@ mod tests {
     fn a_byte_order_mark_is_no_part_of_the_text() {
         let sent = Bytes::from_static(b"\xef\xbb\xbf{}");
         let unpacked = sent.clone();
-        assert_eq!(Received { sent, unpacked }.text(), b"{}");
+        let _permit = SharedInFlight::new(100).permit(&"a".parse().unwrap());
+        assert_eq!(
+            Received {
+                sent,
+                unpacked,
+                _permit
+            }
+            .text(),
+            b"{}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_body_is_refused_while_others_fill_the_limit() {
+        let (bodies, app) = (SharedInFlight::new(100), "a".parse().unwrap());
+        let read = async || {
+            let body = Body::from("x".repeat(50));
+            read_body(&HeaderMap::new(), body, 50, bodies.permit(&app)).await
+        };
+        let held = [read().await.unwrap(), read().await.unwrap()];
+        assert_eq!(read().await.unwrap_err().code, ErrorCode::Overloaded);
+        drop(held);
+        assert_eq!(read().await.unwrap().text().len(), 50);
     }
 }

@@ -197,7 +197,7 @@ async fn publish_all(
         Kind::Batch => app.bounds.batch_events_max,
     };
     let bytes_max = app.payload_bytes_max * ESCAPED * events_max + BODY_OVERHEAD;
-    let body = read_body(headers, body, bytes_max).await;
+    let body = read_body(headers, body, bytes_max, context.bodies.permit(&app.id)).await;
     let body = body.inspect_err(count_large)?;
     if let By::Signature(signed) = &head.by {
         let checked = body.check(signed);

@@ -66,7 +66,7 @@ async fn end_all(
     signed: &auth::Signed,
     (headers, body): (&HeaderMap, Body),
 ) -> Result<(), Problem> {
-    let body = read_body(headers, body, BODY_OVERHEAD).await?;
+    let body = read_body(headers, body, BODY_OVERHEAD, context.bodies.permit(&app.id)).await?;
     body.check(signed)
         .map_err(|error| failed(context, &error))?;
     let channel = ChannelName::of_user(user)

@@ -21,8 +21,6 @@ use crate::protocol::mastodon::status::Status;
 use crate::protocol::mastodon::{AccountId, Refusal};
 use crate::worker::Mailbox;
 
-/// Most bytes that wait for the database. Further publications are withheld.
-const BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// Most mail of one round.
 const ROUND: usize = 256;
 /// How long filters are kept. The news of a change is lost while Redis is away.
@@ -57,10 +55,11 @@ struct Task {
 }
 
 impl Filtering {
-    pub(super) fn start(database: Database, metrics: Metrics) -> Self {
+    /// `bytes_max` may wait for the database. Further publications are withheld.
+    pub(super) fn start(database: Database, bytes_max: usize, metrics: Metrics) -> Self {
         #[expect(
             clippy::disallowed_methods,
-            reason = "bound: BYTES_MAX of publications, and the changes of subscriptions during one round"
+            reason = "bound: bytes_max of publications, and the changes of subscriptions during one round"
         )]
         let (mailbox, mail) = mpsc::unbounded_channel();
         let task = Task {
@@ -72,7 +71,7 @@ impl Filtering {
         tokio::spawn(task.run(mail));
         Self {
             mailbox,
-            room: Arc::new(Semaphore::new(BYTES_MAX)),
+            room: Arc::new(Semaphore::new(bytes_max)),
             metrics,
         }
     }

@@ -10,7 +10,6 @@ use moka::future::Cache;
 use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 
-use super::CACHED_MAX;
 use super::database::Database;
 use crate::protocol::mastodon::{Refusal, Viewer};
 
@@ -33,10 +32,10 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    pub(super) fn start(database: Database) -> Self {
+    pub(super) fn start(database: Database, cached_max: usize) -> Self {
         let (asked, queue) = mpsc::channel(16 * TOGETHER);
         let cache = Cache::builder()
-            .max_capacity(CACHED_MAX)
+            .max_capacity(cached_max as u64)
             .time_to_live(AGE)
             .build();
         tokio::spawn(look_up(database, queue));

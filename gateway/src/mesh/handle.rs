@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, DEADLINE, Order, Ticket};
 use crate::core::worker::Publisher;
+use crate::in_flight::{Permit, SharedInFlight};
 
 /// Inputs that may wait. When the mailbox is full, publishes are refused, and workers try
 /// again.
@@ -26,11 +27,16 @@ const MAILBOX: usize = 8_192;
 /// has ended.
 const MARGIN: Duration = Duration::from_secs(1);
 
+/// Memory of a publish in addition to its data.
+const ORDER_BYTES: usize = 512;
+
 /// An input for the edge, and the caller that waits for the answer.
 #[derive(Debug)]
 pub(super) struct Mail {
     pub(super) input: Input,
     pub(super) caller: Option<(Ticket, Caller)>,
+    /// Counts a publish until the edge has answered it.
+    pub(super) permit: Option<Arc<Permit>>,
 }
 
 /// Where the answer to a ticket goes.
@@ -63,17 +69,19 @@ enum Unanswered {
 pub(crate) struct Handle {
     mailbox: mpsc::Sender<Mail>,
     tickets: Arc<AtomicU64>,
+    publishes: SharedInFlight,
     /// Shards of the cluster; 0 while that is unknown.
     shards: u16,
 }
 
 impl Handle {
-    /// A handle, and the mailbox that it fills.
-    pub(super) fn new() -> (Self, mpsc::Receiver<Mail>) {
+    /// A handle, and the mailbox that it fills. `in_flight_bytes` limits unanswered publishes.
+    pub(super) fn new(in_flight_bytes: usize) -> (Self, mpsc::Receiver<Mail>) {
         let (mailbox, receiver) = mpsc::channel(MAILBOX);
         let handle = Self {
             mailbox,
             tickets: Arc::default(),
+            publishes: SharedInFlight::new(in_flight_bytes),
             shards: 0,
         };
         (handle, receiver)
@@ -93,12 +101,19 @@ impl Handle {
         self.publish_all([order]).await.remove(0)
     }
 
-    /// Publishes in order, and waits for all results under one deadline.
+    /// Publishes for one app in order, and waits for all results under one deadline.
     pub(crate) async fn publish_all(
         &self,
         orders: impl IntoIterator<Item = Order>,
     ) -> Vec<Result<Accepted, ErrorCode>> {
-        let send = |order| self.send(|ticket| Input::Publish { ticket, order }, Caller::Backend);
+        let orders = Vec::from_iter(orders);
+        let Some(permit) = self.admit(&orders) else {
+            return vec![Err(ErrorCode::Overloaded); orders.len()];
+        };
+        let send = |order| {
+            let input = |ticket| Input::Publish { ticket, order };
+            self.send(input, Caller::Backend, Some(Arc::clone(&permit)))
+        };
         let sent: Vec<_> = orders.into_iter().map(send).collect();
         let deadline = Instant::now() + DEADLINE + MARGIN;
         let mut results = Vec::with_capacity(sent.len());
@@ -167,12 +182,16 @@ impl Handle {
         })
     }
 
-    /// Publishes for a client. `false`: the mailbox is full.
+    /// Publishes for a client. `false`: there is no room.
     pub(crate) fn publish_for(&self, publisher: Publisher, order: Order) -> bool {
+        let Some(permit) = self.admit(std::slice::from_ref(&order)) else {
+            return false;
+        };
         let ticket = self.ticket();
         let mail = Mail {
             input: Input::Publish { ticket, order },
             caller: Some((ticket, Caller::Client(publisher))),
+            permit: Some(permit),
         };
         self.mailbox.try_send(mail).is_ok()
     }
@@ -190,6 +209,7 @@ impl Handle {
             room.send(Mail {
                 input,
                 caller: None,
+                permit: None,
             });
         }
     }
@@ -201,7 +221,7 @@ impl Handle {
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
     ) -> Result<T, Unanswered> {
-        let answered = self.send(input, caller)?;
+        let answered = self.send(input, caller, None)?;
         match tokio::time::timeout(patience + MARGIN, answered).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(_)) => Err(Unanswered::Dropped),
@@ -213,18 +233,29 @@ impl Handle {
         &self,
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
+        permit: Option<Arc<Permit>>,
     ) -> Result<oneshot::Receiver<T>, Unanswered> {
         let (answer, answered) = oneshot::channel();
         let ticket = self.ticket();
         let mail = Mail {
             input: input(ticket),
             caller: Some((ticket, caller(answer))),
+            permit,
         };
         self.mailbox.try_send(mail).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Unanswered::Full,
             mpsc::error::TrySendError::Closed(_) => Unanswered::Ended,
         })?;
         Ok(answered)
+    }
+
+    /// Counts the publishes of one request. `None`: there is no room. Closing the connections of a
+    /// user needs none.
+    fn admit(&self, orders: &[Order]) -> Option<Arc<Permit>> {
+        let mut permit = self.publishes.permit(&orders.first()?.key.app);
+        let counted = orders.iter().filter(|order| &*order.event != TERMINATE);
+        let bytes = counted.map(|order| order.data.len() + ORDER_BYTES).sum();
+        permit.grow(bytes).then(|| Arc::new(permit))
     }
 
     fn ticket(&self) -> Ticket {

@@ -1,13 +1,17 @@
 //! Shell: a gateway that has subscribed on the bus and looks for the shard map. Drives
 //! [`Discovery`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proto::codec;
+use proto::format::Format;
 use proto::inspection::Answer;
+use proto::message::Message;
+use proto::split::Split;
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
-use proto_bus::{BusHandle, Subscription};
+use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -45,7 +49,8 @@ impl Seeker {
             subscribed.map_err(|error| Error::Subscribe { subject, error })
         };
         let id = &config.gateway.id;
-        let (handle, mailbox) = Handle::new();
+        let shares = config.limits.shares;
+        let (handle, mailbox) = Handle::new(shares.in_flight_bytes);
         let inboxes = Inboxes {
             links: subscribe(Address::Gateway(id.clone())).await?,
             shared: subscribe(Address::Shared).await?,
@@ -54,12 +59,17 @@ impl Seeker {
             maps: subscribe(Address::Map).await?,
             mailbox,
         };
+        for publications in [&inboxes.links, &inboxes.shared, &inboxes.inbox] {
+            publications.limit_to(shares.queue_bytes);
+        }
         Ok(Self {
             door: Door::new(config.limits.admission.clone()),
             output: Output {
                 cluster: config.cluster.clone(),
+                switcher: Switcher::new(Split::default(), Arc::clone(&bus), config.cluster.clone()),
                 bus,
                 metrics,
+                format: watch::Sender::default(),
             },
             config,
             inboxes,
@@ -69,6 +79,11 @@ impl Seeker {
 
     pub(crate) fn handle(&self) -> Handle {
         self.handle.clone()
+    }
+
+    /// The format in which the gateway writes.
+    pub(crate) fn format(&self) -> watch::Receiver<Format> {
+        self.output.format.subscribe()
     }
 
     /// Waits for the map. `None`: the gateway was stopped before.
@@ -89,7 +104,13 @@ impl Seeker {
                 }
             };
             if let Some(input) = input {
+                let switcher = &mut self.output.switcher;
+                if let Input::Message(Message::NodeBeat(beat)) = &input {
+                    switcher.beat(Timestamp::now(), None, beat);
+                }
+                switcher.tick(Timestamp::now(), None, BTreeSet::new);
                 discovery.handle(Timestamp::now(), input, &mut effects);
+                self.output.set_format(discovery.format());
             }
             for effect in effects.drain(..) {
                 if let Some(found) = self.perform(effect) {
@@ -161,7 +182,10 @@ impl Seeker {
             gateway: me.clone(),
             ..self.config
         };
-        let edge = Edge::new(me, &map, namespaces);
+        let window_bytes = config.limits.shares.window_bytes;
+        let edge = Edge::new(me, &map, namespaces)
+            .with_window_bytes(window_bytes)
+            .with_format(*self.output.format.borrow());
         Mesh::new(
             (Arc::new(config), self.door),
             self.output,

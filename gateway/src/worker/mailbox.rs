@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::tasks::Worker;
 use crate::core::shortcut::Shortcut;
@@ -17,19 +17,24 @@ const INPUTS_MAX: usize = 4_096;
 /// Inputs taken in one round at most.
 const ROUND: usize = 64;
 
+/// An input, and the further places that a large publication takes.
+type Queued = (Input, Option<OwnedSemaphorePermit>);
+
 /// The sending side. Inputs for a worker that has ended are dropped: the gateway notices that end
 /// by other means.
 #[derive(Debug, Clone)]
 pub(crate) struct Mailbox {
-    queue: mpsc::Sender<Input>,
+    queue: mpsc::Sender<Queued>,
+    further_places: Arc<Semaphore>,
     unhandled: Arc<AtomicUsize>,
     worker: Weak<Worker>,
 }
 
 /// The worker's side.
 pub(super) struct Inbox {
-    queue: mpsc::Receiver<Input>,
+    queue: mpsc::Receiver<Queued>,
     unhandled: Arc<AtomicUsize>,
+    received: Vec<Queued>,
     round: Vec<Input>,
 }
 
@@ -38,12 +43,14 @@ pub(super) fn new(worker: Weak<Worker>) -> (Mailbox, Inbox) {
     let unhandled = Arc::<AtomicUsize>::default();
     let mailbox = Mailbox {
         queue: sender,
+        further_places: Arc::new(Semaphore::new(INPUTS_MAX)),
         unhandled: Arc::clone(&unhandled),
         worker,
     };
     let inbox = Inbox {
         queue: receiver,
         unhandled,
+        received: Vec::with_capacity(ROUND),
         round: Vec::with_capacity(ROUND),
     };
     (mailbox, inbox)
@@ -52,15 +59,23 @@ pub(super) fn new(worker: Weak<Worker>) -> (Mailbox, Inbox) {
 impl Mailbox {
     /// Waits while the queue is full.
     pub(crate) async fn send(&self, input: Input) {
+        let further = match &input {
+            Input::Broadcast(broadcast) if broadcast.places() > 1 => {
+                let places = (broadcast.places() - 1).min(INPUTS_MAX) as u32;
+                let semaphore = Arc::clone(&self.further_places);
+                semaphore.acquire_many_owned(places).await.ok()
+            }
+            _ => None,
+        };
         if let Ok(permit) = self.queue.reserve().await {
-            self.put(permit, input);
+            self.put(permit, (input, further));
         }
     }
 
     /// Drops the input if the queue is full.
     pub(crate) fn offer(&self, input: Input) {
         if let Ok(permit) = self.queue.try_reserve() {
-            self.put(permit, input);
+            self.put(permit, (input, None));
         }
     }
 
@@ -79,7 +94,7 @@ impl Mailbox {
         self.unhandled.load(Ordering::Acquire) == 0
     }
 
-    fn put(&self, permit: mpsc::Permit<'_, Input>, input: Input) {
+    fn put(&self, permit: mpsc::Permit<'_, Queued>, input: Queued) {
         self.unhandled.fetch_add(1, Ordering::Relaxed);
         permit.send(input);
     }
@@ -91,7 +106,9 @@ impl Inbox {
         &mut self,
         handle: impl FnOnce(std::vec::Drain<'_, Input>),
     ) -> bool {
-        let count = self.queue.recv_many(&mut self.round, ROUND).await;
+        let count = self.queue.recv_many(&mut self.received, ROUND).await;
+        let inputs = self.received.drain(..).map(|(input, _)| input);
+        self.round.extend(inputs);
         handle(self.round.drain(..));
         self.unhandled.fetch_sub(count, Ordering::Release);
         count > 0

@@ -9,6 +9,7 @@
 pub mod agreed;
 pub mod destinations;
 pub mod detection;
+pub mod elections;
 pub mod events;
 pub mod formation;
 pub mod gateways;
@@ -20,11 +21,14 @@ pub mod neighbours;
 pub mod placement;
 pub mod raft_status;
 mod rows;
+pub mod stopping;
+pub mod sync_times;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::catalog::{self, Catalog};
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::shard::{self, Fence, ShardId, ShardMap, Sharding};
 use serde::{Deserialize, Serialize};
@@ -48,8 +52,7 @@ pub enum Command {
     Found(Founding),
     /// Registers a node that has started.
     Register(Registration),
-    /// Gives shards to owners. Also decides where shards should move later, see
-    /// [`destinations`].
+    /// Gives shards to owners. In format 1, it also stands for [`Self::Place`].
     Assign(Vec<Assignment>),
     /// Removes a member, because a node with another data directory takes its name. The
     /// rows of its shards keep the name until that node registers.
@@ -60,17 +63,30 @@ pub enum Command {
     GatewaysGone(Vec<GatewayRef>),
     /// Starts to move all shards away from this incarnation of a node.
     Drain(NodeRef),
-    /// Records whether this incarnation of a node receives its own beats from the bus.
+    /// Records whether this incarnation of a node has the bus.
     Bus {
         /// The node.
         node: NodeRef,
-        /// Whether it receives its own beats.
+        /// Whether it receives its own beats, and no split cuts it off.
         hears: bool,
     },
     /// Removes a member that has no shards.
     Remove(NodeRef),
-    /// Changes an app. The previous release cannot decode this command.
+    /// Changes an app.
     App(Box<catalog::Change>),
+    /// Raises the format of the cluster.
+    Format(Format),
+    /// Decides where single shards should move or stay. Needs format 2.
+    Place(Vec<Placement>),
+    /// Changes apps, with consecutive versions. Only in format 2.
+    Apps(Vec<catalog::Change>),
+    /// Records whether the disk of this incarnation of a node is stalled. From format 2 on.
+    Disk {
+        /// The node.
+        node: NodeRef,
+        /// Whether its disk is slow or full.
+        is_stalled: bool,
+    },
 }
 
 /// The permanent settings of a cluster.
@@ -130,15 +146,18 @@ pub struct Member {
     pub first: Incarnation,
     /// Whether it is moving all its shards away.
     pub drains: bool,
-    /// Whether it does not receive its own beats from the bus.
+    /// Whether it has lost the bus.
     pub off_bus: bool,
+    /// Whether its disk is slow or full. Never in format 1.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
 }
 
 impl Member {
-    /// Whether it should have no shards, because it drains or because gateways cannot reach
-    /// it.
+    /// Whether it should have no shards, because it drains, gateways cannot reach it, or its
+    /// disk is stalled.
     pub fn gives_away(&self) -> bool {
-        self.drains || self.off_bus
+        self.drains || self.off_bus || self.is_stalled
     }
 }
 
@@ -153,7 +172,9 @@ pub struct Cluster {
     /// Index of the last entry that changed standbys.
     replicas_version: u64,
     gone: Arc<Gone>,
-    /// Encoded separately, because the previous release does not know them.
+    #[serde(default, skip_serializing_if = "Format::is_one")]
+    format: Format,
+    /// Encoded separately in snapshots.
     #[serde(skip)]
     destinations: Destinations,
     /// Encoded separately as well.
@@ -185,20 +206,41 @@ impl Cluster {
             Command::Bus { node, hears } => {
                 self.with_member(&node, |member| member.off_bus = !hears)
             }
-            Command::Remove(node) => self.remove(&node),
-            Command::App(change) => {
-                if Arc::make_mut(&mut self.catalog).apply(*change) {
-                    Outcome::Done
-                } else {
-                    Outcome::Refused("the apps have changed meanwhile".into())
-                }
+            Command::Disk { node, is_stalled } => {
+                self.with_member(&node, |member| member.is_stalled = is_stalled)
             }
+            Command::Remove(node) => self.remove(&node),
+            Command::Format(format) => {
+                self.format = self.format.max(format);
+                Outcome::Done
+            }
+            Command::Place(placements) => {
+                for placement in placements {
+                    self.place(index, placement);
+                }
+                Outcome::Done
+            }
+            Command::App(change) => self.change_apps(vec![*change]),
+            Command::Apps(changes) => self.change_apps(changes),
+        }
+    }
+
+    fn change_apps(&mut self, changes: Vec<catalog::Change>) -> Outcome {
+        if Arc::make_mut(&mut self.catalog).apply_all(changes) {
+            Outcome::Done
+        } else {
+            Outcome::Refused("the apps have changed meanwhile".into())
         }
     }
 
     /// The permanent settings; `None` before the cluster is founded.
     pub fn founding(&self) -> Option<&Founding> {
         self.founding.as_ref()
+    }
+
+    /// The format in which all processes write.
+    pub fn format(&self) -> Format {
+        self.format
     }
 
     /// The members, by name.
@@ -340,6 +382,7 @@ impl Cluster {
                 first,
                 drains: false,
                 off_bus: false,
+                is_stalled: false,
             },
         );
         self.give_back(index, &owner, kept);
@@ -351,12 +394,15 @@ impl Cluster {
         for (fence, shards) in kept {
             for shard in shards {
                 let at = usize::from(shard.0);
-                let row = self.rows.get(at).and_then(Option::as_ref);
-                if let Some(row) =
-                    row.and_then(|row| rows::given_back(self, row, owner, fence, index))
-                {
+                let Some(Some(row)) = self.rows.get(at) else {
+                    continue;
+                };
+                if let Some(row) = rows::given_back(self, row, owner, fence, index) {
                     self.rows[at] = Some(row);
                     self.map_version = index;
+                } else if let Some(row) = rows::restored(self, row, owner, fence, index) {
+                    self.rows[at] = Some(row);
+                    self.replicas_version = index;
                 }
             }
         }
@@ -364,7 +410,7 @@ impl Cluster {
 
     fn assign(&mut self, index: u64, assignments: Vec<Assignment>) -> Outcome {
         for assignment in assignments {
-            if let Some(placement) = Placement::of(&assignment) {
+            if let Some(placement) = crate::compat::placement(&assignment) {
                 self.place(index, placement);
                 continue;
             }

@@ -35,6 +35,19 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// An entry that replaces a copy which the node no longer has, so that no start loads it.
+    pub fn empty(shard: ShardId, fence: Fence) -> Self {
+        let begin = Begin {
+            forgetful: false,
+            tables: Vec::new(),
+        };
+        Self {
+            shard,
+            fence,
+            records: vec![Arc::new(Record::Begin(begin))],
+        }
+    }
+
     /// Whether it replaces the earlier entries of its shard.
     pub fn is_state(&self) -> bool {
         self.records
@@ -79,7 +92,13 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         }
         Record::Keys(_) => return namespaces.has_durable().then(|| Arc::clone(record)),
         Record::Hook(_) | Record::Forget { .. } => return Some(Arc::clone(record)),
-        Record::Whole | Record::Close { .. } | Record::Release(_) | Record::Attach(_) => {
+        // A start closes all epochs of the log.
+        Record::Closed(_)
+        | Record::Dismiss
+        | Record::Whole
+        | Record::Close { .. }
+        | Record::Release(_)
+        | Record::Attach(_) => {
             return None;
         }
         Record::Channel(piece) => &piece.key,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use proto::message::{Cached, Digest, Idempotency, Published, Refusal};
 use proto::position::{Epoch, Offset, Position};
@@ -40,10 +41,7 @@ fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, golden:
         hex
     });
     golden.assert_eq(&hex);
-    let golden: Vec<u8> = (0..golden.data().len() / 2)
-        .map(|at| u8::from_str_radix(&golden.data()[2 * at..2 * at + 2], 16).unwrap())
-        .collect();
-    assert_eq!(&wire::decode::<T>(&golden).unwrap(), value);
+    assert_eq!(&wire::decode::<T>(&bytes).unwrap(), value);
 }
 
 fn node(id: &str, incarnation: u64) -> NodeRef {
@@ -149,8 +147,8 @@ fn the_log_and_its_snapshot() {
     );
 }
 
-/// Nodes of the previous release must decode these entries, and ignore them. Destinations
-/// follow the rest of a snapshot.
+/// Placements have their own command only in format 2. Destinations follow the rest of a
+/// snapshot.
 #[test]
 fn destinations_of_shards() {
     let place = |shard, kind| Placement {
@@ -165,7 +163,13 @@ fn destinations_of_shards() {
         place(1, PlacementKind::Pin),
     ]);
     check(
-        &placements,
+        &placements.clone().in_format(Format::Two),
+        &expect![
+            "0181a5706c61636594930092a26e3102a46d6f7665930092a26e3102a663616e63656c930092a26e3102a5756e70696e930192a26e3102a370696e"
+        ],
+    );
+    check(
+        &placements.in_format(Format::One),
         &expect![
             "0181a661737369676e94950092a26e3102c000a6616672657368950092a26e3102c001a6616672657368950092a26e3102c003a6616672657368950192a26e3102c002a6616672657368"
         ],
@@ -182,11 +186,46 @@ fn destinations_of_shards() {
         how: AssignmentKind::Fresh,
     };
     cluster.apply(5, Command::Assign(vec![assign(0), assign(1)]));
-    cluster.apply(6, Command::place([place(0, PlacementKind::Move)]));
-    cluster.apply(7, Command::place([place(1, PlacementKind::Pin)]));
-    check::<Destinations>(
-        cluster.destinations(),
-        &expect!["019281009292a26e310205810192a26e3107"],
+    for format in [Format::One, Format::Two] {
+        let mut cluster = cluster.clone();
+        let moved = Command::place([place(0, PlacementKind::Move)]);
+        let pinned = Command::place([place(1, PlacementKind::Pin)]);
+        for (index, command) in [(6, moved), (7, pinned)] {
+            let command = command.in_format(format);
+            assert!(command.is_placement());
+            cluster.apply(index, command);
+        }
+        check::<Destinations>(
+            cluster.destinations(),
+            &expect!["019281009292a26e310205810192a26e3107"],
+        );
+    }
+}
+
+#[test]
+fn the_format_is_in_a_snapshot_only_after_it_is_raised() {
+    let raise = Command::Format(Format::Two);
+    check(&raise, &expect!["0181a6666f726d617402"]);
+    let mut cluster = Cluster::default();
+    let before = wire::encode(&cluster);
+    cluster.apply(1, raise);
+    cluster.apply(2, Command::Format(Format::One));
+    let after = wire::encode(&cluster);
+    // The second byte has the number of fields.
+    assert_eq!((before[1], after[1]), (0x96, 0x97));
+    assert_eq!(after[2..], [&before[2..], &[2]].concat());
+    assert_eq!(wire::decode(&after), Ok(cluster));
+}
+
+#[test]
+fn both_formats_are_read_and_a_later_one_is_named() {
+    assert_eq!(wire::encode_in(Format::One, &7), [1, 7]);
+    assert_eq!(wire::encode_in(Format::Two, &7), [2, 7]);
+    assert_eq!(wire::decode(&[2, 7]), Ok(7));
+    assert!(
+        wire::decode::<u8>(&[3, 7])
+            .unwrap_err()
+            .contains("version 3")
     );
 }
 
@@ -282,6 +321,7 @@ fn records() -> Vec<Record> {
             forgetful: true,
         },
         Record::Publish(Box::new(Performed {
+            is_unfollowed: false,
             from: gateway(),
             sequence: 3,
             low_mark: 2,
@@ -336,6 +376,7 @@ fn what_owners_and_standbys_say_to_each_other() {
             number: 43,
         }],
         lost: vec![(ShardId(1), Fence(7))],
+        refused_apps: crate::budget::Refused::None,
     };
     check(
         &echo,
@@ -347,6 +388,39 @@ fn what_owners_and_standbys_say_to_each_other() {
         applied: 8,
     };
     check(&grant, &expect!["019392a26e31020c08"]);
+}
+
+#[test]
+fn what_format_2_adds_between_nodes() {
+    let Some(Record::Publish(mut performed)) = records()
+        .into_iter()
+        .find(|record| matches!(record, Record::Publish(_)))
+    else {
+        panic!("there is one")
+    };
+    performed.is_unfollowed = true;
+    let records = vec![
+        Record::Closed(vec![position().epoch]),
+        Record::Dismiss,
+        Record::Publish(performed),
+    ];
+    check(&records, &expect!["019381a6636c6f73656491cf1122334455667788a76469736d69737381a77075626c6973689892a267314d030292a3617070a4726f6f6dcf11223344556677889505a76d657373616765a568656c6c6f920c22ce000f424092c41000000000000000000000000000000006c41000000000000000000000000000000007c3"]);
+    let echo = Echo {
+        from: node("b", 3),
+        to: node("a", 2),
+        sent_at: 1,
+        refused: Vec::new(),
+        confirmed: Vec::new(),
+        lost: Vec::new(),
+        refused_apps: crate::budget::Refused::Apps(Arc::new([key().app].into())),
+    };
+    check(&echo, &expect!["019792a1620392a161020190909081a46170707391a3617070"]);
+    let (node, state) = (node("b", 3), Replica::Restored);
+    let stalled = Command::Disk {
+        node: node.clone(),
+        is_stalled: true,
+    };
+    check(&(Standby { node, state }, stalled), &expect!["01929292a16203a8726573746f72656481a46469736b9292a16203c3"]);
 }
 
 #[test]

@@ -11,6 +11,7 @@
 //! changes on which it depends. A standby has a `Shard`, too, and changes it only
 //! through [`Shard::replay`].
 
+mod branching;
 pub mod caches;
 pub mod channel;
 mod counting;
@@ -22,6 +23,7 @@ pub mod hooks;
 pub mod idempotency;
 pub mod interest;
 pub mod interest_check;
+mod memory;
 mod presence;
 pub mod publish_table;
 mod publishing;
@@ -32,10 +34,11 @@ pub mod roster;
 pub mod tombstones;
 pub mod work;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::budget::{Refusals, Usage};
 use crate::cluster::gateways::LiveGateways;
 use crate::disk::Receipt;
 use crate::feed::{Demand, Fed};
@@ -43,12 +46,13 @@ use crate::sharing::Sharing;
 use crate::webhooks::Settlement;
 use crate::webhooks::endpoints::Endpoints;
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayId, GatewayRef, NodeRef};
 use proto::inspection::{ChannelState, Excerpt};
 use proto::message::{
     InterestDigest, Missed, PublishResult, Published, Refusal, Reply, Request, Sequenced, Since,
 };
-use proto::namespace::{Namespaces, Standby};
+use proto::namespace::{HistoryLimits, Namespaces, Standby};
 use proto::position::{Epoch, Position};
 use proto::recent::Recent;
 use proto::shard::{Fence, ShardId};
@@ -132,6 +136,8 @@ pub enum Input {
     Synced(Receipt),
     /// Whether the log cannot grow.
     DiskFull(bool),
+    /// The apps for which there is no more memory.
+    Refusals(Arc<Refusals>),
     /// Where webhooks go.
     Endpoints(Arc<Endpoints>),
     /// What has become of a webhook job.
@@ -178,7 +184,13 @@ pub struct Shard {
     /// the bus for as long as they were silent.
     silent: VecDeque<(GatewayRef, PublishTable)>,
     keys: Keys,
-    /// How many channel states were created. Epochs contain it.
+    /// Epochs that were read from disk, and get no more publications.
+    closed: HashSet<Epoch>,
+    /// The memory of channels and rosters.
+    usage: Usage,
+    refusals: Arc<Refusals>,
+    format: Format,
+    /// Counts the epochs that were created, and is part of them.
     created: u64,
     /// The number of (gateway, channel) pairs that receive publications.
     interest: usize,
@@ -187,6 +199,13 @@ pub struct Shard {
     is_disk_full: bool,
     sharing: Sharing,
     work: Work,
+}
+
+/// A channel with what a change of it needs.
+struct OpenChannel<'a> {
+    channel: &'a mut Channel,
+    limits: &'a HistoryLimits,
+    usage: &'a mut Usage,
 }
 
 /// One incarnation of a gateway.
@@ -235,6 +254,10 @@ impl Shard {
             gateways: HashMap::new(),
             silent: VecDeque::new(),
             keys: Keys::default(),
+            closed: HashSet::new(),
+            usage: Usage::default(),
+            refusals: Arc::default(),
+            format: Format::One,
             created: 0,
             interest: 0,
             timers: Timers::default(),
@@ -271,6 +294,7 @@ impl Shard {
             Input::Lost(node) => self.replication.leave_out(&node),
             Input::Synced(receipt) => self.synced(receipt),
             Input::DiskFull(is_full) => self.is_disk_full = is_full,
+            Input::Refusals(refusals) => self.refusals = refusals,
             Input::Endpoints(endpoints) => self.set_endpoints(now, endpoints, decisions),
             Input::Feed(fed) => self.feed(now, fed, decisions),
             Input::Settle(settlement) => self.settle(now, settlement),
@@ -318,6 +342,11 @@ impl Shard {
     /// Sets the fewest gateways for which a publication takes the shared link.
     pub fn share_from(&mut self, followers_min: usize) {
         self.sharing.followers_min = followers_min;
+    }
+
+    /// Sets the format in which the shard writes its records.
+    pub fn write_in(&mut self, format: Format) {
+        self.format = format;
     }
 
     /// Which publications go to all gateways at once.
@@ -484,12 +513,15 @@ impl Shard {
         })
     }
 
-    /// Drops publications that are too old, or too many, for the repair log.
+    /// Drops publications that are too old, or too many, for the repair log. Those that wait for
+    /// the gate stay: no gateway has them yet, and they still take memory.
     fn release_repaired(&mut self, now: Timestamp) {
         let clock = self.replication.clock(now);
-        while let Some((key, _)) = self.repair.pop_due(clock) {
+        while self.repair.count() > self.replication.held()
+            && let Some((key, _)) = self.repair.pop_due(clock)
+        {
             if let Some(channel) = self.channels.get_mut(&key) {
-                channel.release();
+                channel.change(&key, &mut self.usage, Channel::release);
                 if channel.is_idle() && !self.rosters.contains_key(&key) {
                     self.set_check(now, &key);
                 }
@@ -498,45 +530,40 @@ impl Shard {
     }
 
     /// The state of a channel. Creates it if there is none.
-    fn channel(
-        &mut self,
-        key: &ChannelKey,
-    ) -> Result<(&proto::namespace::HistoryLimits, &mut Channel), Refusal> {
-        let limits = self.namespaces.history(key);
+    fn channel(&mut self, key: &ChannelKey) -> Result<OpenChannel<'_>, Refusal> {
         if !self.channels.contains_key(key) {
-            if self.channels.len() >= CHANNELS_MAX {
-                return Err(Refusal::Overloaded);
-            }
-            let Tenure {
-                shard,
-                fence,
-                cluster,
-                ..
-            } = self.tenure;
-            let is_alone = self.namespaces.standby(key) == Standby::None;
-            let stood = self.tombstones.lift(key);
-            let mut channel = match stood {
-                Some(stood) if stood.is_alone == is_alone => Channel::resumed(stood.position),
-                _ => {
-                    let epoch = Epoch::mint(cluster, shard, fence, self.created);
-                    self.created += 1;
-                    Channel::new(epoch, self.tombstones.is_forgetful())
-                }
-            };
-            channel.is_alone = is_alone;
-            if !is_alone {
-                self.replication.log(|| Record::Create {
-                    key: key.clone(),
-                    position: channel.position(),
-                    forgetful: channel.is_forgetful(),
-                });
-            } else if stood.is_some_and(|stood| !stood.is_alone) {
-                self.replication.log(|| Record::Forget { key: key.clone() });
-            }
-            self.channels.insert(key.clone(), channel);
+            self.create(key)?;
         }
-        let channel = self.channels.get_mut(key).expect("it was just put there");
-        Ok((limits, channel))
+        Ok(OpenChannel {
+            channel: self.channels.get_mut(key).expect("it was just put there"),
+            limits: self.namespaces.history(key),
+            usage: &mut self.usage,
+        })
+    }
+
+    fn create(&mut self, key: &ChannelKey) -> Result<(), Refusal> {
+        if self.channels.len() >= CHANNELS_MAX {
+            return Err(Refusal::Overloaded);
+        }
+        let is_alone = self.namespaces.standby(key) == Standby::None;
+        let stood = self.tombstones.lift(key);
+        let mut channel = match stood {
+            Some(stood) if stood.is_alone == is_alone => Channel::resumed(stood.position),
+            _ => Channel::new(self.mint(), self.tombstones.is_forgetful()),
+        };
+        channel.is_alone = is_alone;
+        channel.is_unfollowed = true;
+        if !is_alone {
+            self.replication.log(|| Record::Create {
+                key: key.clone(),
+                position: channel.position(),
+                forgetful: channel.is_forgetful(),
+            });
+        } else if stood.is_some_and(|stood| !stood.is_alone) {
+            self.replication.log(|| Record::Forget { key: key.clone() });
+        }
+        self.insert_channel(key.clone(), channel);
+        Ok(())
     }
 
     fn set_check(&mut self, now: Timestamp, key: &ChannelKey) {
@@ -566,28 +593,42 @@ impl Shard {
         self.release_repaired(now);
         self.keys.expire(now);
         while let Some(key) = self.timers.pop_due(now) {
-            let limits = self.namespaces.history(&key);
-            let Some(channel) = self.channels.get_mut(&key) else {
-                continue;
-            };
-            channel.check_is_set = false;
-            channel.expire(self.replication.clock(now), limits);
-            self.caches.expire(now, &key);
-            let is_kept = self.rosters.contains_key(&key) || self.caches.contains(&key);
-            if channel.is_idle() && !is_kept {
-                let position = channel.position();
-                let is_alone = channel.is_alone;
-                let stood = Stood { position, is_alone };
-                self.tombstones.lay(now, &key, stood);
-                self.channels.remove(&key);
-                if !is_alone {
-                    self.replication.log(|| Record::Evict { key, position });
-                }
-            } else {
+            self.expire_channel(now, &key);
+            if !self.remove_if_unused(now, &key) {
                 self.set_check(now, &key);
             }
         }
+        self.forget_closed();
         self.shrink();
+    }
+
+    /// The timer of a channel is due.
+    fn expire_channel(&mut self, now: Timestamp, key: &ChannelKey) {
+        if let Some(channel) = self.channels.get_mut(key) {
+            channel.check_is_set = false;
+            let (clock, limits) = (self.replication.clock(now), self.namespaces.history(key));
+            channel.change(key, &mut self.usage, |channel| {
+                channel.expire(clock, limits)
+            });
+            self.caches.expire(now, key);
+        }
+    }
+
+    /// Replaces a channel by its tombstone if nothing is left of it. Returns whether it did.
+    fn remove_if_unused(&mut self, now: Timestamp, key: &ChannelKey) -> bool {
+        let is_kept = self.rosters.contains_key(key) || self.caches.contains(key);
+        let channel = self.channels.get(key);
+        let Some(channel) = channel.filter(|channel| channel.is_idle() && !is_kept) else {
+            return false;
+        };
+        let (position, is_alone) = (channel.position(), channel.is_alone);
+        self.tombstones.lay(now, key, Stood { position, is_alone });
+        self.remove_channel(key);
+        if !is_alone {
+            let key = key.clone();
+            self.replication.log(|| Record::Evict { key, position });
+        }
+        true
     }
 
     /// Returns the memory of channels that have gone, because a node has many shards.

@@ -1,14 +1,20 @@
 //! The encoding of messages between nodes: a version byte, then MessagePack.
+//!
+//! The version of a hello is the [`Format`] of the cluster, so a node that does not know the
+//! format gets no connection. Everything else has version 1.
 
+use proto::format::Format;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The version of the protocol between nodes.
-pub const VERSION: u8 = 1;
-
-/// Encodes a value, after the version byte.
+/// Encodes a value, after the version byte 1.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+    encode_in(Format::One, value)
+}
+
+/// Encodes a value, after the version byte of a format.
+pub fn encode_in(format: Format, value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = vec![format.into()];
     rmp_serde::encode::write(&mut bytes, value).expect("our types always encode into memory");
     bytes
 }
@@ -48,9 +54,10 @@ pub(crate) fn invalid(error: rmp_serde::decode::Error) -> String {
 /// Checks the version byte, and returns the bytes after it.
 pub(crate) fn body(bytes: &[u8]) -> Result<&[u8], String> {
     match bytes.split_first() {
-        Some((&VERSION, body)) => Ok(body),
+        Some((&version, body)) if Format::try_from(version).is_ok() => Ok(body),
         Some((version, _)) => Err(format!(
-            "it uses version {version} of the protocol between nodes, this node {VERSION}"
+            "it uses version {version} of the protocol between nodes, this node 1 to {}",
+            Format::LATEST
         )),
         None => Err("it said nothing".into()),
     }

@@ -1,6 +1,6 @@
 //! Compacts the log while the node serves. The task that has a shard appends its state, so
 //! the state is in order with the shard's other entries. Publications wait for one shard's
-//! state at most.
+//! state and one group at most.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 use tokio::sync::{oneshot, watch};
 
-use super::{Log, Segments};
+use super::{GROUP_BYTES, Log, Segments};
 use crate::core::disk::Entry;
 use crate::core::disk::compaction::Schedule;
 use crate::metrics::DiskMetrics;
@@ -32,18 +32,15 @@ impl Visit {
     /// To be called after all earlier entries of the shard have gone to the log.
     pub(crate) fn answer(self, state: Option<Entry>) {
         let bytes = state.as_ref().map_or(0, Entry::bytes);
-        let done = move || {
-            // The compactor has ended if the node stops.
-            let _ = self.bytes.send(bytes);
-        };
-        match self.to.zip(state) {
-            Some((log, state)) => log.write(vec![state], done),
-            None => done(),
+        if let Some((log, state)) = self.to.zip(state) {
+            log.write(vec![state], || {});
         }
+        // The compactor has ended if the node stops.
+        let _ = self.bytes.send(bytes);
     }
 }
 
-/// See the [module](self).
+/// The task that compacts the log.
 pub(crate) struct Compactor {
     pub(crate) log: Log,
     pub(crate) workers: Workers,
@@ -70,7 +67,8 @@ impl Compactor {
     }
 
     async fn compact_if_due(&self, schedule: &mut Schedule) -> io::Result<()> {
-        let space = self.log.with(|segments| segments.space()).await?;
+        let has_holes = self.log.progress.has_holes();
+        let space = self.log.with(move |it| it.space(has_holes)).await?;
         if !schedule.is_due(Timestamp::now(), space) {
             return Ok(());
         }
@@ -81,12 +79,9 @@ impl Compactor {
         {
             return Ok(());
         }
-        let rotate =
-            |segments: &mut Segments| segments.rotate().inspect(|_| segments.has_holes = false);
-        let first = self.log.with(rotate).await?;
-        if self.visit_all(Some(&self.log)).await.is_none()
-            || self.log.with(|it| Ok(it.has_holes)).await?
-        {
+        let first = self.log.with(Segments::rotate).await?;
+        self.log.progress.set_holes(false);
+        if self.visit_all(Some(&self.log)).await.is_none() || self.log.progress.has_holes() {
             return Ok(());
         }
         while let Some(oldest) = self.log.with(move |it| Ok(it.oldest_before(first))).await? {
@@ -102,7 +97,8 @@ impl Compactor {
         Ok(())
     }
 
-    /// Returns the size of all shards. `None`: the node stops, so some may be missing.
+    /// Returns the size of all shards, when their states are on disk. `None`: the node stops, so
+    /// some may be missing.
     async fn visit_all(&self, to: Option<&Log>) -> Option<u64> {
         let Workers {
             mailboxes,
@@ -110,7 +106,7 @@ impl Compactor {
             leaves,
         } = &self.workers;
         let count = self.snapshot.borrow().map().sharding.count;
-        let mut total = 0;
+        let (mut total, mut synced) = (0, 0);
         for shard in (0..count).map(ShardId) {
             let visit = || {
                 let (bytes, answered) = oneshot::channel();
@@ -136,6 +132,12 @@ impl Compactor {
             let worker = &mailboxes[usize::from(shard.0) % mailboxes.len()];
             worker.send(worker::Mail::Visit(visit)).await.ok()?;
             total += answered.await.ok()?;
+            // Small shards share a sync.
+            let is_due = total - synced >= GROUP_BYTES || shard.0 + 1 == count;
+            if let Some(log) = to.filter(|_| is_due) {
+                log.with(|_| Ok(())).await.ok()?;
+                synced = total;
+            }
         }
         (!*leaves.borrow()).then_some(total)
     }

@@ -1,48 +1,55 @@
 //! The files of the log: `log/0000000001.log` and so on.
-//!
-//! The last segment has space reserved after its end. When the reserve cannot be renewed, the
-//! disk counts as full, and the reserve still takes what was accepted until then.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use proto::format::Format;
 use proto::id::NodeId;
 use proto::namespace::Namespaces;
 use proto::time::{Timestamp, UnixTime};
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use rustix::io::Errno;
+use rustix::fs::statvfs;
 
+use super::end::EndFile;
+use super::reading::{self, Extent};
+use super::room::{self, Spare};
 use crate::core::disk::Entry;
 use crate::core::disk::compaction::Space;
-use crate::core::disk::format::{self, Encoded, Stamp};
+use crate::core::disk::format::end::{End, EndMark};
+use crate::core::disk::format::{self, Stamp};
 use crate::core::disk::recovery::{Recovered, Recovery};
 use crate::directory;
 use crate::raft::store::Error;
 
-/// A longer segment is followed by a new one. A start reads one segment at a time.
+/// A longer segment is followed by a new one.
 const SEGMENT_BYTES: u64 = 64 * 1_024 * 1_024;
-/// The smallest reserve. Up to twice as much is reserved.
+/// The smallest [reserve](room). Up to twice as much is reserved.
 const RESERVE_BYTES: u64 = 4 * 1_024 * 1_024;
 
-/// See the [module](self).
+/// The segments of one log.
 #[derive(Debug)]
 pub(crate) struct Segments {
     folder: PathBuf,
     /// The lengths of all segments before the last, by number.
     closed: BTreeMap<u64, u64>,
     last: Option<Last>,
-    /// Whether entries were left out since the last compaction began.
-    pub(super) has_holes: bool,
+    /// The format of new segments. It never falls.
+    format: Format,
+    end_file: EndFile,
+    pub(super) spare: Spare,
+    /// Whether the log lacks entries that were synced, so that they may have been acknowledged.
+    /// It stays true across starts, until [`Log::forget_lost_end`](super::Log::forget_lost_end).
+    pub(crate) has_lost_end: bool,
 }
 
 #[derive(Debug)]
 struct Last {
     number: u64,
     file: File,
+    format: Format,
     /// The end of the last group that is synced.
     length: u64,
     /// The end of the reserve.
@@ -63,14 +70,24 @@ impl Segments {
             folder: data.join("log"),
             closed: BTreeMap::new(),
             last: None,
-            has_holes: false,
+            format: Format::One,
+            end_file: EndFile::new(data),
+            spare: Spare::new(&data.join("log")),
+            has_lost_end: false,
         };
         let failed = |file: &Path, error: io::Error| Error::Log {
             file: file.display().to_string(),
             problem: error.to_string(),
         };
         let numbers = log.numbers().map_err(|error| failed(&log.folder, error))?;
+        let end_path = log.end_file.path.clone();
+        let mark = log
+            .end_file
+            .read()
+            .map_err(|error| failed(&end_path, error))?;
         let (Some(&first), Some(&last)) = (numbers.iter().min(), numbers.iter().max()) else {
+            log.check_end(mark)
+                .map_err(|error| failed(&end_path, error))?;
             return Ok((log, Vec::new()));
         };
         let (namespaces, now) = (
@@ -80,11 +97,14 @@ impl Segments {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let part = |_| Recovery::new(node.clone(), Arc::clone(&namespaces), now);
         let mut parts: Vec<Recovery> = (0..threads).map(part).collect();
-        let mut buffer = Vec::new();
-        for number in first..=last {
-            let read = log.read(number, number == last, &mut buffer, &mut parts);
+        for number in first..last {
+            let read = log.read_closed(number, &mut parts);
             read.map_err(|error| failed(&log.path(number), error))?;
         }
+        let read = log.read_last(last, mark.end, &mut parts);
+        read.map_err(|error| failed(&log.path(last), error))?;
+        log.check_end(mark)
+            .map_err(|error| failed(&end_path, error))?;
         let shards: Vec<Recovered> = parts.into_iter().flat_map(Recovery::finish).collect();
         let channels: usize = shards.iter().map(|it| it.shard.channels()).sum();
         let ms = Timestamp::now().since(now.0).as_millis() as u64;
@@ -107,70 +127,125 @@ impl Segments {
         Ok(files.iter().filter_map(number).collect())
     }
 
-    fn read(
-        &mut self,
-        number: u64,
-        is_last: bool,
-        buffer: &mut Vec<u8>,
-        parts: &mut [Recovery],
-    ) -> io::Result<()> {
-        let mut file = File::options()
+    fn read_closed(&mut self, number: u64, parts: &mut [Recovery]) -> io::Result<()> {
+        let file = File::open(self.path(number))?;
+        let extent = reading::read(&file, |entries| reading::replay(entries, parts))?;
+        if extent.torn > 0 {
+            return Err(io::Error::other(format::Error::Damaged(
+                extent.length as usize,
+            )));
+        }
+        self.closed.insert(number, extent.length);
+        Ok(())
+    }
+
+    /// `synced`: how far the log is known to be on disk.
+    fn read_last(&mut self, number: u64, synced: End, parts: &mut [Recovery]) -> io::Result<()> {
+        let file = File::options()
             .read(true)
-            .write(is_last)
+            .write(true)
             .open(self.path(number))?;
-        buffer.clear();
-        file.read_to_end(buffer)?;
-        let segment = format::decode(buffer).map_err(io::Error::other)?;
-        let (length, torn) = (segment.length as u64, buffer.len() - segment.length);
-        if torn > 0 && !is_last {
-            return Err(io::Error::other(format::Error::Damaged(segment.length)));
-        }
-        replay(&segment.entries, parts).map_err(io::Error::other)?;
-        if !is_last {
-            self.closed.insert(number, length);
-            return Ok(());
-        }
+        let Extent {
+            format,
+            last_group,
+            length,
+            torn,
+        } = reading::read(&file, |entries| reading::replay(entries, parts))?;
+        let end = End {
+            segment: number,
+            length,
+        };
         if torn > 0 {
-            tracing::warn!(
-                bytes = torn,
-                "the last write to the log is incomplete, as after a power cut; cutting it off"
-            );
+            if end >= synced {
+                tracing::warn!(
+                    bytes = torn,
+                    "the last write to the log is incomplete, as after a power cut; cutting it off"
+                );
+            }
             file.set_len(length)?;
         }
-        // A process that was killed may not have synced its last group.
+        if end != synced {
+            // If its sync has failed, Linux keeps the group in the cache and never writes it.
+            let mut group = vec![0; (length - last_group) as usize];
+            file.read_exact_at(&mut group, last_group)?;
+            file.write_all_at(&group, last_group)?;
+        }
         file.sync_all()?;
+        self.format = format;
         self.last = Some(Last {
             number,
             file,
+            format,
             length,
             reserved: length,
         });
         Ok(())
     }
 
+    /// Records a loss before the log grows past the mark again.
+    fn check_end(&mut self, mark: EndMark) -> io::Result<()> {
+        let found = self.mark().end;
+        self.has_lost_end = mark.shows_loss(found);
+        if !self.has_lost_end {
+            return Ok(());
+        }
+        let folder = self.folder.display();
+        tracing::warn!(
+            %folder,
+            ?found,
+            synced = ?mark.end,
+            "the log has lost its end or is missing: acknowledged publications and webhook jobs may be gone from this disk. Check the disk, unless the log was removed on purpose"
+        );
+        self.end_file.write_synced(self.mark())
+    }
+
+    fn mark(&self) -> EndMark {
+        let end = |last: &Last| End {
+            segment: last.number,
+            length: last.length,
+        };
+        EndMark {
+            end: self.last.as_ref().map(end).unwrap_or_default(),
+            has_lost_end: self.has_lost_end,
+        }
+    }
+
+    pub(super) fn forget_lost_end(&mut self) -> io::Result<()> {
+        if !std::mem::take(&mut self.has_lost_end) {
+            return Ok(());
+        }
+        self.end_file.write_synced(self.mark())
+    }
+
     /// Deletes the log, because it is not continued and would become outdated.
     pub(crate) fn discard(&mut self) -> io::Result<()> {
         self.closed.clear();
-        if self.last.take().is_none() {
-            return Ok(());
+        if self.last.take().is_some() {
+            // All at once: a part of the log would be an earlier state.
+            let discarded = self.folder.with_extension("discarded");
+            let _ = fs::remove_dir_all(&discarded);
+            directory::rename(&self.folder, &discarded)?;
+            fs::remove_dir_all(discarded)?;
         }
-        // All at once: a part of the log would be an earlier state.
-        let discarded = self.folder.with_extension("discarded");
-        let _ = fs::remove_dir_all(&discarded);
-        directory::rename(&self.folder, &discarded)?;
-        fs::remove_dir_all(discarded)
+        self.has_lost_end = false;
+        self.end_file.remove()
     }
 
-    /// Appends a group and syncs it. After an error the same group has to be appended again,
-    /// which overwrites what the failed attempt has left.
-    pub(super) fn append(&mut self, stamp: Stamp, entries: &[Entry]) -> io::Result<()> {
+    /// Appends a group and syncs it. `format`: that of the cluster. After an error the same group
+    /// has to be appended again, which overwrites what the failed attempt has left.
+    pub(super) fn append(
+        &mut self,
+        format: Format,
+        stamp: Stamp,
+        entries: &[Entry],
+    ) -> io::Result<()> {
+        self.format = self.format.max(format);
         // On a full disk the reserve of the present segment is the only room.
         let has_reserve = |last: &Last| last.reserved >= last.length + RESERVE_BYTES;
-        if self
-            .last
-            .as_ref()
-            .is_none_or(|last| last.length >= SEGMENT_BYTES && has_reserve(last))
-        {
+        let is_over = |last: &Last| {
+            last.format < self.format || last.length >= SEGMENT_BYTES && has_reserve(last)
+        };
+        if self.last.as_ref().is_none_or(is_over) {
             self.rotate()?;
         }
         let last = self.last.as_mut().expect("rotate() has created one");
@@ -178,6 +253,7 @@ impl Segments {
         last.file.write_all_at(&group, last.length)?;
         last.file.sync_data()?;
         last.length += group.len() as u64;
+        self.end_file.write(self.mark());
         Ok(())
     }
 
@@ -186,19 +262,25 @@ impl Segments {
         directory::create(&self.folder)?;
         let number = self.last.as_ref().map_or(1, |last| last.number + 1);
         if let Some(last) = &mut self.last {
+            let is_torn = last.file.metadata()?.len() > last.length;
             // Frees the reserve.
             last.file.set_len(last.length)?;
             last.reserved = last.length;
+            if is_torn {
+                // Only the last segment may end with the rest of a failed write.
+                last.file.sync_all()?;
+            }
         }
         let partial = self.folder.join("partial");
         let file = File::create(&partial)?;
-        file.write_all_at(format::HEAD, 0)?;
+        file.write_all_at(&format::head(self.format), 0)?;
         file.sync_all()?;
         directory::rename(&partial, &self.path(number))?;
         let length = format::HEAD.len() as u64;
         let earlier = self.last.replace(Last {
             number,
             file,
+            format: self.format,
             length,
             reserved: length,
         });
@@ -206,20 +288,17 @@ impl Segments {
         Ok(number)
     }
 
-    /// Renews the reserve. An error means that the disk is full.
-    pub(super) fn reserve(&mut self) -> io::Result<()> {
-        let is_short = |last: &&mut Last| last.reserved < last.length + RESERVE_BYTES;
-        if let Some(last) = self.last.as_mut().filter(is_short) {
-            match fallocate(
-                &last.file,
-                FallocateFlags::KEEP_SIZE,
-                last.length,
-                2 * RESERVE_BYTES,
-            ) {
-                // Without a reserve, a full disk is noticed when a write fails.
-                Ok(()) | Err(Errno::OPNOTSUPP) => last.reserved = last.length + 2 * RESERVE_BYTES,
-                Err(error) => return Err(error.into()),
-            }
+    /// Renews the spare room, if it is needed, and the reserve.
+    pub(super) fn reserve(&mut self, needs_spare: bool) -> io::Result<()> {
+        let Some(last) = &mut self.last else {
+            return Ok(());
+        };
+        if needs_spare {
+            self.spare.renew()?;
+        }
+        if last.reserved < last.length + RESERVE_BYTES {
+            room::allocate(&last.file, last.length, 2 * RESERVE_BYTES)?;
+            last.reserved = last.length + 2 * RESERVE_BYTES;
         }
         Ok(())
     }
@@ -237,7 +316,7 @@ impl Segments {
         self.closed.pop_first();
     }
 
-    pub(super) fn space(&self) -> io::Result<Space> {
+    pub(super) fn space(&self, has_holes: bool) -> io::Result<Space> {
         let Some(last) = &self.last else {
             return Ok(Space {
                 log: 0,
@@ -247,10 +326,12 @@ impl Segments {
         };
         let disk = statvfs(&self.folder)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        // Not `reserved`: an allocation that has failed may have kept a part.
+        let reserve = room::allocated_bytes(&last.file.metadata()?).saturating_sub(last.length);
         Ok(Space {
             log: self.bytes(),
-            has_holes: self.has_holes,
-            free: free.saturating_add(last.reserved.saturating_sub(last.length)),
+            has_holes,
+            free: free.saturating_add(reserve + self.spare.bytes()),
         })
     }
 
@@ -267,23 +348,5 @@ impl Segments {
     }
 }
 
-/// Replays a segment, with a thread for each part.
-fn replay(entries: &[Encoded<'_>], parts: &mut [Recovery]) -> Result<(), format::Error> {
-    let count = parts.len();
-    let replay_part = |index, part: &mut Recovery| {
-        let is_mine = |entry: &&Encoded<'_>| usize::from(entry.shard.0) % count == index;
-        let mut mine: Vec<_> = entries.iter().filter(is_mine).collect();
-        // One shard after the other, so that its state stays in the processor's cache.
-        mine.sort_by_key(|entry| entry.shard);
-        mine.into_iter().try_for_each(|entry| part.replay(entry))
-    };
-    std::thread::scope(|scope| {
-        let parts = parts.iter_mut().enumerate();
-        let threads: Vec<_> = parts
-            .map(|(index, part)| scope.spawn(move || replay_part(index, part)))
-            .collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().expect("replaying does not panic"))
-    })
-}
+#[cfg(test)]
+mod tests;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use proto::format::Format;
 use proto::id::NodeId;
 use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
@@ -35,6 +36,8 @@ pub struct Config {
     pub namespaces: Namespaces,
     /// How long the leader waits for a node that has the only copy of a shard on its disk.
     pub disk_wait: Duration,
+    /// The format of a new cluster, if all its founders have it.
+    pub first_format: Format,
     /// The version of the program, reported to other nodes.
     pub version: &'static str,
 }

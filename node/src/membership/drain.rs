@@ -4,22 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::id::{NodeId, NodeRef};
-use tokio::sync::watch;
+use proto::time::Timestamp;
 use tokio::time::{sleep, timeout};
 
-use super::Membership;
 use super::host::DECIDE;
-use crate::agreement::MapSnapshot;
+use super::{Membership, TICK};
 use crate::core::cluster::placement;
+use crate::core::cluster::stopping::{ClusterView, Stage, Stop};
 use crate::core::cluster::{Command, Outcome};
 
 /// Pause before a proposal is repeated.
 const AGAIN: Duration = Duration::from_millis(200);
-/// How long a drained node keeps running after its last shard was moved. The next owners
-/// may wait for it to release their shards for this long, and not longer.
-const HAND_OVER: Duration = Duration::from_millis(500);
-/// How long a draining node waits for a leader. Without one, no shard moves.
-const LEADERLESS: Duration = Duration::from_millis(1_500);
 const NO_LEADER: &str = "there is no leader; start a majority of the voters, or use `dunlin nodes recover` if their disks are lost";
 
 /// Why a member was not drained or removed.
@@ -86,38 +81,43 @@ impl Membership {
         }
     }
 
-    /// Moves all shards away from this node, as far as other nodes can take them. Returns
-    /// `true` when this is done, and `false` when there is no leader.
-    pub async fn drain(&self, node: &NodeRef) -> bool {
-        let mut known = self.view.snapshot.clone();
+    /// Moves all shards away from this node, as far as other nodes can take them, and waits while
+    /// its vote is needed. Returns when the node may exit. `report` receives each new stage.
+    pub async fn drain(&self, node: &NodeRef, report: impl FnMut(Stage)) {
+        let known = Arc::clone(&self.view.snapshot.borrow());
+        let shards = placement::remaining(&known.cluster, &known.given_up, node);
+        tracing::info!(shards, "moving all shards away from this node");
+        let propose = async {
+            while let Err(why) = self.drain_member(&node.id).await {
+                tracing::info!(%why, "the drain of this node is not decided yet");
+                sleep(AGAIN).await;
+            }
+            std::future::pending().await
+        };
         tokio::select! {
-            () = self.drain_led(node, &mut known) => true,
-            () = self.is_leaderless() => false,
+            () = propose => {}
+            () = self.follow_stop(node, report) => {}
         }
     }
 
-    async fn drain_led(&self, node: &NodeRef, known: &mut watch::Receiver<Arc<MapSnapshot>>) {
-        let left =
-            |known: &MapSnapshot| placement::remaining(&known.cluster, &known.given_up, node);
-        let before = left(&known.borrow());
-        tracing::info!(shards = before, "moving all shards away from this node");
-        while let Err(why) = self.drain_member(&node.id).await {
-            tracing::info!(%why, "the drain of this node is not decided yet");
-            sleep(AGAIN).await;
-        }
-        // An error means that the node is shutting down.
-        let _ = known.wait_for(|known| left(known) == 0).await;
-        sleep(HAND_OVER).await;
-    }
-
-    async fn is_leaderless(&self) {
-        let mut known = self.view.snapshot.clone();
-        loop {
-            // An error means that the node is shutting down.
-            let _ = known.wait_for(|known| !known.has_leader).await;
-            let back = known.wait_for(|known| known.has_leader);
-            if timeout(LEADERLESS, back).await.is_err() {
-                return;
+    async fn follow_stop(&self, node: &NodeRef, mut report: impl FnMut(Stage)) {
+        let mut stop = Stop::new(node.clone(), self.host.raft_id());
+        let mut tick = proto_bus::ticks::every(TICK);
+        let mut stage = Stage::HandingOver;
+        while matches!(stage, Stage::HandingOver | Stage::VoteNeeded)
+            && let Some(consensus) = self.host.consensus()
+        {
+            tick.tick().await;
+            let known = Arc::clone(&self.view.snapshot.borrow());
+            let view = ClusterView {
+                cluster: &known.cluster,
+                status: &consensus.shown_status(),
+                given_up: &known.given_up,
+                silences: &self.host.monitor.silences(&known.cluster),
+            };
+            let next = stop.stage(Timestamp::now(), view);
+            if std::mem::replace(&mut stage, next) != next {
+                report(next);
             }
         }
     }

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::affiliation::Affiliation;
 use super::config::Config;
+use super::format::StoredFormat;
 use super::identity::Identity;
 use super::leases::Leases;
 use super::monitor::Monitor;
@@ -28,6 +29,7 @@ use crate::core::cluster::formation::Status;
 use crate::core::cluster::gossip::{GossipStates, NodeReport};
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, RaftId, Registration};
+use crate::disk_probe::DiskProbe;
 use crate::metrics::ClusterMetrics;
 use crate::peers::Peers;
 use crate::peers::streams::Stream;
@@ -53,8 +55,10 @@ pub(crate) struct Host {
     pub(super) gossip_members: watch::Sender<Vec<(RaftId, Incarnation)>>,
     pub(super) gossip_states: watch::Sender<Arc<GossipStates>>,
     pub(super) affiliation: Affiliation,
+    pub(super) format: StoredFormat,
     pub(super) leases: Leases,
     pub(crate) monitor: Monitor,
+    pub(crate) disk_probe: DiskProbe,
     identity: Identity,
     /// Random, one per start of the process.
     start: AtomicU64,
@@ -91,8 +95,10 @@ impl Host {
         metrics: Arc<ClusterMetrics>,
     ) -> Result<Self, store::Error> {
         Ok(Self {
+            disk_probe: DiskProbe::new(&config.data),
             config,
             affiliation: Affiliation::open(store.clone())?,
+            format: StoredFormat::open(store.clone())?,
             origin: Mutex::new(Origin::read(&store)?),
             store,
             metrics,

@@ -260,8 +260,11 @@ async fn found(
     if !host.affiliation.pledge(pledge)? {
         return Ok(Err("this node has a pledge to another founder".into()));
     }
+    // A node syncs its pledge before it answers.
     let answers = ask.iter().map(|node| async move {
-        let reply = peers.call(&node.address, &Call::Pledge(pledge), ASK).await;
+        let reply = peers
+            .call(&node.address, &Call::Pledge(pledge), DECIDE)
+            .await;
         (node, matches!(reply, Ok(Reply::Pledged(true))))
     });
     let mut pledged: BTreeSet<RaftId> = [host.raft_id()].into();

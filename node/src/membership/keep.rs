@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use proto::catalog::Change;
+use proto::catalog::{self, Change};
 use proto::id::{ClusterUuid, NodeRef};
 use proto::shard::ShardId;
 
@@ -12,6 +12,7 @@ use super::{Driver, Error, Membership};
 use crate::agreement::MapSnapshot;
 use crate::checkpoint::Writer;
 use crate::core::cluster::{Claims, Command};
+use crate::core::disk::recovery::Label;
 use crate::core::serving::checkpoint::{ShardCheckpoint, by_fence};
 use crate::raft::Consensus;
 use crate::saved::{self, Saved};
@@ -36,9 +37,6 @@ impl Membership {
     /// # Errors
     /// Why they could not be written, for the log.
     pub async fn keep(&self, shards: Vec<ShardCheckpoint>) -> Result<(), String> {
-        if shards.is_empty() {
-            return Ok(());
-        }
         saved::keep(&self.host.config.data, writer(&self.host), shards).await
     }
 }
@@ -58,7 +56,11 @@ impl Driver {
         } else {
             let cluster = Arc::clone(&self.shown.snapshot.borrow().cluster);
             let labels = self.labels.iter();
-            by_fence(labels.filter_map(|it| Some((it.shard, it.unwritten_fence(&cluster, &me)?))))
+            let fence = |label: &Label| match self.has_lost_end {
+                true => label.fence_of_last_copy(&cluster, &me),
+                false => label.unwritten_fence(&cluster, &me),
+            };
+            by_fence(labels.filter_map(|label| Some((label.shard, fence(label)?))))
         };
         if more.is_empty() {
             return Ok(me);
@@ -70,20 +72,28 @@ impl Driver {
 
     /// Stores the apps of the single server in the cluster.
     async fn bring_apps(&self, consensus: &Consensus) -> Result<(), Error> {
-        let agreed = || Arc::clone(&consensus.cluster().borrow().catalog);
-        for (id, entry) in Origin::catalog(&self.host.store)?.entries {
-            while agreed().entries.get(&id) != Some(&entry) {
-                let change = Change {
-                    version: agreed().version,
-                    id: id.clone(),
-                    entry: entry.clone(),
+        let entries = Origin::catalog(&self.host.store)?.entries;
+        let changes = entries.into_iter().map(|(id, entry)| Change {
+            version: 0,
+            id,
+            entry,
+        });
+        for mut batch in catalog::batches(changes.collect()) {
+            loop {
+                let cluster = Arc::clone(&consensus.cluster().borrow());
+                let agreed = &cluster.catalog;
+                batch.retain(|change| agreed.entries.get(&change.id) != Some(&change.entry));
+                for (change, version) in batch.iter_mut().zip(agreed.version..) {
+                    change.version = version;
+                }
+                let command = match batch.first() {
+                    None => break,
+                    Some(first) if cluster.format().is_one() => {
+                        Command::App(Box::new(first.clone()))
+                    }
+                    Some(_) => Command::Apps(batch.clone()),
                 };
-                if self
-                    .host
-                    .propose(consensus, Command::App(Box::new(change)))
-                    .await
-                    .is_err()
-                {
+                if self.host.propose(consensus, command).await.is_err() {
                     tokio::time::sleep(super::TICK).await;
                 }
             }
@@ -126,21 +136,12 @@ pub(super) fn open(host: &Host) -> Result<Saved, Error> {
     Ok(saved)
 }
 
-/// The claims of the first registration.
+/// The claims of the first registration. A log that has lost its end waits for the second.
 pub(super) fn claims(saved: &Saved) -> Claims {
-    let kept = saved
-        .checkpoint
-        .shards
-        .iter()
-        .map(|it| (it.shard, it.fence));
-    by_fence(
-        kept.chain(
-            saved
-                .recovered
-                .iter()
-                .map(|it| (it.label.shard, it.label.fence)),
-        ),
-    )
+    let kept = saved.checkpoint.shards.iter();
+    let kept = kept.map(|kept| (kept.shard, kept.fence));
+    let logged = saved.recovered.iter().filter(|_| !saved.has_lost_end());
+    by_fence(kept.chain(logged.map(|logged| (logged.label.shard, logged.label.fence))))
 }
 
 fn writer(host: &Host) -> Writer {

@@ -1,6 +1,5 @@
 //! The work of the leader: it proposes what [`placement`] has planned.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,15 +12,13 @@ use super::host::Host;
 use crate::core::cluster::detection::Unavailable;
 use crate::core::cluster::placement::exchange::REPORT_EVERY;
 use crate::core::cluster::placement::{
-    self, Absences, LeaderView, Outages, Plan, RaftNodes, Targets, Unregistered,
+    self, Absences, Awaited, LeaderView, Outages, Patience, Plan, RaftNodes, Sightings, Targets,
+    Unregistered, Voting,
 };
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Founding};
 use crate::raft::{self, Consensus};
 
-/// How long a shard waits for a node that has only its webhook jobs on disk. Its channels are not
-/// served meanwhile.
-const JOBS_WAIT: Duration = Duration::from_secs(60);
 /// After this time without a decision, the leader searches for moves only this often.
 const QUIET: Duration = Duration::from_secs(1);
 
@@ -31,8 +28,11 @@ pub(super) struct Leader {
     /// Whether two nodes without a witness have been reported.
     warned: bool,
     unregistered: Unregistered,
+    voting: Voting,
     absences: Absences,
     outages: Outages,
+    /// Whether the previous process of this node stopped as planned.
+    follows_planned_stop: bool,
     /// Some leases are withheld until this entry is applied.
     withheld_until: Option<u64>,
     /// When the loads of the nodes were last compared.
@@ -44,11 +44,13 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub(super) fn new(host: Arc<Host>) -> Self {
+    pub(super) fn new(host: Arc<Host>, follows_planned_stop: bool) -> Self {
         Self {
             host,
+            follows_planned_stop,
             warned: false,
             unregistered: Unregistered::default(),
+            voting: Voting::default(),
             absences: Absences::default(),
             outages: Outages::default(),
             withheld_until: None,
@@ -82,6 +84,19 @@ impl Leader {
         let Some(uuid) = self.host.member_of() else {
             return Ok(());
         };
+        // After a restart, the founding may be among the entries that are not applied yet.
+        if status.applied < status.last_log {
+            return Ok(());
+        }
+        let format = super::format::of_founders(&self.host, consensus).await;
+        // Another leader may have founded the cluster meanwhile.
+        if consensus.status().term != status.term {
+            return Ok(());
+        }
+        // First, so that no node serves before the format is decided.
+        if !format.is_one() {
+            consensus.propose(Command::Format(format)).await?;
+        }
         let founding = Founding {
             uuid,
             sharding: Sharding {
@@ -108,8 +123,9 @@ impl Leader {
             return consensus.set_voters(voters.clone()).await;
         }
         self.replace_owners(consensus, cluster, status).await?;
-        self.declare_dead(consensus, cluster).await?;
+        self.declare_dead(consensus, cluster, status).await?;
         self.record_buses(consensus, cluster).await?;
+        self.record_disks(consensus, cluster).await?;
         self.move_shards(consensus, cluster, targets, status)
             .await?;
         self.update_destinations(consensus, cluster, status).await?;
@@ -130,14 +146,20 @@ impl Leader {
         let states = Arc::clone(&self.host.gossip_states.borrow());
         let given_up = states.iter().filter(|(_, state)| !state.is_seen());
         let seen = RaftNodes {
+            leader: self.host.raft_id(),
+            silent: self.host.monitor.missed(cluster),
             voting: status.voters.clone(),
             present: status.members.clone(),
             keep_up: status.keep_up.clone(),
             given_up: given_up.map(|(id, _)| *id).collect(),
         };
-        if let Some(voters) = placement::voters(cluster, &seen) {
-            tracing::info!(voters = voters.len(), "changing the voters");
-            consensus.set_voters(voters).await?;
+        if let Some(voters) = self.voting.next(Timestamp::now(), cluster, &seen) {
+            let members = cluster.members().values().map(|it| &it.registration);
+            let names = members.filter(|it| voters.contains(&it.raft_id));
+            let names: Vec<&str> = names.map(|it| it.name.as_str()).collect();
+            let nodes = names.join(",");
+            tracing::info!(voters = voters.len(), nodes, "changing the voters");
+            return consensus.set_voters(voters).await;
         }
         if let Some(node) = self.absences.overdue(Timestamp::now(), cluster, &seen) {
             tracing::info!(node = %node.id, "the node was drained and has been away for 10 minutes: it is removed, and joins again when it is started");
@@ -156,13 +178,15 @@ impl Leader {
         let (now, term) = (Timestamp::now(), status.term);
         self.grant_again(consensus, term);
         let mut out = self.host.out(cluster, status);
-        out.unreachable.extend(self.awaited(cluster, &out));
+        out.unreachable.extend(self.excluded(cluster));
+        let awaited = self.awaited(cluster, &out);
         let plan = self.host.leases.in_term(term, |table| {
             let lapsed = |node: &NodeRef, told| table.lapsed_unless_told(now, node, told);
             let plan = placement::plan(
                 cluster,
                 &LeaderView {
                     out,
+                    awaited,
                     lapsed: &lapsed,
                 },
             );
@@ -184,33 +208,38 @@ impl Leader {
         proposed
     }
 
-    /// Nodes that count as unreachable: they get no shards, and lose only those with a standby.
-    fn awaited(&mut self, cluster: &Cluster, out: &Unavailable) -> BTreeSet<NodeRef> {
-        let config = &self.host.config;
-        if self.host.origin().is_some() {
-            // This node has the state of all shards.
-            let others = cluster
-                .members()
-                .iter()
-                .filter(|(id, _)| **id != config.name);
-            return others
-                .map(|(id, member)| NodeRef {
-                    id: id.clone(),
-                    incarnation: member.incarnation,
-                })
-                .collect();
+    /// While this node has the state of all shards, from a single server, the others get none.
+    fn excluded(&self, cluster: &Cluster) -> Vec<NodeRef> {
+        if self.host.origin().is_none() {
+            return Vec::new();
         }
+        let others = cluster.members().iter();
+        let others = others.filter(|(id, _)| **id != self.host.config.name);
+        others
+            .map(|(id, member)| NodeRef {
+                id: id.clone(),
+                incarnation: member.incarnation,
+            })
+            .collect()
+    }
+
+    /// Nodes that may return with copies of shards.
+    fn awaited(&mut self, cluster: &Cluster, out: &Unavailable) -> Awaited {
+        let config = &self.host.config;
         let mut apps = cluster.catalog.entries.values();
-        let patience = if config.namespaces.has_durable() {
-            config.disk_wait
-        } else if apps.any(|app| app.webhooks.is_some() || app.declared.is_some()) {
-            config.disk_wait.min(JOBS_WAIT)
-        } else {
-            return BTreeSet::new();
+        let has_webhooks = apps.any(|app| app.webhooks.is_some() || app.declared.is_some());
+        let patience = Patience::new(
+            config.disk_wait,
+            config.namespaces.has_durable(),
+            has_webhooks,
+        );
+        let seen = Sightings {
+            out,
+            beats: &self.host.monitor.beats(),
+            follows_planned_stop: self.follows_planned_stop,
         };
-        let serves = |node: &NodeRef| self.host.monitor.silence(node).is_some();
         self.outages
-            .awaited(Timestamp::now(), patience, (cluster, out), serves)
+            .awaited(Timestamp::now(), patience, cluster, seen)
     }
 
     /// Declares gateways dead that a majority of the nodes has reported.
@@ -218,8 +247,10 @@ impl Leader {
         &self,
         consensus: &Consensus,
         cluster: &Cluster,
+        status: &RaftStatus,
     ) -> Result<(), raft::Error> {
-        let gone = self.host.monitor.dead_gateways(cluster);
+        let dead_nodes = || self.host.out(cluster, status).dead;
+        let gone = self.host.monitor.dead_gateways(cluster, dead_nodes);
         if gone.is_empty() {
             return Ok(());
         }
@@ -250,6 +281,25 @@ impl Leader {
         Ok(())
     }
 
+    /// Records which nodes have a stalled disk, and which have a usable one again.
+    async fn record_disks(
+        &self,
+        consensus: &Consensus,
+        cluster: &Cluster,
+    ) -> Result<(), raft::Error> {
+        for (node, is_stalled) in self.host.monitor.disk_changes(cluster) {
+            if is_stalled {
+                tracing::warn!(node = %node.id, "the disk of the node is full or needs a second or more for a sync: other nodes take over its shards and replicas until it has recovered");
+            } else {
+                tracing::info!(node = %node.id, "the disk of the node has recovered, or fewer than two other nodes have a fast one, so the node gets shards again");
+            }
+            consensus
+                .propose(Command::Disk { node, is_stalled })
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Completes planned moves whose next owners are ready.
     async fn move_shards(
         &mut self,
@@ -275,7 +325,7 @@ impl Leader {
         consensus.propose(Command::Assign(moves)).await.map(drop)
     }
 
-    /// Repeats pins for nodes that may not know them, and ends moves that cannot be completed.
+    /// Ends moves that cannot be completed.
     async fn update_destinations(
         &self,
         consensus: &Consensus,
@@ -285,14 +335,13 @@ impl Leader {
         if cluster.destinations().is_empty() {
             return Ok(());
         }
-        let mut placements = cluster.destinations().to_repeat(cluster);
         let out = self.host.out(cluster, status);
-        placements.extend(self.host.monitor.moves_to_cancel(cluster, &out));
+        let placements = self.host.monitor.moves_to_cancel(cluster, &out);
         if placements.is_empty() {
             return Ok(());
         }
         consensus
-            .propose(Command::place(placements))
+            .propose(Command::place(placements).in_format(cluster.format()))
             .await
             .map(drop)
     }
@@ -327,7 +376,7 @@ impl Leader {
             in_exchange = taken.shard.0,
             "a node is much busier than the others: it exchanges a shard with the least busy one"
         );
-        let command = Command::place(balance.exchange);
+        let command = Command::place(balance.exchange).in_format(cluster.format());
         consensus.propose(command).await?;
         metrics.exchanges.inc();
         Ok(())

@@ -3,16 +3,17 @@
 //! the beats, so that a new leader begins with a complete table; only the leader collects the
 //! reports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proto::id::{GatewayRef, NodeId, NodeRef};
+use proto::id::{GatewayRef, NodeRef};
 use proto::time::Timestamp;
 
 use crate::core::cluster::destinations::Placement;
 use crate::core::cluster::detection::bus::Buses;
 use crate::core::cluster::detection::judge::Judge;
+use crate::core::cluster::detection::stalls::Stalls;
 use crate::core::cluster::detection::{BeatContent, Beats, Cause, Leader, Unavailable};
 use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::placement::exchange::{Balance, Work};
@@ -26,6 +27,7 @@ use crate::peers::wire::Beat;
 pub(crate) struct Monitor {
     me: RaftId,
     beats: Mutex<Beats>,
+    stalls: Mutex<Stalls>,
     reports: Mutex<Reports>,
     exchanges: Mutex<Exchanges>,
 }
@@ -42,6 +44,7 @@ impl Monitor {
         Self {
             me,
             beats: Mutex::default(),
+            stalls: Mutex::default(),
             reports: Mutex::default(),
             exchanges: Mutex::default(),
         }
@@ -49,6 +52,9 @@ impl Monitor {
 
     /// Records a beat.
     pub(super) fn receive(&self, beat: Beat) {
+        if let Some(disk) = beat.disk {
+            self.stalls().report(Timestamp::now(), &beat.from, disk);
+        }
         let mut beats = self.beats();
         let content = BeatContent {
             has_lease: beat.has_lease,
@@ -60,15 +66,32 @@ impl Monitor {
         }
     }
 
-    /// Takes the current members. Has to be called about every 100 ms.
-    pub(super) fn observe(&self, cluster: &Cluster) {
+    /// Takes the current members and voters. Has to be called about every 100 ms.
+    pub(super) fn observe(&self, cluster: &Cluster, status: &RaftStatus) {
+        let votes = status.voters.contains(&self.me);
+        self.beats().observe_vote(Timestamp::now(), votes);
         self.beats().observe(Timestamp::now(), cluster);
         self.exchanges().observe(Timestamp::now(), cluster);
     }
 
+    /// Sets the time that slow disks add to a decision.
+    pub(super) fn set_disk_delay(&self, delay: Duration) {
+        self.beats().set_disk_delay(delay);
+    }
+
     /// The time since the last beat of a member.
-    pub(super) fn silence(&self, node: &NodeRef) -> Option<Duration> {
+    pub(crate) fn silence(&self, node: &NodeRef) -> Option<Duration> {
         self.beats().silence(Timestamp::now(), node)
+    }
+
+    /// The time since the last beat of each running member.
+    pub(super) fn silences(&self, cluster: &Cluster) -> BTreeMap<RaftId, Duration> {
+        self.beats().silences(Timestamp::now(), cluster)
+    }
+
+    /// Nodes whose disks are stalled (`true`) or usable again (`false`), according to their beats.
+    pub(super) fn disk_changes(&self, cluster: &Cluster) -> Vec<(NodeRef, bool)> {
+        self.stalls().changes(Timestamp::now(), cluster)
     }
 
     /// The members whose beats do not reach this node.
@@ -111,8 +134,14 @@ impl Monitor {
     }
 
     /// Gateways to declare dead, according to the reports.
-    pub(super) fn dead_gateways(&self, cluster: &Cluster) -> Vec<GatewayRef> {
-        self.reports().gateways.gone(Timestamp::now(), cluster)
+    pub(super) fn dead_gateways(
+        &self,
+        cluster: &Cluster,
+        dead_nodes: impl FnOnce() -> BTreeSet<NodeRef>,
+    ) -> Vec<GatewayRef> {
+        self.reports()
+            .gateways
+            .gone(Timestamp::now(), cluster, dead_nodes)
     }
 
     /// Nodes that have lost the bus (`false`) or have it again (`true`), according to the
@@ -125,12 +154,6 @@ impl Monitor {
     pub(super) fn report_work(&self, term: u64, node: NodeRef, work: Work) {
         let now = Timestamp::now();
         self.exchanges().report(now, term, node, work);
-    }
-
-    /// A node that has not reported its work to this leader lately.
-    pub(super) fn silent_owner(&self, cluster: &Cluster, out: &Unavailable) -> Option<NodeId> {
-        let now = Timestamp::now();
-        self.exchanges().silent_owner(now, cluster, out)
     }
 
     /// Moves of single shards that should not continue.
@@ -156,7 +179,11 @@ impl Monitor {
         exchanges.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn beats(&self) -> MutexGuard<'_, Beats> {
+    fn stalls(&self) -> MutexGuard<'_, Stalls> {
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn beats(&self) -> MutexGuard<'_, Beats> {
         self.beats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -12,9 +12,6 @@ use crate::core::cluster::Command;
 use crate::core::cluster::destinations::{Placement, PlacementKind};
 use crate::core::cluster::placement::requests::{PlacementRequest, Unplaceable, requested};
 
-/// The previous release answers placements from other nodes like this.
-const EARLIER_LEADER: &str = "only the leader";
-
 /// Why a request about a shard was not fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotPlaced {
@@ -58,20 +55,11 @@ impl Membership {
             consensus.ok_or_else(|| undecided("this node is not in a cluster yet".into()))?;
         let known = Arc::clone(&self.view.snapshot.borrow());
         let placements = requested(&known.cluster, &known.given_up, shard, &request)?;
-        if consensus.status().leads {
-            self.host.may_place(&consensus).map_err(undecided)?;
-        }
-        let command = Command::place(placements.clone());
+        let command = Command::place(placements.clone()).in_format(known.cluster.format());
         // A leader without a majority decides nothing, and does not report it.
         let proposing = timeout(DECIDE, self.host.propose(&consensus, command)).await;
         let proposed = proposing.unwrap_or_else(|_| Err("there may be no majority".into()));
-        proposed.map_err(|why| {
-            undecided(if why.starts_with(EARLIER_LEADER) {
-                "the leader runs an earlier version, which cannot move single shards; upgrade all nodes".into()
-            } else {
-                why
-            })
-        })?;
+        proposed.map_err(undecided)?;
         Ok(moves(placements))
     }
 

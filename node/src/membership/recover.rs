@@ -10,6 +10,9 @@ use super::identity::Identity;
 use crate::raft::recover::SurvivingState;
 use crate::raft::store::{self, Store};
 
+/// The key in the store that marks a forced recovery until the next start.
+const FORCED: &str = "recovery-forced";
+
 /// The state of a cluster in one data directory.
 #[derive(Debug)]
 pub struct Recovery {
@@ -88,6 +91,16 @@ impl Recovery {
     /// # Errors
     /// [`Error::Store`].
     pub fn force(self) -> Result<(), Error> {
+        self.store.put(FORCED, &true)?;
         Ok(self.left.make_only_voter(&self.store, self.me)?)
     }
+}
+
+/// Whether this is the first start after a forced recovery. The other nodes will not return then.
+pub(super) fn take_forced(store: &Store) -> Result<bool, store::Error> {
+    let is_forced = store.get::<bool>(FORCED)?.is_some();
+    if is_forced {
+        store.remove(FORCED)?;
+    }
+    Ok(is_forced)
 }

@@ -79,7 +79,8 @@ fn agreed(before: &MapSnapshot, cluster: &Cluster) -> Arc<Agreed> {
     };
     let is_same = before.cluster.rows_version() == cluster.rows_version()
         && Arc::ptr_eq(&before.agreed.gone, cluster.gone())
-        && Arc::ptr_eq(known, &map);
+        && Arc::ptr_eq(known, &map)
+        && before.agreed.format == cluster.format();
     if is_same {
         return Arc::clone(&before.agreed);
     }
@@ -98,7 +99,12 @@ fn role(member: &Member, status: &RaftStatus) -> String {
     };
     let drains = if member.drains { ", drains" } else { "" };
     let off_bus = if member.off_bus { ", off the bus" } else { "" };
-    format!("{role}{drains}{off_bus}")
+    let disk = if member.is_stalled {
+        ", disk stalled"
+    } else {
+        ""
+    };
+    format!("{role}{drains}{off_bus}{disk}")
 }
 
 /// The members, for operators.

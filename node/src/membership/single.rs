@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use proto::catalog::Catalog;
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::random;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use super::affiliation::is_bound;
+use super::format::StoredFormat;
 use crate::checkpoint::Writer;
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::raft::store::{self, Store};
@@ -67,17 +69,18 @@ pub struct Single {
     data: PathBuf,
     store: Store,
     origin: Origin,
+    pub(super) format: StoredFormat,
 }
 
 impl Single {
     /// The name of its node and of its gateway.
     pub const NAME: &str = "server";
 
-    /// Opens a data directory, or creates it.
+    /// Opens a data directory, or creates it with `first_format`.
     ///
     /// # Errors
     /// [`Error::Store`], and [`Error::Refused`] if the directory belongs to a cluster.
-    pub fn open(data: &Path) -> Result<Self, Error> {
+    pub fn open(data: &Path, first_format: Format) -> Result<Self, Error> {
         let store = Store::open(data)?;
         if is_bound(&store)? {
             return Err(Error::Refused(format!(
@@ -93,6 +96,10 @@ impl Single {
                 data.display()
             )));
         }
+        let format = StoredFormat::open(store.clone())?;
+        if known.is_none() {
+            format.raise(first_format)?;
+        }
         // Higher than before, even if the clock was set back.
         let least = known.map_or(0, |known| known.incarnation.0 + 1);
         let origin = Origin {
@@ -104,6 +111,7 @@ impl Single {
             data: data.to_owned(),
             store,
             origin,
+            format,
         })
     }
 

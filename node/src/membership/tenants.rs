@@ -1,9 +1,13 @@
 //! The stored apps and the jobs of a cluster or of a single server, for the admin address.
 
+mod batches;
+mod upgrade;
+
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::join_all;
 use proto::catalog::{Catalog, Change};
+use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::{Answer, NodeInfo, Question};
 use proto::shard::ShardMap;
@@ -49,6 +53,10 @@ impl Tenants {
     /// [`Error::Store`].
     pub fn alone(map: ShardMap, member: NodeInfo, data: Option<Single>) -> Result<Self, Error> {
         let mut first = MapSnapshot::alone(Arc::new(map), vec![member]);
+        first.set_format(
+            data.as_ref()
+                .map_or(Format::LATEST, |data| data.format.get()),
+        );
         if let Some(data) = &data {
             first.set_catalog(&Arc::new(data.catalog()?));
         }
@@ -93,43 +101,12 @@ impl Tenants {
                     Err("the cluster has not decided in time; there may be no majority".into())
                 })
             }
-            Place::Here(sender, data) => {
-                let sender = Arc::clone(sender).lock_owned().await;
-                let mut catalog = Catalog::clone(&sender.borrow().catalog);
-                if !catalog.apply(change) {
-                    return Ok(false);
-                }
-                let data = data.clone();
-                // Storing and publishing both happen, even if the caller gives up.
-                let storing = tokio::task::spawn_blocking(move || {
-                    if let Some(data) = data {
-                        data.store_catalog(&catalog)
-                            .map_err(|error| error.to_string())?;
-                    }
-                    sender
-                        .send_modify(|known| Arc::make_mut(known).set_catalog(&Arc::new(catalog)));
-                    Ok(true)
-                });
-                storing.await.map_err(|error| error.to_string())?
-            }
+            Place::Here(sender, data) => store_here(sender, data, vec![change]).await,
         }
     }
 
     async fn propose(&self, host: &Host, change: Change) -> Result<bool, String> {
         let version = change.version;
-        // A node of the previous release could decode neither this entry nor the records of
-        // webhooks. It does not answer questions about jobs either.
-        if version == 0
-            && let Some(node) = self
-                .jobs(JobAction::List, &JobFilter::default())
-                .await
-                .1
-                .first()
-        {
-            return Err(format!(
-                "node {node} is away or runs an earlier version; the first app or webhook can be stored only when all nodes run this version"
-            ));
-        }
         let consensus = host
             .consensus()
             .ok_or("this node is not in a cluster yet")?;
@@ -169,4 +146,28 @@ impl Tenants {
         }
         (all, silent)
     }
+}
+
+/// Stores changes without a cluster. `false`: another change came first.
+async fn store_here(
+    sender: &Arc<Mutex<watch::Sender<Arc<MapSnapshot>>>>,
+    data: &Option<Single>,
+    changes: Vec<Change>,
+) -> Result<bool, String> {
+    let sender = Arc::clone(sender).lock_owned().await;
+    let mut catalog = Catalog::clone(&sender.borrow().catalog);
+    if !catalog.apply_all(changes) {
+        return Ok(false);
+    }
+    let data = data.clone();
+    // Storing and publishing both happen, even if the caller gives up.
+    let storing = tokio::task::spawn_blocking(move || {
+        if let Some(data) = data {
+            data.store_catalog(&catalog)
+                .map_err(|error| error.to_string())?;
+        }
+        sender.send_modify(|known| Arc::make_mut(known).set_catalog(&Arc::new(catalog)));
+        Ok(true)
+    });
+    storing.await.map_err(|error| error.to_string())?
 }

@@ -223,6 +223,10 @@ impl Serve for Anyone {
         }
     }
 
+    fn format(&self) -> Format {
+        Format::LATEST
+    }
+
     fn meet(&self, _: &Hello) -> Result<(), Refusal> {
         Ok(())
     }

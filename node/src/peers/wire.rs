@@ -4,18 +4,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use proto::format::Format;
 use proto::id::{ClusterUuid, NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::subject::ClusterName;
 use serde::{Deserialize, Serialize};
 
+use crate::core::cluster::detection::stalls::DiskReport;
 use crate::core::cluster::formation::{Pledge, Status};
 use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::lease::Grant;
 use crate::core::cluster::placement::exchange::Work;
 use crate::core::cluster::{Command, Outcome, RaftId, Registration};
 use crate::core::wire::decode_first;
-pub(crate) use crate::core::wire::{decode, encode};
+pub(crate) use crate::core::wire::{decode, encode, encode_in};
 
 /// Most bytes of a call or reply. A Raft snapshot is much smaller.
 pub(crate) const BYTES_MAX: usize = 16 * 1_024 * 1_024;
@@ -37,6 +39,10 @@ pub(crate) struct Beat {
     /// fields as a value of its own.
     #[serde(skip)]
     pub(crate) misses: Option<BTreeSet<RaftId>>,
+    /// From format 2 on: the state of its disk, as a third value. The second one is then nil if
+    /// the node does not vote.
+    #[serde(skip)]
+    pub(crate) disk: Option<DiskReport>,
 }
 
 impl Beat {
@@ -44,8 +50,11 @@ impl Beat {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = BEAT.to_vec();
         bytes.extend(encode(self));
-        if let Some(misses) = &self.misses {
-            bytes.extend(encode(misses));
+        if self.misses.is_some() || self.disk.is_some() {
+            bytes.extend(encode(&self.misses));
+        }
+        if let Some(disk) = &self.disk {
+            bytes.extend(encode(disk));
         }
         bytes
     }
@@ -56,8 +65,13 @@ impl Beat {
     /// What is wrong with the bytes, for the log.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let (beat, rest) = decode_first(bytes)?;
-        let misses = decode(rest).ok();
-        Ok(Self { misses, ..beat })
+        let (misses, rest) = decode_first(rest).unwrap_or_default();
+        let disk = decode(rest).ok();
+        Ok(Self {
+            misses,
+            disk,
+            ..beat
+        })
     }
 }
 
@@ -175,9 +189,11 @@ pub(crate) enum Call {
     Renew(NodeRef, u64),
     /// This node receives nothing from these gateways. For the leader.
     Report(NodeRef, Silence),
-    /// The work of this node's shards. For the leader. The previous release does not know
-    /// this call, and refuses it.
+    /// The work of this node's shards. For the leader.
     Work(NodeRef, Work),
+    /// Ask for the format with which the node would found a cluster. A node that has only
+    /// format 1 refuses this call.
+    Format,
 }
 
 /// The answer to a [`Call`].
@@ -206,6 +222,8 @@ pub(crate) enum Reply {
     Granted(Grant),
     /// To `Report` and `Work`.
     Reported,
+    /// To `Format`.
+    Format(Format),
 }
 
 #[cfg(test)]
@@ -236,6 +254,7 @@ mod tests {
             leaves: false,
             has_lease: true,
             misses: None,
+            disk: None,
         };
         let beat = Beat {
             misses: Some([3, u64::MAX].into()),
@@ -247,6 +266,28 @@ mod tests {
         // Nodes that do not vote send no list.
         assert_eq!(decode::<Beat>(bytes), Ok(says_nothing.clone()));
         assert_eq!(Beat::decode(&encode(&says_nothing)), Ok(says_nothing));
+    }
+
+    #[test]
+    fn the_state_of_the_disk_follows_the_other_values_of_a_beat() {
+        for (misses, second) in [(None, &[1, 0xc0][..]), (Some([3].into()), &[1, 0x91, 3])] {
+            let beat = Beat {
+                from: NodeRef {
+                    id: "a".parse().unwrap(),
+                    incarnation: proto::id::Incarnation(7),
+                },
+                leaves: false,
+                has_lease: true,
+                misses,
+                disk: Some(DiskReport {
+                    sync_ms: 5,
+                    is_full: true,
+                }),
+            };
+            let bytes = [&encode(&beat)[..], second, &[1, 0x92, 5, 0xc3]].concat();
+            assert_eq!(beat.encode(), [&BEAT[..], &bytes].concat());
+            assert_eq!(Beat::decode(&bytes), Ok(beat));
+        }
     }
 
     #[test]

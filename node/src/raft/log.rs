@@ -5,17 +5,17 @@ use std::ops::RangeBounds;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, LogId, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote};
+use proto::time::Timestamp;
 
+use super::activity::SharedActivity;
 use super::snapshots::Reach;
 use super::store::{self, Store};
 use super::{Entry, Types};
 use crate::core::cluster::RaftId;
 use crate::metrics::RaftMetrics;
 
-/// Most bytes of entries that are read at a time to be sent to another node. `openraft`
-/// gives up a message after the interval of a heartbeat, reads the entries again and
-/// repeats it, without limit. If it read all missing entries, a leader on a busy machine
-/// would do nothing else, and no message would ever arrive.
+/// Most bytes of entries that are read at a time to be sent to another node, so that a message
+/// arrives in time on a slow link or a busy machine.
 const APPEND_BYTES: usize = 64 * 1_024;
 
 pub(super) const VOTE: &str = "raft-vote";
@@ -30,6 +30,7 @@ pub(super) struct Log {
     pub(super) me: RaftId,
     pub(super) snapshot: Reach,
     pub(super) metrics: RaftMetrics,
+    pub(super) activity: SharedActivity,
 }
 
 type Result<T> = std::result::Result<T, StorageError<RaftId>>;
@@ -52,10 +53,30 @@ impl Log {
         &self,
         write: impl FnOnce(&Store) -> std::result::Result<(), store::Error> + Send + 'static,
     ) -> Result<()> {
+        let _timer = self.metrics.fsync_duration.start_timer();
+        self.run_write(true, write).await
+    }
+
+    /// Writes a value that a crash may lose. It can still wait for the write of a snapshot.
+    async fn put_unsynced(
+        &self,
+        key: &'static str,
+        value: impl serde::Serialize + Send + 'static,
+    ) -> Result<()> {
+        self.run_write(false, move |store| store.put_unsynced(key, &value))
+            .await
+    }
+
+    async fn run_write(
+        &self,
+        is_synced: bool,
+        write: impl FnOnce(&Store) -> std::result::Result<(), store::Error> + Send + 'static,
+    ) -> Result<()> {
         let store = self.store.clone();
-        let timer = self.metrics.fsync_duration.start_timer();
+        self.activity.lock().disk.begin_write(Timestamp::now());
         let written = tokio::task::spawn_blocking(move || write(&store)).await;
-        timer.observe_duration();
+        let now = Timestamp::now();
+        self.activity.lock().disk.end_write(now, is_synced);
         match written {
             Ok(written) => written.map_err(write_failed),
             Err(error) => Err(StorageIOError::write_logs(AnyError::new(&error)).into()),
@@ -72,9 +93,12 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>> {
-        self.store
-            .entries(start..end, APPEND_BYTES)
-            .map_err(read_failed)
+        // In a separate thread, because a write that resizes the file makes reads wait for its sync.
+        let store = self.store.clone();
+        match tokio::task::spawn_blocking(move || store.entries(start..end, APPEND_BYTES)).await {
+            Ok(entries) => entries.map_err(read_failed),
+            Err(error) => Err(StorageIOError::read_logs(AnyError::new(&error)).into()),
+        }
     }
 }
 
@@ -96,7 +120,12 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &Vote<RaftId>) -> Result<()> {
         let vote = *vote;
-        self.write(move |store| store.put(VOTE, &vote)).await
+        let needs_sync = self.activity.lock().set_vote(Timestamp::now(), vote);
+        if needs_sync {
+            self.write(move |store| store.put(VOTE, &vote)).await
+        } else {
+            self.put_unsynced(VOTE, vote).await
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<RaftId>>> {
@@ -104,19 +133,21 @@ impl RaftLogStorage<Types> for Log {
         // Called only at the start. A process that was the leader begins as a follower, as
         // in the Raft paper (section 5.2). `openraft` would let it continue to lead,
         // although the others may have begun to elect another leader.
-        Ok(vote.map(|vote| Vote {
+        let vote = vote.map(|vote| Vote {
             committed: vote.committed && vote.leader_id.voted_for() != Some(self.me),
             ..vote
-        }))
+        });
+        self.activity.lock().vote = vote.unwrap_or_default();
+        Ok(vote)
     }
 
+    /// Not synced: a node that has lost the index learns it from the leader again.
     async fn save_committed(&mut self, committed: Option<LogId<RaftId>>) -> Result<()> {
         self.metrics.commit.set(index_of(committed));
-        self.write(move |store| match committed {
-            Some(committed) => store.put(COMMITTED, &committed),
-            None => store.remove(COMMITTED),
-        })
-        .await
+        match committed {
+            Some(committed) => self.put_unsynced(COMMITTED, committed).await,
+            None => self.write(|store| store.remove(COMMITTED)).await,
+        }
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<RaftId>>> {
@@ -181,6 +212,7 @@ mod tests {
             me: 1,
             snapshot: snapshots.reach(),
             metrics,
+            activity: SharedActivity::new(1),
         }
     }
 

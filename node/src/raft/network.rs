@@ -1,12 +1,14 @@
 //! The network of `openraft`: each of its messages is a call to another node.
 //!
-//! `openraft` gives up a message after the interval of a heartbeat, and sends it again. On a slow
-//! link or a busy machine, large entries would never be confirmed, and a node would never catch
-//! up. So they travel in a [`Transfer`], which outlives the attempt that began it.
+//! A call may take seconds, because the other node syncs before it answers, or the link is slow.
+//! `openraft` sends nothing else to that node meanwhile. So a leader sends keep-alives beside a
+//! slow append, and a candidate checks whether a voter that has not answered is alive.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::Vote;
 use openraft::error::{
     InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable,
 };
@@ -15,12 +17,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{LogId, Vote};
 use proto::id::ClusterUuid;
+use proto::time::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use super::activity::SharedActivity;
 use super::{Peer, Types};
 use crate::addresses::Addresses;
 use crate::core::cluster::RaftId;
@@ -30,12 +33,14 @@ use crate::peers::{self, Peers};
 
 /// Pause before an unreachable node is tried again.
 const RETRY: Duration = Duration::from_millis(100);
-/// Longest time to send a snapshot.
-const SNAPSHOT: Duration = Duration::from_secs(5);
-/// Messages of this size travel in a [`Transfer`].
-const TRANSFER_BYTES: usize = 4 * 1_024;
-/// Longest time for a [`Transfer`].
-const TRANSFER: Duration = Duration::from_secs(1);
+/// Longest time for a call. A call to a dead node fails earlier, with its connection.
+pub(super) const CALL: Duration = Duration::from_secs(5);
+/// Longest time for a call that waits for no disk.
+const QUICK_CALL: Duration = Duration::from_secs(1);
+/// Time between two keep-alives.
+pub(super) const KEEP_ALIVE_PACE: Duration = Duration::from_millis(100);
+/// How often a candidate checks a voter that has not answered. Shorter than an election timeout.
+const PROBE_PACE: Duration = Duration::from_millis(50);
 
 type Appended = Result<AppendEntriesResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>>;
 
@@ -55,47 +60,52 @@ impl Rpc {
     }
 }
 
+/// An append without entries that fits every log. It only asks whether the receiver accepts the
+/// vote.
+pub(super) fn keep_alive(vote: Vote<RaftId>) -> AppendEntriesRequest<Types> {
+    AppendEntriesRequest {
+        vote,
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    }
+}
+
+/// Whether an append is a [`keep_alive`].
+pub(super) fn is_keep_alive(rpc: &AppendEntriesRequest<Types>) -> bool {
+    rpc.prev_log_id.is_none() && rpc.entries.is_empty() && rpc.leader_commit.is_none()
+}
+
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) peers: Peers,
     pub(super) addresses: Addresses,
     pub(super) cluster: ClusterUuid,
+    pub(super) activity: SharedActivity,
 }
 
 /// The connection to one node.
 pub(super) struct Target {
-    route: Route,
-    transfer: Option<Transfer>,
-}
-
-/// Entries on their way to a node. Dropping the transfer cancels it.
-struct Transfer {
-    vote: Vote<RaftId>,
-    after: Option<LogId<RaftId>>,
-    last: Option<LogId<RaftId>>,
-    call: JoinSet<Appended>,
-}
-
-#[derive(Clone)]
-struct Route {
     network: Network,
     id: RaftId,
     peer: Peer,
+}
+
+impl Network {
+    pub(super) fn target(&self, id: RaftId, peer: &Peer) -> Target {
+        Target {
+            network: self.clone(),
+            id,
+            peer: peer.clone(),
+        }
+    }
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Target;
 
     async fn new_client(&mut self, target: RaftId, node: &Peer) -> Target {
-        let route = Route {
-            network: self.clone(),
-            id: target,
-            peer: node.clone(),
-        };
-        Target {
-            route,
-            transfer: None,
-        }
+        self.target(target, node)
     }
 }
 
@@ -105,16 +115,70 @@ enum Lost {
     Refused(std::io::Error),
 }
 
-impl Route {
-    async fn send<T: DeserializeOwned>(&self, rpc: Bytes, within: Duration) -> Result<T, Lost> {
+impl Target {
+    /// Sends a keep-alive. Returns whether the node accepts the vote.
+    pub(super) async fn confirms(&self, vote: Vote<RaftId>) -> bool {
+        let rpc = Rpc::Append(keep_alive(vote)).encode();
+        let answer: Appended = self.exchange(rpc, QUICK_CALL).await;
+        matches!(answer, Ok(AppendEntriesResponse::Success))
+    }
+
+    /// Keeps the node from starting an election, while this node leads with this vote.
+    async fn send_keep_alives(&self, vote: Vote<RaftId>) -> Infallible {
+        loop {
+            sleep(KEEP_ALIVE_PACE).await;
+            let leading = self.network.activity.lock().leading_vote(Timestamp::now());
+            if leading == Some(vote) {
+                self.confirms(vote).await;
+            }
+        }
+    }
+
+    /// Reports that the node is alive, while this node is a candidate with this vote.
+    async fn probe_voter(&self, vote: Vote<RaftId>) -> Infallible {
+        let Network {
+            peers, activity, ..
+        } = &self.network;
+        sleep(PROBE_PACE).await;
+        while activity.lock().vote == vote {
+            let reply = peers.call(&self.address(), &Call::Status, QUICK_CALL).await;
+            if matches!(reply, Ok(Reply::Status(status)) if status.raft_id == self.id) {
+                activity.lock().elections.voter_is_busy(Timestamp::now());
+            }
+            sleep(PROBE_PACE).await;
+        }
+        std::future::pending().await
+    }
+
+    fn address(&self) -> String {
         let known = self.network.addresses.get(self.id);
-        let address = known.as_deref().unwrap_or(&self.peer.address);
+        known.unwrap_or_else(|| self.peer.address.clone())
+    }
+
+    /// Returns when the node has another address. A call to the old one would take seconds to fail.
+    async fn has_moved(&self, from: &str) -> peers::Error {
+        loop {
+            sleep(RETRY).await;
+            if self.address() != from {
+                return peers::Error::Unreachable {
+                    address: from.to_owned(),
+                    reason: "the node has another address now".into(),
+                };
+            }
+        }
+    }
+
+    async fn send<T: DeserializeOwned>(&self, rpc: Bytes, within: Duration) -> Result<T, Lost> {
+        let address = self.address();
         let call = Call::Raft {
             cluster: self.network.cluster,
             to: self.id,
             rpc,
         };
-        let reply = self.network.peers.call(address, &call, within).await;
+        let reply = tokio::select! {
+            reply = self.network.peers.call(&address, &call, within) => reply,
+            moved = self.has_moved(&address) => Err(moved),
+        };
         match reply.map_err(Lost::Unreachable)? {
             Reply::Raft(bytes) => {
                 unpack(&bytes).map_err(|error| Lost::Refused(std::io::Error::other(error)))
@@ -148,69 +212,17 @@ impl Route {
     }
 }
 
-impl Transfer {
-    /// Whether a message repeats these entries, perhaps with more after them.
-    fn is_repeated_by(&self, rpc: &AppendEntriesRequest<Types>) -> bool {
-        (self.vote, self.after) == (rpc.vote, rpc.prev_log_id)
-            && rpc
-                .entries
-                .iter()
-                .any(|entry| Some(entry.log_id) == self.last)
-    }
-
-    /// Safe to cancel.
-    async fn answer(&mut self) -> Appended {
-        let answer = self.call.join_next().await.and_then(Result::ok);
-        let ended = || NetworkError::new(&std::io::Error::other("the transfer was cancelled"));
-        answer.ok_or_else(ended)?
-    }
-
-    /// Answers a repetition without sending the entries again. `openraft` takes the answer as
-    /// proof that the node follows this leader now, so a heartbeat has to show that first. The
-    /// heartbeat also keeps the node from starting an election. Safe to cancel.
-    async fn resume(&mut self, route: &Route, mut rpc: AppendEntriesRequest<Types>) -> Appended {
-        rpc.entries.clear();
-        match route.exchange(Rpc::Append(rpc).encode(), TRANSFER).await? {
-            AppendEntriesResponse::Success => {}
-            refusal => return Ok(refusal),
-        }
-        Ok(match self.answer().await? {
-            AppendEntriesResponse::Success => AppendEntriesResponse::PartialSuccess(self.last),
-            refusal => refusal,
-        })
-    }
-}
-
 impl RaftNetwork<Types> for Target {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Appended {
-        let answer =
-            if let Some(transfer) = self.transfer.as_mut().filter(|it| it.is_repeated_by(&rpc)) {
-                transfer.resume(&self.route, rpc).await
-            } else {
-                let (vote, after) = (rpc.vote, rpc.prev_log_id);
-                let last = rpc.entries.last().map(|entry| entry.log_id);
-                let bytes = Rpc::Append(rpc).encode();
-                if bytes.len() < TRANSFER_BYTES {
-                    return self.route.exchange(bytes, option.hard_ttl()).await;
-                }
-                let (route, mut call) = (self.route.clone(), JoinSet::new());
-                call.spawn(async move { route.exchange(bytes, TRANSFER).await });
-                self.transfer
-                    .insert(Transfer {
-                        vote,
-                        after,
-                        last,
-                        call,
-                    })
-                    .answer()
-                    .await
-            };
-        self.transfer = None;
-        answer
+        let vote = rpc.vote;
+        tokio::select! {
+            answer = self.exchange(Rpc::Append(rpc).encode(), CALL) => answer,
+            never = self.send_keep_alives(vote) => match never {},
+        }
     }
 
     async fn install_snapshot(
@@ -221,19 +233,24 @@ impl RaftNetwork<Types> for Target {
         InstallSnapshotResponse<RaftId>,
         RPCError<RaftId, Peer, RaftError<RaftId, InstallSnapshotError>>,
     > {
-        self.route
-            .exchange(Rpc::Snapshot(rpc).encode(), SNAPSHOT)
-            .await
+        self.exchange(Rpc::Snapshot(rpc).encode(), CALL).await
     }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<RaftId>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>> {
-        self.route
-            .exchange(Rpc::Vote(rpc).encode(), option.hard_ttl())
-            .await
+        let (vote, last_log_id) = (rpc.vote, rpc.last_log_id);
+        let answer: VoteResponse<RaftId> = tokio::select! {
+            answer = self.exchange(Rpc::Vote(rpc).encode(), CALL) => answer?,
+            never = self.probe_voter(vote) => match never {},
+        };
+        let mut activity = self.network.activity.lock();
+        if activity.vote == vote && answer.last_log_id > last_log_id {
+            activity.elections.voter_has_longer_log();
+        }
+        Ok(answer)
     }
 
     fn backoff(&self) -> Backoff {

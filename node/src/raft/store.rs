@@ -13,8 +13,8 @@ use std::sync::{Arc, Once};
 
 use redb::backends::InMemoryBackend;
 use redb::{
-    Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
-    WriteTransaction,
+    Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend,
+    TableDefinition, WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,8 +24,8 @@ use crate::directory;
 
 /// The name of the file in the data directory.
 const FILE: &str = "dunlin.redb";
-/// The version of its format.
-const FORMAT: u32 = 1;
+/// The highest format of the file. A new file has format 1, until its cluster has another.
+const FORMAT: u32 = proto::format::Format::LATEST as u32;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
@@ -68,7 +68,7 @@ pub enum Error {
     },
     /// A later version has written the file.
     #[error(
-        "the data file {file} has format {found}, but this version supports only {FORMAT}: it was written by a later version of dunlin"
+        "the data file {file} has format {found}, but this version supports only 1 to {FORMAT}: it was written by a later version of dunlin"
     )]
     Format {
         /// The file.
@@ -209,6 +209,23 @@ impl Store {
         })
     }
 
+    /// Writes a value without waiting for the disk. It is lost if the process is killed before the
+    /// next other write has finished.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub(crate) fn put_unsynced<T: Serialize>(&self, key: &str, value: &T) -> Result<(), Error> {
+        let run = || -> Result<(), redb::Error> {
+            let mut transaction = self.database.begin_write()?;
+            transaction.set_durability(Durability::None)?;
+            transaction
+                .open_table(META)?
+                .insert(key, encode(value).as_slice())?;
+            Ok(transaction.commit()?)
+        };
+        run().map_err(|error| self.io(&error))
+    }
+
     /// Removes a value.
     ///
     /// # Errors
@@ -324,7 +341,7 @@ impl Store {
             Err(error) => return Err(damaged(error.to_string())),
         }
         match self.get::<u32>("format")? {
-            Some(FORMAT) => Ok(()),
+            Some(1..=FORMAT) => Ok(()),
             Some(found) => Err(Error::Format {
                 file: self.file.to_string(),
                 found,
@@ -421,7 +438,7 @@ fn create(directory: &Path, path: &Path) -> Result<(), String> {
         transaction.open_table(LOG)?;
         transaction
             .open_table(META)?
-            .insert("format", encode(&FORMAT).as_slice())?;
+            .insert("format", encode(&1_u32).as_slice())?;
         transaction.commit()?;
         Ok(())
     };
@@ -519,6 +536,20 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn an_unsynced_value_survives_a_kill_after_the_next_write() {
+        let scratch = Scratch::new("store-unsynced");
+        let store = Store::open(&scratch.0).unwrap();
+        store.put_unsynced("committed", &7_u64).unwrap();
+        assert_eq!(store.get::<u64>("committed").unwrap(), Some(7));
+        store.append(&[(8, "a")]).unwrap();
+        let running = fs::read(scratch.file()).unwrap();
+        drop(store);
+        fs::write(scratch.file(), running).unwrap();
+        let store = Store::open(&scratch.0).unwrap();
+        assert_eq!(store.get::<u64>("committed").unwrap(), Some(7));
+    }
+
+    #[test]
     fn a_directory_has_one_user() {
         let scratch = Scratch::new("store-lock");
         let _store = Store::open(&scratch.0).unwrap();
@@ -592,11 +623,11 @@ pub(super) mod tests {
     fn a_later_format_is_refused() {
         let scratch = Scratch::new("store-format");
         let store = Store::open(&scratch.0).unwrap();
-        store.put("format", &2_u32).unwrap();
+        store.put("format", &3_u32).unwrap();
         drop(store);
         assert!(matches!(
             Store::open(&scratch.0),
-            Err(Error::Format { found: 2, .. })
+            Err(Error::Format { found: 3, .. })
         ));
     }
 }

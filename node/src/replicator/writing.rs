@@ -3,6 +3,7 @@
 use proto::time::Timestamp;
 
 use super::Replicator;
+use crate::disk::Log;
 
 impl Replicator {
     pub(super) fn write(&mut self) {
@@ -31,7 +32,10 @@ impl Replicator {
     }
 
     pub(super) fn check_disk(&mut self, now: Timestamp) {
-        for echo in self.confirmations.tick(now) {
+        let Some(last) = self.log.as_ref().map(Log::last_sync) else {
+            return;
+        };
+        for echo in self.confirmations.tick(now, last) {
             self.echo(&echo);
         }
         let is_full = self.log.as_ref().is_some_and(|log| *log.is_full.borrow());

@@ -4,7 +4,7 @@
 //! order of messages from one publisher to one subject. [`proto::link`] and the offsets of
 //! channels repair the loss. `docs/adr/0001` has the reasons, and `docs/adr/0008` explains
 //! why there is no `request` here. [`NatsBus`] is for clusters, [`MemoryBus`] for a single
-//! process.
+//! process. A [`Switcher`] takes a process to another server when the bus is split.
 //!
 //! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
 //! watched [`files`] and timers ([`ticks`]). No core depends on it.
@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
 
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::subject::Subject;
@@ -34,11 +35,13 @@ mod memory;
 mod nats;
 pub mod pem;
 mod queue;
+mod switching;
 pub mod ticks;
 
 pub use memory::MemoryBus;
 pub use nats::{ConnectError, NatsBus, NatsOptions};
 pub use queue::Subscription;
+pub use switching::Switcher;
 
 /// A shared handle of a bus.
 pub type BusHandle = Arc<dyn Bus>;
@@ -57,11 +60,39 @@ pub trait Bus: Send + Sync + std::fmt::Debug + 'static {
     /// other processes publish shortly after the call may be missed.
     fn subscribe(&self, subject: Subject) -> BoxFuture<'_, Result<Subscription, Error>>;
 
+    /// Whether the bus consists of servers, which can lose each other.
+    fn can_split(&self) -> bool {
+        false
+    }
+
+    /// Listens to a subject at each other server that can be reached, for
+    /// [`LISTEN`](proto::split::LISTEN). The present connection stays in use. A bus without servers
+    /// drops the sender.
+    fn listen_elsewhere(&self, _subject: &Subject) -> oneshot::Receiver<Vec<OtherServer>> {
+        oneshot::channel().1
+    }
+
     /// The kind of bus for metrics: `memory` or `nats`.
     fn name(&self) -> &'static str;
 
     /// Counters since the start, for metrics.
     fn stats(&self) -> Stats;
+}
+
+/// A server that the bus does not use. The connection to it closes when this is dropped.
+pub struct OtherServer {
+    /// `HOST:PORT` of the configured URL that led to it.
+    pub address: String,
+    /// The messages that it has delivered.
+    pub payloads: Vec<Bytes>,
+    /// Makes the bus use this server. Messages on their way are lost, as in a reconnect.
+    pub switch: Box<dyn FnOnce() + Send>,
+}
+
+impl std::fmt::Debug for OtherServer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.address)
+    }
 }
 
 /// Why a call failed.
@@ -88,6 +119,8 @@ pub struct Stats {
     pub connected: bool,
     /// How often the connection was restored.
     pub reconnects: u64,
+    /// How often the bus has switched to an [`OtherServer`].
+    pub switches: u64,
     /// Number of subjects for which the server currently refuses permission.
     pub refused: u64,
     /// Whether one of these subjects is essential, so that this process cannot serve

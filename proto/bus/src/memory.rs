@@ -76,6 +76,7 @@ impl Bus for MemoryBus {
             unsent: 0,
             connected: true,
             reconnects: 0,
+            switches: 0,
             refused: 0,
             hindered: false,
         }

@@ -1,4 +1,4 @@
-//! The bus over NATS. No other file uses the client library.
+//! The bus over NATS. No other module uses the client library.
 //!
 //! Unlike the library, this bus never lets a caller wait. A publish into a full or
 //! unreachable bus returns at once; the message is dropped and counted, as if it had been
@@ -24,45 +24,46 @@
 //!   or incarnation in them.
 //! - **A connection that hangs** is closed after three seconds without any data from the
 //!   server.
+//! - **A switch** to another server replaces the connection with one that a [`search`] has
+//!   opened.
 
-use std::collections::hash_map::RandomState;
 use std::fmt;
 use std::future::ready;
-use std::hash::BuildHasher;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use async_nats::connection::State;
-use async_nats::{Client, ConnectOptions, PublishErrorKind, ServerAddr, Statistics};
+use async_nats::PublishErrorKind;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::task::coop::unconstrained;
 
-use self::access::Access;
 pub use self::access::ConnectError;
-use self::events::Events;
+use self::connection::{Connection, Connector, Current};
 use self::permissions::Refusals;
 use self::pump::{Pump, Source};
 use self::report::Reporter;
 use self::servers::Servers;
 use super::queue::{self, Subscription};
-use super::{Bus, Error, Stats};
+use super::{Bus, Error, OtherServer, Stats};
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::subject::Subject;
 
 mod access;
 mod cause;
+mod connection;
 mod events;
 mod greeting;
+mod login;
 mod permissions;
 mod pump;
 mod report;
+mod search;
 mod servers;
 mod tls;
 
@@ -74,15 +75,6 @@ const WAITING_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// Most messages between the connection and a pump. The pump moves them at once to the
 /// queue of the subscription.
 const PUMP_MESSAGES_MAX: usize = 65_536;
-/// How often a silent server is asked for a sign of life. The connection is closed when the
-/// third request is due and two are unanswered.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest time to connect to one server.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Shortest and longest pause before a server is tried, in milliseconds. Short, because a
-/// cluster receives nothing in the meantime; random, because all its processes lose a
-/// server at the same moment.
-const RECONNECT_MS: (u64, u64) = (50, 250);
 /// How often refused subjects are checked, while there are any.
 const REVIEW_EVERY: Duration = Duration::from_millis(250);
 
@@ -111,8 +103,9 @@ pub struct NatsOptions {
 
 /// A bus over NATS. The connection closes when the bus and its subscriptions are dropped.
 pub struct NatsBus {
-    client: Client,
-    statistics: Arc<Statistics>,
+    me: Weak<Self>,
+    connector: Arc<Connector>,
+    current: Arc<Current>,
     counters: Arc<Counters>,
     reporter: Arc<Reporter>,
     refusals: Arc<Refusals>,
@@ -128,6 +121,7 @@ struct Counters {
     waiting_bytes: AtomicUsize,
     dropped: AtomicU64,
     unsent: AtomicU64,
+    switches: AtomicU64,
 }
 
 /// A payload that is counted for as long as the client library holds it.
@@ -143,57 +137,15 @@ impl NatsBus {
     /// # Errors
     /// When the options are wrong, whatever the servers answer.
     pub async fn connect(options: NatsOptions) -> Result<Arc<Self>, ConnectError> {
-        let servers: Servers = options.servers.parse()?;
-        let counters = Arc::new(Counters::default());
-        let refusals = Arc::new(Refusals::default());
-        let addresses = addresses(&servers)?;
-        let tls = options.ca.is_some()
-            || options.certificate.is_some()
-            || options.tls_first
-            || servers.addresses.iter().any(|it| it.tls);
-        let reporter = Arc::new(Reporter::new(servers.to_string()));
-        let mut client = ConnectOptions::new()
-            .name(&options.name)
-            .retry_on_initial_connect()
-            .max_reconnects(None)
-            .ignore_discovered_servers()
-            .connection_timeout(CONNECT_TIMEOUT)
-            .ping_interval(PING_INTERVAL)
-            .client_capacity(WAITING_COMMANDS_MAX)
-            .subscription_capacity(PUMP_MESSAGES_MAX)
-            .require_tls(tls)
-            .reconnect_delay_callback(pauses());
-        if options.tls_first {
-            client = client.tls_first();
-        }
-        let credentials = options.credentials.as_deref();
-        let (client, who) = access::authenticated(client, servers.identity, credentials)?;
-        let access = Access {
-            who,
-            tls,
-            tls_first: options.tls_first,
-            ca: options.ca.is_some(),
-            certificate: options.certificate.is_some(),
-        };
-        let client = access::trusting(client, options.ca, options.certificate)?;
-        let events = Events {
-            access,
-            reporter: Arc::clone(&reporter),
-            counters: Arc::clone(&counters),
-            refusals: Arc::clone(&refusals),
-        };
-        let client = events
-            .watch(client)
-            .connect(addresses)
-            .await
-            // Fails only for addresses that cannot be parsed, and these have been parsed
-            // already.
-            .map_err(|_| servers::Error::Empty)?;
+        let connector = Arc::new(Connector::new(options)?);
+        let current = Arc::new(connector.first().await?);
+        let refusals = Arc::clone(&connector.refusals);
         Ok(Arc::new_cyclic(|bus| Self {
-            statistics: client.statistics(),
-            client,
-            counters,
-            reporter,
+            me: Weak::clone(bus),
+            counters: Arc::clone(&connector.counters),
+            reporter: Arc::clone(&connector.reporter),
+            connector,
+            current,
             keeper: tokio::spawn(keep(Weak::clone(bus), Arc::clone(&refusals))).abort_handle(),
             refusals,
             pumps: Mutex::default(),
@@ -201,9 +153,21 @@ impl NatsBus {
         }))
     }
 
+    /// Uses another connection from now on, and repeats all subscriptions there.
+    fn switch(&self, next: Connection) {
+        self.current.replace(next);
+        self.counters.switches.fetch_add(1, Ordering::Relaxed);
+        self.refusals
+            .change(|permissions| permissions.connected(Instant::now()));
+        for pump in self.pumps().iter() {
+            pump.again.notify_one();
+        }
+        self.reporter.connected();
+    }
+
     /// Subscribes again to refused subjects, and logs which ones work again.
     fn review(&self) {
-        if self.client.connection_state() != State::Connected {
+        if !self.current.get().is_connected() {
             return;
         }
         let pumps = self.pumps();
@@ -238,7 +202,8 @@ impl Bus for NatsBus {
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(Error::TooLarge(bytes));
         }
-        if self.client.connection_state() != State::Connected {
+        let connection = self.current.get();
+        if !connection.is_connected() {
             self.unsent();
             return Ok(());
         }
@@ -247,7 +212,7 @@ impl Bus for NatsBus {
             self.unsent();
             return Ok(());
         }
-        let publish = self
+        let publish = connection
             .client
             .publish(subject.to_string(), Bytes::from_owner(waiting));
         // Without `unconstrained`, a task that has used its budget would see a full bus
@@ -264,7 +229,8 @@ impl Bus for NatsBus {
             Some(Err(error)) if error.kind() == PublishErrorKind::Send => Err(Error::Closed),
             Some(Err(_)) => {
                 self.unsent();
-                self.reporter.too_large(bytes, self.client.max_payload());
+                self.reporter
+                    .too_large(bytes, connection.client.max_payload());
                 Ok(())
             }
         }
@@ -273,7 +239,9 @@ impl Bus for NatsBus {
     fn subscribe(&self, subject: Subject) -> BoxFuture<'_, Result<Subscription, Error>> {
         let (feed, subscription) = queue::queue();
         let name = subject.to_string();
-        let mut subscribing = pump::subscribing(self.client.clone(), name.clone());
+        // Held until the pump is listed, so that a switch does not miss it.
+        let connection = self.current.get();
+        let mut subscribing = pump::subscribing(connection.client.clone(), name.clone());
         // Polled now, so that the subscription is queued before everything that is
         // published later. If there is no room, it keeps its place in the queue and the
         // pump waits.
@@ -285,7 +253,7 @@ impl Bus for NatsBus {
         let feed = Arc::new(feed);
         let again = Arc::new(Notify::new());
         let source = Source {
-            client: self.client.clone(),
+            current: Arc::clone(&self.current),
             subject: name.clone(),
             again: Arc::clone(&again),
         };
@@ -303,18 +271,34 @@ impl Bus for NatsBus {
         Box::pin(ready(Ok(subscription)))
     }
 
+    fn can_split(&self) -> bool {
+        true
+    }
+
+    fn listen_elsewhere(&self, subject: &Subject) -> oneshot::Receiver<Vec<OtherServer>> {
+        let (found, receiver) = oneshot::channel();
+        let (bus, connector) = (Weak::clone(&self.me), Arc::clone(&self.connector));
+        let current = self.current.get().server_id();
+        let searching = search::search(bus, connector, current, subject.to_string());
+        // The receiver is gone if the process stops.
+        self.runtime
+            .spawn(searching.map(|servers| drop(found.send(servers))));
+        receiver
+    }
+
     fn name(&self) -> &'static str {
         "nats"
     }
 
     fn stats(&self) -> Stats {
-        let connects = self.statistics.connects.load(Ordering::Relaxed);
+        let connection = self.current.get();
         Stats {
             subscriptions: self.pumps().len() as u64,
             dropped: self.counters.dropped.load(Ordering::Relaxed),
             unsent: self.counters.unsent.load(Ordering::Relaxed),
-            connected: self.client.connection_state() == State::Connected,
-            reconnects: connects.saturating_sub(1),
+            connected: connection.is_connected(),
+            reconnects: connection.reconnects(),
+            switches: self.counters.switches.load(Ordering::Relaxed),
             refused: self.refusals.count() as u64,
             hindered: self.refusals.hinder(),
         }
@@ -329,33 +313,6 @@ async fn keep(bus: Weak<NatsBus>, refusals: Arc<Refusals>) {
         let Some(bus) = bus.upgrade() else { return };
         bus.review();
     }
-}
-
-/// Pauses before a server is tried: none before the first attempt, then random ones.
-fn pauses() -> impl Fn(usize) -> Duration + Send + Sync + 'static {
-    let first = AtomicBool::new(true);
-    move |_| {
-        if first.swap(false, Ordering::Relaxed) {
-            return Duration::ZERO;
-        }
-        let (least, most) = RECONNECT_MS;
-        // The only source of randomness in the standard library. It is not suitable for
-        // secrets.
-        let random = RandomState::new().hash_one(());
-        Duration::from_millis(least + random % (most - least + 1))
-    }
-}
-
-fn addresses(servers: &Servers) -> Result<Vec<ServerAddr>, servers::Error> {
-    let address = |(index, address): (usize, &servers::Address)| {
-        let invalid = |_| servers::Error::Invalid {
-            number: index + 1,
-            shown: format!(" ({address})"),
-            problem: "cannot be read",
-        };
-        address.to_string().parse().map_err(invalid)
-    };
-    servers.addresses.iter().enumerate().map(address).collect()
 }
 
 impl Drop for NatsBus {

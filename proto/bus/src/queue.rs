@@ -17,6 +17,7 @@ const BYTES_MAX: usize = 64 * 1_024 * 1_024;
 #[derive(Debug)]
 pub struct Subscription {
     receiver: mpsc::Receiver<Bytes>,
+    bytes_max: Arc<AtomicUsize>,
     queued_bytes: Arc<AtomicUsize>,
 }
 
@@ -24,6 +25,7 @@ pub struct Subscription {
 #[derive(Debug)]
 pub(super) struct Feed {
     sender: mpsc::Sender<Bytes>,
+    bytes_max: Arc<AtomicUsize>,
     queued_bytes: Arc<AtomicUsize>,
 }
 
@@ -39,14 +41,17 @@ pub(super) enum Fed {
 pub(super) fn queue() -> (Feed, Subscription) {
     let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
     let queued_bytes = Arc::new(AtomicUsize::new(0));
+    let bytes_max = Arc::new(AtomicUsize::new(BYTES_MAX));
     let feed = Feed {
         sender,
+        bytes_max: Arc::clone(&bytes_max),
         queued_bytes: Arc::clone(&queued_bytes),
     };
     (
         feed,
         Subscription {
             receiver,
+            bytes_max,
             queued_bytes,
         },
     )
@@ -64,7 +69,9 @@ impl Feed {
 
     pub(super) fn feed(&self, payload: Bytes, dropped: &AtomicU64) -> Fed {
         let bytes = payload.len();
-        if self.queued_bytes.load(Ordering::Relaxed) + bytes > BYTES_MAX {
+        if self.queued_bytes.load(Ordering::Relaxed) + bytes
+            > self.bytes_max.load(Ordering::Relaxed)
+        {
             dropped.fetch_add(1, Ordering::Relaxed);
             return Fed::Dropped;
         }
@@ -85,6 +92,11 @@ impl Feed {
 }
 
 impl Subscription {
+    /// Lowers the limit of queued bytes, for a process with little memory.
+    pub fn limit_to(&self, bytes: usize) {
+        self.bytes_max.fetch_min(bytes, Ordering::Relaxed);
+    }
+
     /// The next message; `None` when the bus is closed. Safe to cancel.
     pub async fn next(&mut self) -> Option<Bytes> {
         let payload = self.receiver.recv().await?;

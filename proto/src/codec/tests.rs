@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::channel::ChannelKey;
+use crate::deliveries::{Audience, DeliveryDetails, GatewayDeliveries};
 use crate::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use crate::inspection::*;
 use crate::message::*;
@@ -83,12 +84,18 @@ fn place() -> Sequenced {
     }
 }
 
-/// Processes of this version understand these bytes. A change here needs a new wire
-/// version.
+/// Checks the bytes in format 1, which never change. In format 2 only the version differs.
 fn check(message: &Message, golden: Expect) {
-    let bytes = encode(message);
+    let bytes = encode(Format::One, message);
     golden.assert_eq(&hex::encode(&bytes));
     assert_eq!(&decode(&bytes).unwrap(), message);
+    let second = encode(Format::Two, message);
+    assert_eq!((second[0], &second[1..]), (2, &bytes[1..]));
+    let mut expected = message.clone();
+    if let Message::NodeBeat(beat) = &mut expected {
+        beat.format = Format::Two;
+    }
+    assert_eq!(decode(&second).unwrap(), expected);
 }
 
 #[test]
@@ -940,6 +947,12 @@ fn golden_marks() {
             "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a76d657373616765a568656c6c6f920c22ce000f424081a26279a175"
         ],
     );
+    check(
+        &marked(Mark::Branch(position().epoch)),
+        expect![
+            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a76d657373616765a568656c6c6f920c22ce000f424081a66272616e6368cf1122334455667788"
+        ],
+    );
     let came = Change::Came {
         member: member(),
         is_first: true,
@@ -996,6 +1009,7 @@ fn golden_beats() {
             cluster: ClusterUuid(1),
             map_version: 2,
             namespaces: 6,
+            format: Format::One,
         }),
         expect![
             "0181a96e6f64655f626561749492a66e6f64652d3103c410000000000000000000000000000000010206"
@@ -1041,24 +1055,66 @@ fn golden_beats() {
 }
 
 #[test]
+fn deliveries_have_their_own_message_only_in_format_2() {
+    let (shard, fence) = (ShardId(9), Fence(4));
+    let fanout = Fanout {
+        deliveries: 1,
+        spreads: 2,
+        share_ppm: 3,
+        busy_us: 4,
+    };
+    let report = GatewayDeliveries {
+        from: gateway(),
+        cluster: ClusterUuid(1),
+        counts: vec![ShardCounts {
+            shard,
+            fence,
+            fanout,
+        }],
+        details: vec![DeliveryDetails {
+            shard,
+            fence,
+            spreads: 2,
+            latency_us: 5,
+            audience: Some(Audience {
+                channel: 6,
+                subscribers: 7,
+            }),
+        }],
+    };
+    let message = Message::GatewayDeliveries(report.clone());
+    let [first, second] = [Format::One, Format::Two].map(|format| encode(format, &message));
+    expect!["0181ae676174657761795f636f756e74739392a467772d3107c4100000000000000000000000000000000192930904940102030493cd8009049406020705"].assert_eq(&hex::encode(&first));
+    expect!["0281b2676174657761795f64656c697665726965739492a467772d3107c41000000000000000000000000000000001919309049401020304919509040205920607"].assert_eq(&hex::encode(&second));
+    assert_eq!(decode(&second).unwrap(), message);
+    let Ok(Message::GatewayCounts(counts)) = decode(&first) else {
+        panic!("format 1 has only counts");
+    };
+    assert_eq!(GatewayDeliveries::from(counts), report);
+}
+
+#[test]
 fn what_is_not_ours_is_refused_with_a_reason() {
     assert!(matches!(decode(b""), Err(Error::Empty)));
-    assert!(matches!(decode(b"\x02\x00"), Err(Error::Version(2))));
+    assert!(matches!(decode(b"\x03\x00"), Err(Error::Version(3))));
     assert!(matches!(decode(b"\x01\xc1"), Err(Error::Malformed(_))));
-    let mut bytes = encode(&requests(Request::Map { since: 4 })).to_vec();
+    let mut bytes = encode(Format::One, &requests(Request::Map { since: 4 })).to_vec();
     bytes.push(0);
     assert!(matches!(decode(&bytes), Err(Error::Trailing(1))));
 }
 
 #[test]
 fn ids_and_names_are_checked_when_they_arrive() {
-    let bytes = encode(&requests(Request::Leave(Leave {
-        shard: ShardId(9),
-        fence: Fence(4),
-        key: key(),
-        version: 22,
-        is_unanswered: true,
-    })));
+    let bytes = encode(
+        Format::One,
+        &requests(Request::Leave(Leave {
+            shard: ShardId(9),
+            fence: Fence(4),
+            key: key(),
+            version: 22,
+            is_unanswered: true,
+        })),
+    );
     let forged = replace(&bytes, b"room", b"ro m");
     assert!(matches!(decode(&forged), Err(Error::Malformed(_))));
     let forged = replace(&bytes, b"gw-1", b"gw.1");
@@ -1122,7 +1178,7 @@ proptest! {
                 position: Position { epoch: Epoch(epoch), offset: Offset(offset) },
                 missed: Missed::Publications(missed), cached: None }),
         });
-        prop_assert_eq!(decode(&encode(&message)).unwrap(), message);
+        prop_assert_eq!(decode(&encode(Format::One, &message)).unwrap(), message);
     }
 
     #[test]
@@ -1138,7 +1194,7 @@ proptest! {
             version: 1,
             result: Ok(Joined { fence: Fence(1), position: position(), missed: Missed::Publications(vec![publication()]), cached: None }),
         });
-        let mut bytes = encode(&message).to_vec();
+        let mut bytes = encode(Format::One, &message).to_vec();
         let at = at.index(bytes.len());
         bytes[at] = byte;
         let _ = decode(&bytes);

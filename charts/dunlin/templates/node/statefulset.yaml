@@ -30,8 +30,8 @@ spec:
         {{- end }}
     spec:
       {{- include "dunlin.pod" (list . "node") | nindent 6 }}
-      # Handing over all shards, or writing the checkpoint of the last node.
-      terminationGracePeriodSeconds: {{ add $node.drainTimeoutSeconds 70 }}
+      # Handing over all shards, then writing the checkpoint.
+      terminationGracePeriodSeconds: {{ include "dunlin.node.grace" . }}
       containers:
         - name: node
           {{- include "dunlin.container" . | nindent 10 }}
@@ -56,7 +56,7 @@ spec:
             - name: DUNLIN_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - name: DUNLIN_DRAIN_TIMEOUT_S
-              value: {{ $node.drainTimeoutSeconds | quote }}
+              value: {{ include "dunlin.node.drain" . | quote }}
             - { name: DUNLIN_CERTS, value: /certs }
             - { name: DUNLIN_DATA, value: /data }
             {{- with $node.extraEnv }}
@@ -65,7 +65,8 @@ spec:
           ports:
             - { name: quic, containerPort: 7601, protocol: UDP }
             - { name: admin, containerPort: 9611 }
-          # Ready includes that all shards have their standbys, so rolling updates and evictions wait for them.
+          # Ready includes that all shards have their standbys and, after a start, are balanced.
+          # Rolling updates and evictions wait for that.
           readinessProbe:
             httpGet: { path: "/readyz?protected", port: admin }
             periodSeconds: 2

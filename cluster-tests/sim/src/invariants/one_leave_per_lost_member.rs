@@ -15,20 +15,23 @@ const SILENT: Duration = Duration::from_millis(1_500);
 /// Time until the members of such a gateway are known again.
 const HEALS: Duration = Duration::from_secs(10);
 
-/// Gateways without the bus: since when, and until when.
+/// Gateways without the bus: since when, and until when. `None`: a split, which may affect any
+/// gateway.
 #[derive(Default)]
-pub(super) struct Silences(Vec<(u8, Moment, Option<Moment>)>);
+pub(super) struct Silences(Vec<(Option<u8>, Moment, Option<Moment>)>);
 
 impl Silences {
     pub(super) fn see(&mut self, now: Moment, fact: &Fact) {
         let (Fact::Begins(fault) | Fact::Ends(fault)) = fact else {
             return;
         };
-        let (Fault::BusCut { process, .. } | Fault::Pause { process, .. }) = fault else {
-            return;
-        };
-        let Process::Gateway(gateway) = *process else {
-            return;
+        let gateway = match *fault {
+            Fault::BusCut { process, .. } | Fault::Pause { process, .. } => match process {
+                Process::Gateway(gateway) => Some(gateway),
+                Process::Node(_) => return,
+            },
+            Fault::BusSplit { .. } => None,
+            _ => return,
         };
         if matches!(fact, Fact::Begins(_)) {
             self.0.push((gateway, now, None));
@@ -44,7 +47,8 @@ impl Silences {
     pub(super) fn hide(&self, now: Moment, gateway: u8) -> bool {
         self.0.iter().any(|(of, since, until)| {
             let end = until.unwrap_or(now);
-            *of == gateway && end.since(*since) >= SILENT && now.since(end) <= HEALS
+            let is_affected = of.is_none_or(|of| of == gateway);
+            is_affected && end.since(*since) >= SILENT && now.since(end) <= HEALS
         })
     }
 }

@@ -10,6 +10,7 @@ use node_core::serving::shards::{GatewaysWithoutMembers, Input};
 use node_core::shard::effect::ToEgress;
 use proto::id::GatewayRef;
 use proto::message::{GatewayBeat, NodeBeat, Reply, Request, Requests};
+use proto::split::Split;
 use proto::time::Timestamp;
 
 use super::{Node, Outgoing, Superseded, WORKERS};
@@ -28,6 +29,11 @@ impl Node {
             self.tell_all(|| Input::LiveGateways(Arc::clone(&around)));
         }
         self.run(now, trace, out);
+    }
+
+    /// Takes its side of a split bus.
+    pub fn take_side(&mut self, now: Timestamp, split: &Split) {
+        self.gateways.take_side(now, split);
     }
 
     /// Reports silent gateways.

@@ -7,18 +7,19 @@ use node_core::cluster::agreed::Agreed;
 use node_core::cluster::lease::{Grant, RENEW_PACE};
 use node_core::cluster::placement::Targets;
 use node_core::serving::pairs;
-use node_core::serving::replicas::{self, Succession};
+use node_core::serving::replicas;
 use node_core::serving::shards::Input;
 use node_core::shard::effect::{Proposal, ToEgress, ToReplicator};
-use node_core::shard::record::Changes;
+use node_core::shard::record::{Changes, Record};
 use node_core::shard::replication::Leases;
 use node_core::wire;
 use proto::id::NodeRef;
-use proto::message::{Missed, Since};
+
 use proto::position::Position;
 use proto::shard::ShardId;
 use proto::time::{Timestamp, UnixTime};
 
+use super::inheriting::{Inheritance, note_records};
 use super::{Node, Outgoing, WORKERS};
 use crate::mistakes::Mistake;
 use crate::trace::{Fact, Trace};
@@ -27,6 +28,7 @@ use crate::workload::{self, order_of};
 impl Node {
     /// Sends beats to standbys, and renews leases.
     pub fn tick_pairs(&mut self, now: Timestamp, trace: &mut Trace, out: &mut Outgoing) {
+        self.hurry_reports();
         let mut effects = Vec::new();
         self.pairs.tick(now, &mut effects);
         self.obey_pairs(effects, out);
@@ -192,7 +194,9 @@ impl Node {
                 }
                 pairs::Effect::Confirmed(_, confirmed) => confirmed.shard,
                 pairs::Effect::Refused(_, shard, _) | pairs::Effect::Lost(_, shard, _) => *shard,
-                pairs::Effect::Reopened(_) | pairs::Effect::Ended(_) => {
+                pairs::Effect::Reopened(_)
+                | pairs::Effect::Ended(_)
+                | pairs::Effect::RefusedApps(..) => {
                     for worker in &mut self.workers {
                         worker.mail.push_back(vec![Input::Pair(effect.clone())]);
                     }
@@ -211,21 +215,44 @@ impl Node {
         trace: &mut Trace,
         out: &mut Outgoing,
     ) {
+        self.write_replicas();
+        self.balance_replicas(now, trace);
         for effect in effects {
             match effect {
                 replicas::Effect::Echo(mut echo) => {
                     self.mistake.refuse(&mut echo);
-                    out.echoes
-                        .push((echo.to.clone(), wire::encode(&echo).into()));
+                    self.hold_confirmations(now, &mut echo);
+                    self.check_format(!echo.refused_apps.is_none(), "refused apps", trace);
+                    out.echo(&echo);
                 }
                 replicas::Effect::Begin(mut succession) => {
                     self.mistake.begin(now, &mut succession, trace);
-                    inherit(self.number, &succession, trace);
                     let shard = succession.tenure.shard;
+                    let inherited = succession
+                        .shard
+                        .as_ref()
+                        .map(|state| Inheritance::of(state, trace));
+                    match (inherited, &mut self.log) {
+                        (Some(inherited), Some(log)) => drop(
+                            log.inherited
+                                .insert((shard, succession.tenure.fence), inherited),
+                        ),
+                        (Some(inherited), None) => inherited.record(self.number, trace),
+                        (None, _) => {}
+                    }
                     let worker = &mut self.workers[usize::from(shard.0) % WORKERS];
                     worker.mail.push_back(vec![Input::Begin(succession)]);
                 }
             }
+        }
+    }
+
+    fn check_format(&self, is_new: bool, what: &'static str, trace: &mut Trace) {
+        if is_new && self.agreed.format.is_one() {
+            trace.add(Fact::TooNew {
+                node: self.number,
+                what,
+            });
         }
     }
 
@@ -282,6 +309,17 @@ impl Node {
     ) {
         match effect {
             ToReplicator::Replicate { to, part } => {
+                let is_new = |record: &Arc<Record>| match &**record {
+                    Record::Append { publication, .. } => publication.branch().is_some(),
+                    Record::Publish(performed) => performed.is_unfollowed,
+                    other => matches!(other, Record::Closed(_) | Record::Dismiss),
+                };
+                self.check_format(
+                    part.records.iter().any(is_new),
+                    "a new kind of record",
+                    trace,
+                );
+                note_records(&part.records, trace);
                 let proposal = self.mistake.recruited(&self.agreed, &to, &part);
                 out.proposals.extend(proposal);
                 self.fan_out(now, &part, trace);
@@ -302,40 +340,6 @@ impl Node {
                 self.haste(&proposal);
                 out.proposals.push(proposal);
             }
-        }
-    }
-}
-
-/// Records publications of a new owner that the earlier one has not announced.
-fn inherit(node: u8, succession: &Succession, trace: &mut Trace) {
-    let Some(shard) = &succession.shard else {
-        return;
-    };
-    for (channel, key) in (0..).zip(workload::channels()) {
-        let Some(state) = shard.describe(&key) else {
-            continue;
-        };
-        let (offset, fence) = trace.head(state.position.epoch);
-        let known = Position {
-            offset,
-            ..state.position
-        };
-        let Some((_, Missed::Publications(rest))) = shard.since(&key, Since::Delivered(known))
-        else {
-            continue;
-        };
-        let messages = rest.into_iter().filter(|p| p.change().is_none());
-        for publication in messages {
-            trace.inherit(Fact::Published {
-                node,
-                fence,
-                channel,
-                position: Position {
-                    offset: publication.offset,
-                    ..known
-                },
-                order: order_of(&publication),
-            });
         }
     }
 }

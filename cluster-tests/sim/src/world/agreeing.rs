@@ -30,7 +30,8 @@ impl World {
             !matches!(slot.program, Program::Down) && slot.pause.is_none()
         };
         let heard = |other: &usize| lives(*other) && self.network.connected(at as u8, *other as u8);
-        lives(at) && (0..self.nodes()).filter(heard).count() > self.nodes() / 2
+        let voters = &self.votes.agreed;
+        lives(at) && voters.iter().copied().filter(heard).count() > voters.len() / 2
     }
 
     /// Whether a node can reach the leader, which distributes the log.
@@ -59,12 +60,11 @@ impl World {
             // This leader treats itself as the whole cluster.
             return [self.slots[at].raft_id].into();
         }
-        let nodes = &self.slots[..self.nodes()];
-        nodes.iter().map(|slot| slot.raft_id).collect()
+        self.raft_ids(self.votes.known[at].iter().copied())
     }
 
     /// The nodes that do not serve, as seen by a node that considers itself the leader.
-    fn out(&self, at: usize, node: &Node, cluster: &Cluster) -> Unavailable {
+    pub(super) fn out(&self, at: usize, node: &Node, cluster: &Cluster) -> Unavailable {
         let now = self.timestamp(at);
         let leader = Leader {
             me: self.slots[at].raft_id,
@@ -99,12 +99,13 @@ impl World {
             return;
         }
         let able: Vec<usize> = (0..self.nodes())
-            .filter(|at| self.has_majority(*at))
+            .filter(|at| self.votes.agreed.contains(at) && self.has_majority(*at))
             .collect();
         if !able.is_empty() {
             let leader = *self.random.pick(&able);
             self.agreement.leader = Some(leader as u8);
             self.agreement.term += 1;
+            self.votes.learn(leader);
             self.agreement.believes[leader] = true;
             self.elected(leader);
         }
@@ -134,7 +135,14 @@ impl World {
         let cluster = &Arc::clone(&self.agreement.state(slot.applied).cluster);
         let mut withheld = BTreeSet::new();
         let commands: Vec<Command> = match cluster.founding() {
-            None => vec![Command::Found(self.founding.clone())],
+            None => {
+                let format = (!self.machines.format.is_one())
+                    .then_some(Command::Format(self.machines.format));
+                format
+                    .into_iter()
+                    .chain([Command::Found(self.founding.clone())])
+                    .collect()
+            }
             Some(_) => {
                 let plan = self.plan(at, cluster);
                 self.judge_plan(at, cluster, &plan);
@@ -142,7 +150,10 @@ impl World {
                 let mut entries: Vec<_> = plan.entries().collect();
                 entries.extend(self.moves(at, cluster));
                 let entries = entries.into_iter().map(Command::Assign);
-                entries.chain(self.bury(at, cluster)).collect()
+                entries
+                    .chain(self.bury(at, cluster))
+                    .chain(self.judge_disks(at, cluster))
+                    .collect()
             }
         };
         if commands.is_empty() {
@@ -170,8 +181,13 @@ impl World {
         self.schedule(soon, Event::Commit(Box::new(proposal)));
     }
 
-    fn plan(&self, at: usize, cluster: &Cluster) -> placement::Plan {
+    fn plan(&mut self, at: usize, cluster: &Cluster) -> placement::Plan {
         let now = self.timestamp(at);
+        let Program::Node(node) = &self.slots[at].program else {
+            return placement::Plan::default();
+        };
+        let out = self.out(at, node, cluster);
+        let awaited = self.awaited(at, cluster, &out);
         let Program::Node(node) = &self.slots[at].program else {
             return placement::Plan::default();
         };
@@ -186,7 +202,8 @@ impl World {
             is_not_asked || node.table.lapsed_unless_told(now, owner, told)
         };
         let seen = placement::LeaderView {
-            out: self.out(at, node, cluster),
+            out,
+            awaited,
             lapsed: &lapsed,
         };
         placement::plan(cluster, &seen)
@@ -235,7 +252,11 @@ impl World {
                     || node.beats.is_heard_by_another(now, cluster, leader, holder)
             };
             let passed_over = row.in_sync().chain([&row.owner]).find(is_seen);
-            if let Some(standby) = passed_over.and_then(|standby| self.place_of(standby)) {
+            let saved = || self.saved_copy(cluster, assignment.shard, row);
+            if let Some(standby) = passed_over
+                .and_then(|standby| self.place_of(standby))
+                .or_else(saved)
+            {
                 self.trace.add(Fact::Forsaken {
                     shard: assignment.shard.0,
                     standby: standby as u8,
@@ -369,16 +390,19 @@ impl World {
             }
             return;
         }
-        let kept = self.claims(at, &cluster);
-        let outcome = self.decide(Command::Register(Registration {
-            raft_id,
-            name,
-            start,
-            address: String::new(),
-            zone: String::new(),
-            witness: false,
-            kept,
-        }));
+        let kept = [self.claims(at, &cluster), self.claims_of_log(at, &cluster)].concat();
+        let outcome = self.register_with_claims(
+            at,
+            Registration {
+                raft_id,
+                name,
+                start,
+                address: String::new(),
+                zone: self.zones.name(at),
+                witness: false,
+                kept,
+            },
+        );
         // The answer may be lost. The node is then registered, and asks again.
         let lost = self.random.chance(100);
         if let Outcome::Registered(incarnation) = outcome
@@ -413,6 +437,7 @@ impl World {
         }
         let now = self.timestamp(at);
         let last = self.agreement.length();
+        self.votes.learn(at);
         let slot = &mut self.slots[at];
         slot.applied = last;
         let state = self.agreement.state(last);
@@ -441,6 +466,7 @@ impl World {
     pub(super) fn begin_node(&mut self, at: usize, incarnation: u64) {
         let seed = self.random.draw();
         let now = self.timestamp(at);
+        let recovered = self.take_recovered(at, incarnation);
         let slot = &mut self.slots[at];
         let checkpoint = match self.options.mistake {
             Some(Mistake::StaleCheckpoint) => slot.checkpoint.clone(),
@@ -472,6 +498,8 @@ impl World {
                 followers_min: self.followers_min,
                 has_webhooks: self.has_webhooks,
                 checkpoint,
+                recovered,
+                budget: self.machines.budgets.get(at).copied(),
             },
             state,
             &mut self.trace,

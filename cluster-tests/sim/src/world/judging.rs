@@ -52,13 +52,17 @@ impl World {
     /// the bus.
     pub(super) fn bury(&mut self, at: usize, cluster: &Cluster) -> Vec<Command> {
         let now = self.timestamp(at);
+        let dead = match &self.slots[at].program {
+            Program::Node(node) => self.out(at, node, cluster).dead,
+            _ => return Vec::new(),
+        };
         let Program::Node(node) = &mut self.slots[at].program else {
             return Vec::new();
         };
         let changes = node.buses.changes(now, cluster).into_iter();
         let changes = changes.map(|(node, hears)| Command::Bus { node, hears });
         let mut commands: Vec<Command> = changes.collect();
-        let gone = node.judge.gone(now, cluster);
+        let gone = node.judge.gone(now, cluster, || dead);
         commands.extend((!gone.is_empty()).then_some(Command::GatewaysGone(gone)));
         commands
     }
@@ -95,6 +99,7 @@ impl World {
             | Fault::Reordering(..)
             | Fault::Delay(_)
             | Fault::Stragglers(_)
+            | Fault::BusSplit { .. }
             | Fault::ShortQueues(_) => true,
             Fault::BusCut { process: of, .. } | Fault::LineLoss(of, _) => {
                 *of == process || matches!(of, Process::Node(_))

@@ -35,13 +35,15 @@ impl World {
             return;
         };
         let me = node.me.clone();
+        node.beats
+            .observe_vote(now, self.votes.known[at].contains(&at));
         let word = BeatContent {
             has_lease: node.has_lease(now),
             misses: Some(node.beats.missed(now, &cluster)),
         };
         let renewal = node.tick_membership(now, &cluster);
         let begins = self.agreement.believes[at] && node.table.begin_round(now);
-        for to in 0..self.nodes() {
+        for to in self.votes.known[at].clone() {
             let arrival = if to == at {
                 Some(self.now)
             } else {

@@ -21,7 +21,10 @@ impl World {
             }
             return;
         }
-        match &mut slot.program {
+        if subject == Subject::NodeBeats {
+            self.record_node_beat(at, &bytes);
+        }
+        match &mut self.slots[at].program {
             Program::Node(node) => {
                 let out = &mut self.node_out;
                 let heard = node.hear(now, &bytes, &mut self.trace, out);

@@ -1,11 +1,14 @@
 //! How processes start, end, pause and continue.
 
+use std::sync::Arc;
+
 use node_core::cluster::gossip;
 use proto::id::{GatewayRef, Incarnation};
 
 use super::{Event, Pause, Program, SUBJECT_BY_NUMBER, Ticker, World};
 use crate::faults::Fault;
 use crate::gateway::Gateway;
+use crate::mistakes::Mistake;
 use crate::network::SUBJECTS;
 use crate::node::EGRESS;
 use crate::trace::{Fact, Process};
@@ -21,12 +24,14 @@ impl World {
         let slot = &mut self.slots[at];
         slot.life += 1;
         let life = slot.life;
+        slot.switcher = super::split::Switcher::new(slot.process);
         match slot.process {
             Process::Node(_) => {
                 slot.program = Program::Starting {
                     start,
                     registered: None,
                 };
+                self.read_log(at);
                 let soon = self.soon(1_000, 50_000);
                 self.schedule(soon, Event::Register(at, life));
                 self.schedule(self.now, Event::Tick(at, life, Ticker::Membership));
@@ -89,7 +94,18 @@ impl World {
         if slot.pause.is_none()
             && let Program::Node(node) = &mut slot.program
         {
-            slot.checkpoint = Some((now, node.rest(now)));
+            let (me, owned) = (node.me.clone(), Arc::clone(&node.map));
+            let mut kept = node.rest(now);
+            let copies = kept.iter().map(|kept| (kept.shard, kept.fence)).collect();
+            if self.options.mistake == Some(Mistake::ReplicasNotSaved) {
+                kept.retain(|kept| {
+                    owned
+                        .owner(kept.shard)
+                        .is_some_and(|(owner, _)| *owner == me)
+                });
+            }
+            slot.checkpoint = Some((now, kept));
+            self.note_stop(at, me, copies);
         }
     }
 
@@ -252,6 +268,9 @@ impl World {
             Program::Starting { .. } | Program::Down => {}
         }
         self.schedule(next, Event::Tick(at, life, ticker));
+        if matches!(ticker, Ticker::Report | Ticker::Mesh) {
+            self.check_split(at);
+        }
         match self.slots[at].process {
             Process::Gateway(_) => self.perform_gateway(at),
             Process::Node(_) => {
@@ -263,6 +282,9 @@ impl World {
                         self.pause(at);
                     }
                 }
+                if ticker == Ticker::Links {
+                    self.tick_machine(at);
+                }
                 if ticker == Ticker::Report {
                     self.report(at);
                 }
@@ -273,6 +295,7 @@ impl World {
                     self.catch_up(at);
                     self.look_round(at);
                     self.lead(at);
+                    self.change_voters(at);
                 }
             }
         }

@@ -24,6 +24,9 @@ impl World {
         }
         self.look_for_ghosts();
         self.measure_queues();
+        self.sample_memory();
+        self.check_hung_disk();
+        self.check_zone_death();
         if let Some(healing) = self.healing {
             self.see_whether_whole(healing);
             self.is_placed |= self.is_whole && self.unsettled() == 0;

@@ -49,6 +49,8 @@ impl World {
                         slot.raft_id = self.random.draw() | 1;
                         slot.applied = 0;
                         slot.checkpoint = None;
+                        self.replace_disk(at);
+                        self.change_machines(fault, begins);
                     }
                 } else {
                     self.start(at);
@@ -101,7 +103,14 @@ impl World {
                 self.slots[at].clock.set_ahead(Duration::from_secs(3_600));
                 self.look_at_clocks(at);
             }
+            Fault::SlowDisk(..)
+            | Fault::HungDisk(_)
+            | Fault::FailingDisk(_)
+            | Fault::LostEnd(_)
+            | Fault::Flood
+            | Fault::Upgrade => self.change_machines(fault, begins),
             Fault::Stall(node, task) => self.stall(usize::from(node), task, begins),
+            Fault::BusSplit { second, .. } => self.split_bus(second, begins),
             Fault::BusAway => {
                 let away = self.open_faults().any(|fault| fault == Fault::BusAway);
                 self.network.bus_is_up = !away;
@@ -177,10 +186,17 @@ impl World {
                 Fault::NoLeader => suspended = true,
                 Fault::SecondLeader(node) => stubborn[usize::from(node)] = true,
                 Fault::PeerCut(..)
+                | Fault::BusSplit { .. }
                 | Fault::Crash { .. }
                 | Fault::Drain(_)
                 | Fault::Stop(_)
                 | Fault::Pause { .. }
+                | Fault::SlowDisk(..)
+                | Fault::HungDisk(_)
+                | Fault::FailingDisk(_)
+                | Fault::LostEnd(_)
+                | Fault::Flood
+                | Fault::Upgrade
                 | Fault::ClockSet(_)
                 | Fault::Stall(..)
                 | Fault::BusAway => {}

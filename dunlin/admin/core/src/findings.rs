@@ -14,6 +14,7 @@ use crate::words::{ago, list};
 use alerts::Alert;
 
 mod alerts;
+mod memory;
 mod missed;
 mod services;
 mod serving;
@@ -74,6 +75,9 @@ pub struct Findings {
     pub headline: String,
     /// One answer for each question.
     pub answers: Vec<Finding>,
+    /// What is left to do of an upgrade. It is no problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<String>,
 }
 
 impl Findings {
@@ -91,6 +95,7 @@ impl Findings {
                 let restart = serving::restart(seen, members, &served);
                 [
                     services::mastodon(seen, members)
+                        .or_else(|| memory::refusing(seen))
                         .filter(|_| served.state == State::Good)
                         .unwrap_or(served),
                     restart,
@@ -107,6 +112,9 @@ impl Findings {
             .collect();
         Self {
             headline: headline(seen, &answers),
+            upgrade: crate::upgrade::Upgrade::of(seen)
+                .ok()
+                .and_then(|upgrade| upgrade.next_step()),
             answers,
         }
     }

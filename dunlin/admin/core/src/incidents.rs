@@ -97,7 +97,8 @@ fn continues(group: &[&Entry], entry: &Entry) -> bool {
         Happening::LastBeat(_) | Happening::Acted { .. } => false,
         Happening::Cluster { .. } if !is_close => false,
         Happening::Cluster { kind, .. } => match kind {
-            EventKind::Started | EventKind::OffBus => false,
+            EventKind::Started | EventKind::OffBus | EventKind::DiskStalled => false,
+            EventKind::DiskUsable => first.is(EventKind::DiskStalled) && is_same,
             EventKind::FailedOver | EventKind::StateLost => is_unhealed && is_same,
             EventKind::Drains | EventKind::Removed => is_action && is_same,
             EventKind::OnBus => first.is(EventKind::OffBus) && is_same,
@@ -130,6 +131,7 @@ fn incident(group: &[&Entry]) -> Incident {
                 connected: false, ..
             } => Kind::Failure,
             _ if is_death(first) || first.is(EventKind::OffBus) => Kind::Failure,
+            _ if first.is(EventKind::DiskStalled) => Kind::Failure,
             _ => Kind::Change,
         },
         text: steps[0].text.clone(),
@@ -203,6 +205,10 @@ fn sentence(entries: &[&Entry]) -> String {
                 format!("Gateways cannot reach {subject}, so it gives its shards away.")
             }
             EventKind::OnBus => format!("Gateways can reach {to} again."),
+            EventKind::DiskStalled => {
+                format!("The disk of {subject} is slow or full, so it gives its shards away.")
+            }
+            EventKind::DiskUsable => format!("The disk of {to} is used again."),
             EventKind::Removed => format!("{subject} was removed from the cluster."),
             EventKind::Assigned => format!("{to} received the first {number}."),
             EventKind::Moved => format!("{number} moved to {to}."),

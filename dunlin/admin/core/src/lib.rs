@@ -23,6 +23,7 @@ pub mod overview;
 pub mod patch;
 pub mod plans;
 pub mod seen;
+pub mod upgrade;
 pub mod words;
 #[cfg(test)]
 mod world;

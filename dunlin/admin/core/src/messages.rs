@@ -3,8 +3,11 @@
 //! They are JSON. Receivers ignore unknown members and messages, and give missing figures
 //! the value zero, so that processes of different releases understand each other.
 
-use apps_core::{FromGateway, Page};
+use std::collections::BTreeMap;
+
+use apps_core::{Envelope, Page};
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{AppId, GatewayId, NodeId};
 use proto::inspection::BusyChannel;
 use proto::time::UnixTime;
@@ -24,7 +27,7 @@ pub const APPS_MAX: usize = 16;
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub enum ToAll {
-    Apps([FromGateway; 1]),
+    Apps(Envelope),
     Watch(Watch),
 }
 
@@ -89,15 +92,29 @@ pub enum Task {
 pub type Trend = Vec<u32>;
 
 /// What all processes report.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Process {
     pub version: String,
+    /// The highest format that it reads. A number, because later versions have more formats.
+    pub format: u8,
     /// The address of its dashboard, as it is bound.
     pub admin: String,
     /// 100 is one core.
     pub cpu_percent: u32,
     pub memory_mb: u32,
+}
+
+impl Default for Process {
+    fn default() -> Self {
+        Self {
+            version: String::new(),
+            format: Format::One.into(),
+            admin: String::new(),
+            cpu_percent: 0,
+            memory_mb: 0,
+        }
+    }
 }
 
 /// What a node reports. Rates and delays cover the last ten seconds.
@@ -125,6 +142,28 @@ pub struct NodeVitals {
     pub standby_trend: Trend,
     /// Of the whole cluster.
     pub one_copy_trend: Trend,
+    /// `None` from a release without a memory budget.
+    pub memory: Option<MemoryVitals>,
+}
+
+/// The memory of a node's shards.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemoryVitals {
+    /// 0: there is no budget.
+    pub budget_bytes: u64,
+    /// By kind, as in `dunlin_memory_used_bytes`. Kinds without bytes are left out.
+    pub used_bytes: BTreeMap<String, u64>,
+    /// The part that cannot be evicted.
+    pub pinned_bytes: u64,
+    /// In the last ten minutes.
+    pub evicted_bytes: u64,
+    /// In the last ten seconds, for the memory of this node or of a standby.
+    pub refusals: u64,
+    /// The app with the most history that can be evicted.
+    pub most_evictable: Option<AppId>,
+    /// The app with the most pinned bytes, and its largest kind.
+    pub most_pinned: Option<(AppId, String)>,
 }
 
 /// What a gateway reports. Rates and delays cover the last ten seconds.
@@ -169,6 +208,7 @@ pub struct Troubles {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use apps_core::FromGateway;
 
     #[test]
     fn vitals_of_another_release_are_understood() {
@@ -180,6 +220,13 @@ mod tests {
             (name.as_str(), vitals.clients, vitals.last_hour.limited),
             ("g1", 7, 2)
         );
+        assert_eq!(vitals.process.format, 1);
+    }
+
+    #[test]
+    fn a_node_of_an_earlier_release_reports_no_memory() {
+        let vitals: NodeVitals = serde_json::from_str(r#"{"is_paused":true}"#).unwrap();
+        assert_eq!((vitals.is_paused, vitals.memory), (true, None));
     }
 
     #[test]
@@ -195,14 +242,20 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_gateways_are_no_requests_for_vitals() {
-        for message in [
-            FromGateway::Wanted,
-            FromGateway::Declare("a".parse().unwrap(), None),
+    fn messages_of_gateways_are_no_requests_for_vitals_in_either_format() {
+        let message = FromGateway::Declare("a".parse().unwrap(), None);
+        for (format, text) in [
+            (Format::One, r#"[{"declare":["a",null]}]"#),
+            (Format::Two, r#"{"apps":{"declare":["a",null]}}"#),
         ] {
-            assert!(
-                serde_json::from_str::<Watch>(&serde_json::to_string(&[message]).unwrap()).is_err()
-            );
+            let envelope = Envelope::new(format, message.clone());
+            assert_eq!(serde_json::to_string(&envelope).unwrap(), text);
+            let Ok(ToAll::Apps(envelope)) = serde_json::from_str(text) else {
+                panic!("a message about apps: {text}");
+            };
+            assert_eq!(envelope.open(), message);
         }
+        let watch = serde_json::from_str(r#"{"first":true,"channels":[]}"#);
+        assert!(matches!(watch, Ok(ToAll::Watch(_))));
     }
 }

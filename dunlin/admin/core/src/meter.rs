@@ -8,7 +8,9 @@ use proto::channel::ChannelKey;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
-use crate::messages::{GatewayVitals, NodeVitals, TRACED_MAX, Trend, Troubles, Watch};
+use crate::messages::{
+    GatewayVitals, MemoryVitals, NodeVitals, TRACED_MAX, Trend, Troubles, Watch,
+};
 
 /// The time that rates and percentiles cover, and that one point of a trend stands for.
 pub const PERIOD: Duration = Duration::from_secs(10);
@@ -16,6 +18,9 @@ pub const PERIOD: Duration = Duration::from_secs(10);
 pub const POINTS: usize = 90;
 /// For how long one request for vitals holds.
 const WATCHED: Duration = Duration::from_secs(3);
+/// For how long an eviction is reported. Evictions can be minutes apart, because each frees a tenth
+/// of the budget.
+const EVICTED: Duration = Duration::from_secs(600);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Totals of the last [`PERIOD`].
@@ -119,6 +124,8 @@ pub struct NodeMeter {
     pub vitals: NodeVitals,
     totals: Window<NodeTotals>,
     shards: Window<BTreeMap<ShardId, u64>>,
+    evicted_bytes: Window<u64>,
+    refusals: Window<u64>,
     paused_seconds: f64,
     one_copy_max: u32,
     point_at: Option<Timestamp>,
@@ -149,6 +156,17 @@ impl NodeMeter {
                 std::mem::take(&mut self.one_copy_max),
             );
         }
+    }
+
+    /// Takes the present memory, with evictions and refusals since the start of the process.
+    pub fn measure_memory(&mut self, now: Timestamp, mut memory: MemoryVitals) {
+        let (before, _) = self
+            .evicted_bytes
+            .add_within(EVICTED, now, memory.evicted_bytes);
+        memory.evicted_bytes = memory.evicted_bytes.saturating_sub(*before);
+        let (before, _) = self.refusals.add(now, memory.refusals);
+        memory.refusals = memory.refusals.saturating_sub(*before);
+        self.vitals.memory = Some(memory);
     }
 
     /// Takes the publications of each shard, while a dashboard is open.

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::board::{Board, Heard, Trace, combine};
 use crate::findings::{Findings, slow};
 use crate::incidents::{self, Incident};
-use crate::messages::{Process, Trend, Troubles};
-use crate::seen::{Members, Seen, drains, is_off_bus};
+use crate::messages::{MemoryVitals, Process, Trend, Troubles};
+use crate::seen::{Members, Seen, drains, is_off_bus, is_stalled};
 use crate::{channel, words};
 
 /// See the [module](self).
@@ -57,6 +57,7 @@ pub struct NodeRow {
     pub process: Option<Process>,
     pub published_per_s: Option<f64>,
     pub standby_us: Option<u32>,
+    pub memory: Option<MemoryVitals>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -177,6 +178,7 @@ fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
         note: note([
             (!responds, "does not respond"),
             (is_off_bus(info), "has lost NATS"),
+            (is_stalled(info), "has a stalled disk"),
             (
                 drains(info),
                 if info.shards > 0 {
@@ -206,6 +208,7 @@ fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
         process: vitals.map(|it| it.process.clone()),
         published_per_s: vitals.map(|it| rounded(it.published_per_s.into())),
         standby_us: vitals.and_then(|it| it.standby_p99_us),
+        memory: vitals.and_then(|it| it.memory.clone()),
     }
 }
 

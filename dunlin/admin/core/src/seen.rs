@@ -1,5 +1,6 @@
 //! Everything that a process knows about its cluster at one moment.
 
+use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::{EventKind, GatewayInfo, NodeInfo, StandbyInfo};
 use proto::shard::{MapUpdate, ShardId};
@@ -17,6 +18,8 @@ pub struct Members {
     /// Empty if the only node runs without a cluster.
     pub standbys: Vec<StandbyInfo>,
     pub pins: Vec<(ShardId, NodeId)>,
+    /// The format of the cluster.
+    pub format: Format,
 }
 
 /// See the [module](self).
@@ -54,7 +57,11 @@ impl Seen<'_> {
 
     /// Whether a node can own shards, or be their standby.
     pub(crate) fn can_own(&self, node: &NodeInfo) -> bool {
-        self.responds(node) && !node.witness && !drains(node) && !is_off_bus(node)
+        self.responds(node)
+            && !node.witness
+            && !drains(node)
+            && !is_off_bus(node)
+            && !is_stalled(node)
     }
 
     /// The nodes that do not respond.
@@ -111,6 +118,10 @@ pub(crate) fn votes(node: &NodeInfo) -> bool {
 
 pub(crate) fn drains(node: &NodeInfo) -> bool {
     node.role.contains("drains")
+}
+
+pub(crate) fn is_stalled(node: &NodeInfo) -> bool {
+    node.role.contains("disk stalled")
 }
 
 pub(crate) fn is_off_bus(node: &NodeInfo) -> bool {

@@ -39,6 +39,11 @@ pub fn duration(micros: u64) -> String {
     }
 }
 
+/// A size, with one decimal: 12.5 MiB.
+pub(crate) fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / 1_048_576.0)
+}
+
 /// The name of a channel, without the id of a user.
 pub(crate) fn channel(key: &ChannelKey) -> &str {
     key.channel

@@ -1,6 +1,7 @@
 //! A healthy cluster for tests, with the nodes n1, n2, … and the gateways g1, g2, ….
 
 use proto::channel::ChannelKey;
+use proto::format::Format;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::inspection::{
     BusyChannel, EventInfo, EventKind, GatewayInfo, HotReason, NodeInfo, StandbyInfo,
@@ -112,6 +113,7 @@ impl World {
             gateways: (1..=gateways).map(gateway).collect(),
             standbys: (0..count).map(standby).collect(),
             pins: Vec::new(),
+            format: Format::LATEST,
             map: MapUpdate {
                 cluster: ClusterUuid(1),
                 sharding: Sharding { seed: 1, count },

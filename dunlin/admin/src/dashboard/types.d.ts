@@ -28,6 +28,7 @@ interface NodeRow extends ProcessRow {
   shards: number;
   published_per_s?: number;
   standby_us?: number;
+  memory?: { budget_bytes: number; used_bytes: Record<string, number | undefined>; pinned_bytes: number };
 }
 interface GatewayRow extends ProcessRow {
   clients: number;

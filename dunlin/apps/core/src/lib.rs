@@ -5,6 +5,7 @@
 //!      ◀───── Wanted, if pages are missing; Declare ──────────────────┘ ⇅ Connections
 //! ```
 
+mod compat;
 pub mod edit;
 pub mod quota;
 
@@ -14,6 +15,8 @@ use proto::catalog::{Catalog, Entry};
 use proto::id::{AppId, GatewayId};
 use proto::webhook::Webhooks;
 use serde::{Deserialize, Serialize};
+
+pub use compat::Envelope;
 
 /// A page takes no further apps beyond this size. As JSON it is up to six times as large.
 const PAGE_BYTES: usize = 32 * 1_024;
@@ -27,8 +30,7 @@ pub struct Page {
     entries: BTreeMap<AppId, Entry>,
 }
 
-/// A message of a gateway. It is sent on `admin.watch` inside an array, which the previous
-/// release ignores.
+/// A message of a gateway. It is sent on `admin.watch`, in an [`Envelope`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FromGateway {
@@ -138,6 +140,13 @@ impl Mirror {
         self.declared = wanted.into_iter().map(judge).collect();
     }
 
+    /// The number of apps with webhooks that the catalog is not known to have.
+    pub fn undeclared(&self) -> usize {
+        let all = self.declared.values();
+        all.filter(|(webhooks, is_done)| webhooks.is_some() && !is_done)
+            .count()
+    }
+
     /// The declarations that are still to be sent.
     pub fn declarations(&self) -> impl Iterator<Item = FromGateway> {
         let open = self
@@ -194,6 +203,7 @@ mod tests {
             mirror.receive(Page::all(&catalog(version, 1, webhooks(agreed))).remove(0));
             mirror.want([("0".parse().unwrap(), webhooks("mine"))].into());
             assert_eq!(mirror.declarations().count(), open);
+            assert_eq!(mirror.undeclared(), open);
         }
         mirror.want(BTreeMap::new());
         assert_eq!(

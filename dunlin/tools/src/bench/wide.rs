@@ -19,6 +19,7 @@ use gateway::core::uplink::{Order, Ticket};
 use gateway::core::workers::WorkerId;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::format::Format;
 use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::message::{Message, Request, Requests};
 use proto::subject::{Address, ClusterName, Subject};
@@ -437,9 +438,10 @@ impl Follower {
 
     fn send(&self, address: Address, message: &Message) {
         // The bus may lose any message, and the core repeats it.
-        let _ = self
-            .bus
-            .publish(&self.subject(address), codec::encode(message));
+        let _ = self.bus.publish(
+            &self.subject(address),
+            codec::encode(Format::LATEST, message),
+        );
     }
 
     async fn subscribe(&self, address: Address) -> anyhow::Result<Subscription> {

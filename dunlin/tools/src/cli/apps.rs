@@ -40,7 +40,8 @@ enum Command {
     Disable(Named),
     /// Serve a disabled app again.
     Enable(Named),
-    /// Remove an app, and disconnect its clients.
+    /// Remove an app, and disconnect its clients. Its channels stay until they expire, so do not
+    /// give its id to another app.
     Remove(Named),
 }
 
@@ -85,6 +86,11 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     if answer["overridden"] == true {
         note(
             "a gateway has an app with this id or key in its configuration or database, which wins over the stored one",
+        );
+    }
+    if matches!(options.command, Command::Remove(_)) {
+        note(
+            "history and cached events of the app stay until they expire, and a new app with this id could read them; use another id",
         );
     }
     print(&match (answer["key"].as_str(), answer["secret"].as_str()) {

@@ -84,5 +84,8 @@ fn table(findings: &Findings) -> String {
         let (ask, say, why) = (&answer.ask, &answer.say, &answer.why);
         text += &printable(&format!("{ask:<width$}  {say}\n{:<width$}  {why}\n", ""));
     }
+    if let Some(upgrade) = &findings.upgrade {
+        text += &format!("\n{}\n", printable(upgrade));
+    }
     text
 }

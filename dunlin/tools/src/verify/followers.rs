@@ -202,7 +202,7 @@ impl Follower {
         if is_attached {
             ledger.attached(self.readers[at], position, now);
         } else {
-            ledger.stated(self.readers[at], position);
+            ledger.moved(self.readers[at], position);
         }
     }
 

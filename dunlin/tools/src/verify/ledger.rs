@@ -17,7 +17,8 @@
 //!   refused publication is delivered.
 //!
 //! A publication without a response is *unknown*: it may be delivered once, or not at all.
-//! Announced gaps are counted, but they are not errors.
+//! Announced gaps are counted, but they are not errors. A move to the next offset in a new epoch
+//! is a *branch*, after which nothing is missing.
 //!
 //! Memory is bounded: publications that every client has passed are removed, and
 //! publishers pause while [`Ledger::open`] is too high.
@@ -136,6 +137,8 @@ struct Life {
     closed: Offset,
     /// The latest time at which one of the closed publications was sent.
     sent_max: Nanos,
+    /// The last position of the epoch that this one continues.
+    previous: Option<Position>,
 }
 
 impl Life {
@@ -146,6 +149,7 @@ impl Life {
             head: Offset::ZERO,
             closed: Offset::ZERO,
             sent_max: 0,
+            previous: None,
         }
     }
 }
@@ -227,7 +231,11 @@ impl Channel {
             Some(place) => place,
             None => (0, Offset::ZERO),
         };
-        let ahead = self.lives.iter().skip(at + 1).map(|life| life.head.0);
+        let length = |life: &Life| {
+            let begin = life.previous.map_or(0, |previous| previous.offset.0);
+            life.head.0.saturating_sub(begin)
+        };
+        let ahead = self.lives.iter().skip(at + 1).map(length);
         let here = self.lives.get(at);
         here.map_or(0, |life| life.head.0.saturating_sub(offset.0)) + ahead.sum::<u64>()
     }
@@ -343,11 +351,27 @@ impl Ledger {
     /// Records a subscription that continues after a position.
     pub(super) fn attached(&mut self, reader: Reader, position: Position, now: Nanos) {
         self.channels[reader.channel].readers[reader.index].attached = now;
-        self.stated(reader, position);
+        self.moved(reader, position);
+    }
+
+    /// Records that a client has moved without a publication, perhaps by a branch.
+    pub(super) fn moved(&mut self, reader: Reader, position: Position) {
+        let channel = &mut self.channels[reader.channel];
+        let state = &mut channel.readers[reader.index];
+        let is_new = !state.left.contains(&position.epoch);
+        let previous = state.cursor.filter(|cursor| {
+            is_new && cursor.epoch != position.epoch && cursor.offset.next() == position.offset
+        });
+        let Some(previous) = previous else {
+            return self.stated(reader, position);
+        };
+        leave(state, previous.epoch);
+        state.cursor = Some(position);
+        channel.reached(position).previous = Some(previous);
     }
 
     /// Records a position that a client received without a publication.
-    pub(super) fn stated(&mut self, reader: Reader, position: Position) {
+    fn stated(&mut self, reader: Reader, position: Position) {
         let channel = &mut self.channels[reader.channel];
         let state = &channel.readers[reader.index];
         let stale = state.cursor.filter(|cursor| {
@@ -509,6 +533,10 @@ impl Ledger {
         }
         let content = number.map_or(Content::Foreign, Content::Ours);
         let before = life.log.insert(position.offset, content);
+        let previous = life.previous;
+        let is_continued = |first: Position| {
+            previous.is_some_and(|last| first.epoch == last.epoch && first.offset <= last.offset)
+        };
         let name = &channel.name;
         if let Some(before) = before {
             if before != content {
@@ -545,7 +573,7 @@ impl Ledger {
         }
         match publication.position.replace(position) {
             None => {}
-            Some(first) if first.epoch == position.epoch => {
+            Some(first) if first.epoch == position.epoch || is_continued(first) => {
                 self.findings.duplicated += 1;
                 self.findings.example(|| {
                     format!("{name}: publication {number} is at {first} and at {position}")

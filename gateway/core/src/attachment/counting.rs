@@ -47,12 +47,12 @@ impl Attachment {
         self.counting.is_some()
     }
 
-    /// A join is being sent. `is_said`: whether it contains the number of subscribers.
-    /// Otherwise the owner takes it for the number of workers.
-    pub fn state_count(&mut self, is_said: bool) {
+    /// A join is being sent, with the number of subscribers. If it `is_repeated` with another number,
+    /// the answer does not show which of the two the owner has.
+    pub fn state_count(&mut self, is_repeated: bool) {
         let count = self.subscribers();
         if let Some(counting) = &mut self.counting {
-            counting.stated = is_said.then_some(count);
+            counting.stated = (!is_repeated || counting.stated == Some(count)).then_some(count);
         }
     }
 

@@ -20,7 +20,9 @@ use proto::presence::{RosterPage, User, Users};
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
+use super::window::Window;
 use super::{Ask, Attachment, Step};
+use crate::branches::Excerpt;
 use crate::hub::ConnectionIndex;
 use crate::workers::{WorkerId, Workers};
 use crowd::Crowd;
@@ -70,8 +72,14 @@ struct Entering {
 impl Entering {
     /// Whether it is a member at this position, to which the view belongs. Without a view,
     /// clients are members at once.
-    fn is_in(&self, position: Position, view: Option<&Users>, told: Workers) -> bool {
-        let reached = |at: Position| at.epoch == position.epoch && at.offset <= position.offset;
+    fn is_in(
+        &self,
+        position: Position,
+        view: Option<&Users>,
+        told: Workers,
+        window: &Window,
+    ) -> bool {
+        let reached = |at: Position| window.has_passed(at, position);
         let is_member = |user: &User| {
             view.is_none_or(|view| self.at.is_some_and(reached) && view.contains(&user.id))
         };
@@ -267,6 +275,16 @@ impl Attachment {
         }
     }
 
+    /// The channel continues in a new epoch. A list that is being fetched in the previous one
+    /// would never match the position, so it begins again.
+    pub(super) fn fetch_in(&mut self, epoch: Epoch) {
+        let presence = self.presence.as_mut();
+        let fetch = presence.and_then(|presence| presence.fetch.as_mut());
+        if let Some(fetch) = fetch.filter(|fetch| fetch.epoch != Some(epoch)) {
+            *fetch = Fetch::default();
+        }
+    }
+
     /// An entry of the channel is delivered. Returns what is delivered instead, if the
     /// members already know the change.
     pub(super) fn fold(&mut self, epoch: Epoch, publication: Arc<Publication>) -> Arc<Publication> {
@@ -338,7 +356,7 @@ impl Attachment {
         };
         let (told, kept, window) = (self.told, &self.kept, &self.window);
         presence.entering.retain(|connection, entering| {
-            if !entering.is_in(position, shown.view(), told) {
+            if !entering.is_in(position, shown.view(), told, window) {
                 return true;
             }
             let missed = match &entering.returning {
@@ -378,7 +396,7 @@ impl Attachment {
             let entering = presence.entering.values().filter(move |_| is_known);
             entering.filter_map(move |one| {
                 let returning = one.returning.as_ref()?;
-                one.is_in(position, view, self.told)
+                one.is_in(position, view, self.told, &self.window)
                     .then(|| returning.cursor())
             })
         })
@@ -393,9 +411,9 @@ impl Attachment {
 
     /// The owner has sent publications that members have missed, and they have been
     /// delivered here.
-    pub(super) fn give_members(&mut self, epoch: Epoch, publications: &[Arc<Publication>]) {
+    pub(super) fn give_members(&mut self, excerpt: Excerpt<'_>) {
         for returning in self.all_returning() {
-            returning.take(epoch, publications);
+            returning.take(excerpt);
         }
     }
 

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use proto::message::{Missed, Since};
-use proto::position::{Gap, GapReason, Position};
+use proto::position::{Epoch, Gap, GapReason, Position};
 use proto::publication::Publication;
 
 use super::{Ask, Attachment, Step};
+use crate::branches::{self, Excerpt};
 use crate::workers::WorkerId;
 
 /// The question of a worker.
@@ -26,8 +27,30 @@ pub enum Resumption {
     Whole(Vec<Arc<Publication>>),
     /// The first publications after the cursor. The worker asks again for the rest.
     Part(Vec<Arc<Publication>>),
+    /// The rest of the cursor's epoch, which a later one continues. The worker asks again from
+    /// the branch.
+    Branch {
+        /// The publications after the cursor. The last one is the branch.
+        publications: Vec<Arc<Publication>>,
+        /// The position of the branch, in the later epoch.
+        branch: Position,
+    },
     /// The publications after the cursor are not available.
     Gap(Gap),
+}
+
+impl Resumption {
+    /// The answer to a cursor of an earlier epoch than `latest`, from the publications after it.
+    fn of_earlier(earlier: Epoch, latest: Epoch, publications: &[Arc<Publication>]) -> Self {
+        let mut positions = branches::positions(earlier, latest, publications).enumerate();
+        match positions.find(|(_, position)| position.epoch != earlier) {
+            Some((at, branch)) => Self::Branch {
+                publications: publications[..=at].to_vec(),
+                branch,
+            },
+            None => Self::Part(publications.to_vec()),
+        }
+    }
 }
 
 /// Whether a gap that answers the cursor `asked` also answers the cursor `other`.
@@ -35,8 +58,10 @@ pub fn concerns(gap: &Gap, asked: Position, other: Position) -> bool {
     other.epoch == asked.epoch
         && match gap.reason {
             GapReason::Expired => other.offset.next() < gap.earliest,
-            GapReason::Ahead => other.offset >= asked.offset,
-            GapReason::NewEpoch | GapReason::Forgotten => true,
+            // A lower cursor may be before a branch.
+            GapReason::Ahead | GapReason::NewEpoch | GapReason::Forgotten => {
+                other.offset >= asked.offset
+            }
         }
 }
 
@@ -71,7 +96,7 @@ impl Attachment {
             (Some(position), None) => Since::Delivered(position),
             (Some(position), Some(cursor)) => {
                 let covers = cursor.epoch == position.epoch && cursor.offset <= position.offset;
-                if covers || self.attached && !self.owed {
+                if covers && !self.has_other_epoch || self.attached && !self.owed {
                     Since::Cursor(cursor)
                 } else {
                     Since::Delivered(position)
@@ -110,45 +135,40 @@ impl Attachment {
                 });
                 self.gap_for_members(asked, gap);
             }
-            Missed::Publications(publications) => self.hand_out(position, publications, steps),
+            Missed::Publications(publications) => {
+                let delivered = publications.partition_point(|p| p.offset <= position.offset);
+                let excerpt = Excerpt {
+                    asked: asked.epoch,
+                    latest: position.epoch,
+                    publications: &publications[..delivered],
+                };
+                self.hand_out(position, excerpt, steps);
+            }
         }
         self.welcome(steps);
     }
 
     /// Answers the questions with the publications of the owner, as far as they have been
     /// delivered here. Later ones arrive as for all other subscribers.
-    fn hand_out(
-        &mut self,
-        position: Position,
-        publications: &[Arc<Publication>],
-        steps: &mut Vec<Step>,
-    ) {
-        let delivered = publications.partition_point(|p| p.offset <= position.offset);
-        self.give_members(position.epoch, &publications[..delivered]);
-        let (Some(first), Some(last)) = (
-            publications.first().map(|p| p.offset),
-            publications[..delivered].last().map(|p| p.offset),
-        ) else {
+    fn hand_out(&mut self, position: Position, excerpt: Excerpt<'_>, steps: &mut Vec<Step>) {
+        self.give_members(excerpt);
+        let Some(offset) = excerpt.publications.last().map(|last| last.offset) else {
             return;
         };
-        let rest = self.window.since(last, position.offset);
+        let rest = self.window.since(Position { offset, ..position }, position);
         self.resuming.retain(|resuming| {
             let cursor = resuming.cursor;
-            let covered = cursor.epoch == position.epoch
-                && cursor.offset.next() >= first
-                && cursor.offset < last;
-            if !covered {
+            let missed = excerpt.after(cursor);
+            if missed.is_empty() {
                 return true;
             }
-            let from = publications.partition_point(|p| p.offset <= cursor.offset);
-            let mut given = publications[from..delivered].to_vec();
             let resumption = match &rest {
-                Some(rest) => {
-                    given.extend_from_slice(rest);
-                    Resumption::Whole(given)
+                _ if cursor.epoch != position.epoch => {
+                    Resumption::of_earlier(cursor.epoch, position.epoch, missed)
                 }
+                Some(rest) => Resumption::Whole([missed, rest].concat()),
                 // The worker asks for the rest when its clients have room for it.
-                None => Resumption::Part(given),
+                None => Resumption::Part(missed.to_vec()),
             };
             steps.push(Step::Resumed {
                 worker: resuming.worker,
@@ -170,17 +190,21 @@ impl Attachment {
             let Resuming { worker, cursor } = *resuming;
             // A client that is ahead has received publications elsewhere that have not
             // arrived here yet.
-            let reached = cursor.epoch == position.epoch && cursor.offset <= position.offset;
-            if !reached || !told.contains(worker) {
+            let publications = told
+                .contains(worker)
+                .then(|| window.since(cursor, position));
+            let Some(publications) = publications.flatten() else {
                 return true;
-            }
-            let Some(publications) = window.since(cursor.offset, position.offset) else {
-                return true;
+            };
+            let resumption = if cursor.epoch == position.epoch {
+                Resumption::Whole(publications)
+            } else {
+                Resumption::of_earlier(cursor.epoch, position.epoch, &publications)
             };
             steps.push(Step::Resumed {
                 worker,
                 cursor,
-                resumption: Resumption::Whole(publications),
+                resumption,
             });
             false
         });

@@ -5,6 +5,8 @@ use proto::time::UnixTime;
 
 use super::*;
 
+mod branches;
+
 const W: WorkerId = WorkerId(3);
 const EPOCH: Epoch = Epoch(7);
 const NOW: Timestamp = Timestamp(5_000_000);
@@ -334,6 +336,7 @@ fn resumed(steps: &[Step]) -> Vec<(u8, u64, String)> {
             let given = match resumption {
                 Resumption::Whole(publications) => list(publications),
                 Resumption::Part(publications) => format!("{}+", list(publications)),
+                Resumption::Branch { .. } => panic!("these tests have no branch"),
                 Resumption::Gap(gap) => gap.reason.as_str().to_owned(),
             };
             Some((worker.0, cursor.offset.0, given))
@@ -734,7 +737,7 @@ proptest! {
                     let missed: Vec<u64> = (cursor.offset.0 + 1..expected).collect();
                     prop_assert_eq!(given, missed, "exactly what it missed, up to where it goes on");
                 }
-                Step::Resumed { resumption: Resumption::Part(_), .. } => prop_assert!(false, "no answer was too long"),
+                Step::Resumed { resumption: Resumption::Part(_) | Resumption::Branch { .. }, .. } => prop_assert!(false, "no answer was too long"),
                 Step::Resumed { resumption: Resumption::Gap(_), .. } => prop_assert!(kept < 1_000),
             }
         }

@@ -3,17 +3,22 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use proto::position::Offset;
+use proto::position::{Offset, Position};
 use proto::publication::Publication;
 
 /// Publications of one channel at most: those of 30 s at 500 per second. The edge limits
 /// their age, and the bytes of all channels together.
 const COUNT_MAX: usize = 16_384;
 
-/// The latest publications of one epoch, without holes up to the position of the channel.
+/// Branches that are remembered. For earlier epochs the owner is asked.
+const BRANCHES_MAX: usize = 8;
+
+/// The latest publications, without holes up to the position of the channel.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     ring: VecDeque<Arc<Publication>>,
+    /// The epochs that the present one continues, each with the offset of the branch that ends it.
+    branches: Vec<Position>,
 }
 
 impl Window {
@@ -21,6 +26,13 @@ impl Window {
     pub(super) fn push(&mut self, publication: Arc<Publication>) {
         if self.ring.len() == COUNT_MAX {
             self.ring.pop_front();
+        }
+        if let Some(epoch) = publication.branch() {
+            if self.branches.len() == BRANCHES_MAX {
+                self.branches.remove(0);
+            }
+            let offset = publication.offset;
+            self.branches.push(Position { epoch, offset });
         }
         self.ring.push_back(publication);
     }
@@ -39,17 +51,27 @@ impl Window {
 
     /// Removes everything, because it no longer connects to the position of the channel.
     pub(super) fn clear(&mut self) {
-        self.ring = VecDeque::new();
+        *self = Self::default();
     }
 
-    /// Everything after `after`, up to `head`, the position of the channel. `None`: the
-    /// window does not reach back that far.
-    pub(super) fn since(&self, after: Offset, head: Offset) -> Option<Vec<Arc<Publication>>> {
-        if after == head {
+    /// Whether the channel has passed a cursor on its way to `head`, its position.
+    pub(super) fn has_passed(&self, cursor: Position, head: Position) -> bool {
+        let is_below = |end: &Position| end.epoch == cursor.epoch && cursor.offset < end.offset;
+        cursor.offset <= head.offset
+            && (cursor.epoch == head.epoch || self.branches.iter().any(is_below))
+    }
+
+    /// Everything after a cursor, up to `head`, the position of the channel. `None`: the window
+    /// does not reach back that far, or the channel has not passed the cursor.
+    pub(super) fn since(&self, cursor: Position, head: Position) -> Option<Vec<Arc<Publication>>> {
+        if !self.has_passed(cursor, head) {
+            return None;
+        }
+        if cursor == head {
             return Some(Vec::new());
         }
         let first = self.ring.front()?.offset;
-        let skip = after.next().0.checked_sub(first.0)?;
+        let skip = cursor.offset.next().0.checked_sub(first.0)?;
         Some(self.ring.iter().skip(skip as usize).cloned().collect())
     }
 }

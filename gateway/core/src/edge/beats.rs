@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::deliveries::DeliveryDetails;
-use proto::message::{Fanout, GatewayBeat, GatewayCounts, ShardCounts, ShardInterest, Subscribers};
+use proto::deliveries::{DeliveryDetails, GatewayDeliveries};
+use proto::message::{Fanout, GatewayBeat, ShardCounts, ShardInterest, Subscribers};
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
@@ -46,12 +46,13 @@ impl Edge {
             interest: interest.collect(),
         }));
         let counted = in_turn.filter(|shard| shard.spread.1.fanout != Fanout::default());
-        let counts: Vec<ShardCounts> = counted.flat_map(Shard::deliveries).collect();
+        let (counts, details): (Vec<_>, Vec<_>) = counted.map(Shard::deliveries).unzip();
         if !counts.is_empty() {
-            effects.push(Effect::Counts(GatewayCounts {
+            effects.push(Effect::Counts(GatewayDeliveries {
                 from: self.me.clone(),
                 cluster: self.cluster,
                 counts,
+                details,
             }));
         }
         self.beat_from = ((first + usize::from(share)) % count) as u16;
@@ -69,11 +70,7 @@ impl Edge {
     }
 
     /// Owners receive the numbers with joins, which are repeated until they are answered.
-    /// This begins when all nodes support it.
     fn state_counts(&mut self) {
-        if !self.states {
-            return;
-        }
         for (id, key) in std::mem::take(&mut self.recount) {
             let attachment = self.shard(id).channels.get(&key);
             if attachment.is_some_and(|it| it.owes_count()) {
@@ -125,8 +122,8 @@ impl Edge {
 }
 
 impl Shard {
-    /// The deliveries for the owner, in two elements.
-    fn deliveries(&self) -> [ShardCounts; 2] {
+    /// The deliveries for the owner.
+    fn deliveries(&self) -> (ShardCounts, DeliveryDetails) {
         let (fence, totals) = &self.spread;
         let following = |channel: &ChannelKey| {
             let attachment = self.channels.get(channel);
@@ -144,6 +141,6 @@ impl Shard {
             latency_us: totals.latency_us,
             audience: totals.audience(following),
         };
-        [counts, details.into()]
+        (counts, details)
     }
 }

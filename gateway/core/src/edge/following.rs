@@ -1,6 +1,6 @@
 //! Joins and leaves of channels.
 
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::ChannelKey;
 use proto::id::NodeRef;
 use proto::message::{Join, JoinResult, Leave, Refusal, Request};
 use proto::position::Position;
@@ -123,8 +123,7 @@ impl Edge {
         }
     }
 
-    /// Asks the owner of a channel for everything after the current position. For the
-    /// channel of a user, only when all nodes support those.
+    /// Asks the owner of a channel for everything after the current position.
     pub(super) fn ask(
         &mut self,
         now: Timestamp,
@@ -132,9 +131,6 @@ impl Edge {
         key: &ChannelKey,
         effects: &mut Vec<Effect>,
     ) {
-        if key.channel.kind() == ChannelKind::User && !self.states {
-            return;
-        }
         self.version += 1;
         let version = self.version;
         if let Some(attachment) = self.shard(id).channels.get_mut(key) {
@@ -145,22 +141,27 @@ impl Edge {
                 due: now,
             };
             self.joins.insert(version, joining);
-            self.send_join(now, version, effects);
+            self.send_join(now, version, false, effects);
         }
     }
 
     pub(super) fn join_again(&mut self, now: Timestamp, version: u64, effects: &mut Vec<Effect>) {
         if self.joins.get(&version).is_some_and(|j| j.due <= now) {
-            self.send_join(now, version, effects);
+            self.send_join(now, version, true, effects);
         }
     }
 
     /// Sends a join, and plans to repeat it if there is no answer.
-    fn send_join(&mut self, now: Timestamp, version: u64, effects: &mut Vec<Effect>) {
+    fn send_join(
+        &mut self,
+        now: Timestamp,
+        version: u64,
+        is_repeated: bool,
+        effects: &mut Vec<Effect>,
+    ) {
         let Some(joining) = self.joins.get_mut(&version) else {
             return;
         };
-        let states = self.states;
         let shard = &mut self.shards[usize::from(joining.shard.0)];
         let Some(attachment) = shard
             .channels
@@ -177,9 +178,9 @@ impl Edge {
             count: attachment.subscribers(),
             since: attachment.asked_since(),
             version,
-            is_counted: attachment.is_counted() && states,
+            is_counted: attachment.is_counted(),
         };
-        attachment.state_count(states);
+        attachment.state_count(is_repeated);
         if attachment.owes_count() {
             self.recount.insert((joining.shard, joining.key.clone()));
         }
@@ -221,7 +222,7 @@ impl Edge {
             fence,
             key: key.clone(),
             version: self.version,
-            is_unanswered: self.states,
+            is_unanswered: true,
         };
         effects.push(Effect::Request {
             node: owner,

@@ -22,11 +22,8 @@ const NODES_MAX: usize = 1_024;
 const FORGET: Duration = Duration::from_secs(60);
 /// Nodes of other clusters that are remembered at most.
 const STRANGERS_MAX: usize = 64;
-/// How often a node is asked whether it supports presence: at first, and after
-/// [`GREETINGS`] attempts. A node of an earlier version logs a warning for each question.
-const GREET_SOON: Duration = Duration::from_millis(250);
-const GREETINGS: u32 = 8;
-const GREET: Duration = Duration::from_secs(10);
+/// How often a greeting is repeated until the node answers.
+const GREET: Duration = Duration::from_millis(250);
 /// How often the presence of another cluster is logged.
 const COMPLAIN: Duration = Duration::from_secs(10);
 
@@ -53,14 +50,12 @@ struct Heard {
     silent: bool,
     /// When it is dropped if it stays silent.
     forget_at: Timestamp,
-    /// The version of the map with which it was last greeted; `None`: it may not support
-    /// presence.
+    /// The version of the map with which it was last greeted.
     greeted: Option<u64>,
     /// The version of the map with which it must be greeted.
     owed: u64,
-    /// When it was last greeted, and how often since its last answer.
+    /// When it was last greeted.
     greeted_at: Option<Timestamp>,
-    greetings: u32,
     incoming: Incoming,
 }
 
@@ -85,7 +80,6 @@ impl Heard {
             greeted: None,
             owed: 0,
             greeted_at: None,
-            greetings: 0,
             incoming: Incoming::default(),
         }
     }
@@ -255,21 +249,14 @@ impl Nodes {
         due
     }
 
-    /// The nodes to greet now. A node that does not answer may have an earlier version, and
-    /// may later be restarted with a newer one.
+    /// The nodes to greet now.
     pub(super) fn greet(&mut self, now: Timestamp) -> Vec<NodeId> {
         let mut all = Vec::new();
         for (id, node) in &mut self.heard {
-            let wait = if node.greetings < GREETINGS {
-                GREET_SOON
-            } else {
-                GREET
-            };
-            let is_due = node.greeted_at.is_none_or(|at| now.since(at) >= wait);
+            let is_due = node.greeted_at.is_none_or(|at| now.since(at) >= GREET);
             let is_owed = node.greeted.is_none_or(|greeted| greeted < node.owed);
             if node.ours && !node.silent && is_owed && is_due {
                 node.greeted_at = Some(now);
-                node.greetings += 1;
                 all.push(id.clone());
             }
         }
@@ -297,19 +284,11 @@ impl Nodes {
         }
     }
 
-    /// A node has answered a greeting, so it supports presence.
+    /// A node has answered a greeting.
     pub(super) fn greeted(&mut self, node: &NodeId, map_version: u64) {
         if let Some(node) = self.heard.get_mut(node) {
             node.greeted = node.greeted.max(Some(map_version));
-            node.greetings = 0;
         }
-    }
-
-    /// Whether all live nodes support presence.
-    pub(super) fn all_know_presence(&self) -> bool {
-        let mut there = self.heard.values().filter(|node| node.ours && !node.silent);
-        let is_any = there.clone().next().is_some();
-        is_any && there.all(|node| node.greeted.is_some())
     }
 
     /// Whether no node has sent anything yet.

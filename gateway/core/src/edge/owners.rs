@@ -1,5 +1,6 @@
 //! The owners of shards: maps, refusals, fences, and replies of nodes in general.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
@@ -21,6 +22,17 @@ pub(super) enum Refuser {
 }
 
 impl Edge {
+    /// The nodes that own shards, as far as this gateway knows.
+    pub fn owners(&self) -> BTreeSet<NodeId> {
+        let mut owners = BTreeSet::new();
+        for shard in &self.shards {
+            if !owners.contains(&shard.owner.id) {
+                owners.insert(shard.owner.id.clone());
+            }
+        }
+        owners
+    }
+
     /// A message of the owner under this fence. A higher fence than the known one means a
     /// new owner, and this node is it.
     pub(super) fn heard_from_owner(
@@ -103,6 +115,7 @@ impl Edge {
         if !self.nodes.hear_ours(now, &beat.from) {
             return;
         }
+        self.format = self.format.max(beat.format);
         self.sign(now, &beat.from.id, effects);
         self.learn_version(now, &beat.from.id, beat.map_version, effects);
         // A node with an older map may also have older namespaces.

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::message::{NoMembersExcept, Request};
@@ -61,7 +61,6 @@ impl Edge {
             attachment.enter(connection, place, Arc::clone(&user.id), cursor);
             Ask::No
         });
-        let states = self.states;
         let shard = self.shard(id);
         // A restatement sends the first member, because it also reports that all members
         // are known.
@@ -70,12 +69,12 @@ impl Edge {
             place,
             user,
             users_max,
-            stated: states && !is_first,
+            stated: !is_first,
         };
         shard.members.insert((key.clone(), connection), present);
-        if states && is_first {
+        if is_first {
             self.state_all(now, id, effects);
-        } else if states {
+        } else {
             let statement = Statement::Enter(key.clone(), member, users_max);
             self.state(now, id, statement, effects);
         }
@@ -200,9 +199,7 @@ impl Edge {
         }
     }
 
-    /// Informs nodes about shards without members, and learns whether they support
-    /// presence. No member is sent before all nodes support it, because a standby must
-    /// understand what its owner has accepted.
+    /// Informs nodes about shards without members.
     pub(super) fn tick_greetings(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         for node in self.nodes.greet(now) {
             let stated = self.shards.iter().filter(|shard| shard.has_stated);
@@ -210,24 +207,6 @@ impl Edge {
             let request = Request::NoMembersExcept(NoMembersExcept { except });
             effects.push(Effect::Request { node, request });
         }
-        let states = self.nodes.all_know_presence();
-        if states && !self.states {
-            self.states = true;
-            for at in 0..self.shards.len() {
-                let id = ShardId(at as u16);
-                if self.shard(id).stating.is_some() || !self.shard(id).members.is_empty() {
-                    self.state_all(now, id, effects);
-                }
-                let of_users = self.shard(id).channels.iter().filter(|(key, attachment)| {
-                    key.channel.kind() == ChannelKind::User && attachment.asked().is_none()
-                });
-                let of_users: Vec<ChannelKey> = of_users.map(|(key, _)| key.clone()).collect();
-                for key in of_users {
-                    self.ask(now, id, &key, effects);
-                }
-            }
-        }
-        self.states = states;
     }
 
     /// There is a new owner, or this gateway has a new incarnation: states all members of a
@@ -241,9 +220,6 @@ impl Edge {
 
     /// States more members, if the earlier ones have been answered.
     pub(super) fn go_on_stating(&mut self, id: ShardId) {
-        if !self.states {
-            return;
-        }
         let Shard {
             uplink,
             members,

@@ -1,7 +1,5 @@
 //! Publishing: the uplinks of all shards.
 
-use proto::channel::ChannelKind;
-use proto::error::ErrorCode;
 use proto::id::NodeRef;
 use proto::message::{PublishResult, Published, Refusal};
 use proto::shard::ShardId;
@@ -18,10 +16,6 @@ impl Edge {
         order: Order,
         effects: &mut Vec<Effect>,
     ) {
-        // A node of an earlier version would reject the whole message.
-        if order.key.channel.kind() == ChannelKind::User && !self.states {
-            return effects.push(Effect::PublishReply((ticket, Err(ErrorCode::Unavailable))));
-        }
         let shard = self.shard_of(&order.key);
         match shard.uplink.push(now, ticket, order) {
             Ok(()) => {

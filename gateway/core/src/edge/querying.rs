@@ -162,12 +162,6 @@ impl Edge {
             }
             return;
         };
-        // Just after the start, or during an upgrade, all queries except those for lists wait.
-        if !self.states && !matches!(asking.wanted, Wanted::Roster(_)) {
-            asking.due = now + SOON;
-            self.timers.set(asking.due, Timer::Query(query));
-            return;
-        }
         effects.push(Effect::Request {
             node: shard.owner.id.clone(),
             request: Request::Query(Query {

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::codec;
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::id::ClusterUuid;
 use proto::message::{
     Batch, Entry, Join, Joined, Missed, NodeBeat, Published, Refusal, Replies, Reply, RestateEnd,
@@ -114,6 +115,7 @@ impl Bench {
             cluster: ClusterUuid(1),
             map_version,
             namespaces: Namespaces::default().digest(),
+            format: Format::One,
         };
         self.tell(at, Input::Message(Message::NodeBeat(beat)))
     }

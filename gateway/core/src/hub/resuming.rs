@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
-use proto::position::{Gap, Offset, Position};
+use proto::position::{Epoch, Gap, Offset, Position};
 use proto::publication::Publication;
 
 use crate::attachment::{Resumption, concerns};
@@ -29,6 +29,8 @@ pub struct Return {
     pub back: Vec<Returned>,
     /// What they receive.
     pub given: Given,
+    /// The epoch after a branch among the publications.
+    pub epoch: Epoch,
     /// Whether the edge must be asked for others.
     pub ask: bool,
 }
@@ -183,12 +185,14 @@ impl Hub {
         sweeps: impl FnOnce(ChannelIndex) -> bool,
     ) -> Option<Return> {
         let (channel, position) = self.answered(key, cursor)?;
+        let mut epoch = cursor.epoch;
         let (back, given) = match resumption {
             Resumption::Gap(gap) => self.with_gap(channel, position, cursor, gap),
             Resumption::Whole(publications) => {
                 // Later publications arrive with the next sweep.
                 let end = end(publications, cursor).min(position.offset);
-                let back = self.with_publications(channel, position, cursor, end);
+                let mut back = self.with_publications(channel, cursor, end);
+                back.retain(|one| one.cursor.epoch == position.epoch);
                 for one in &back {
                     self.go_live(channel, one.recipient.connection);
                 }
@@ -196,29 +200,43 @@ impl Hub {
             }
             Resumption::Part(publications) => {
                 let offset = end(publications, cursor);
-                let back = self.with_publications(channel, position, cursor, offset);
+                let back = self.with_publications(channel, cursor, offset);
                 for one in &back {
                     let cursor = Position { offset, ..cursor };
                     self.advance(channel, one.recipient.connection, cursor);
                 }
                 (back, given(publications, offset))
             }
+            Resumption::Branch {
+                publications,
+                branch,
+            } => {
+                let last = Offset(branch.offset.0.saturating_sub(1));
+                let back = self.with_publications(channel, cursor, last);
+                for one in &back {
+                    self.advance(channel, one.recipient.connection, *branch);
+                }
+                epoch = branch.epoch;
+                (back, given(publications, branch.offset))
+            }
         };
         let ask = self.is_to_ask(channel, position, sweeps(channel));
-        Some(Return { back, given, ask })
+        Some(Return {
+            back,
+            given,
+            epoch,
+            ask,
+        })
     }
 
     fn with_publications(
         &self,
         channel: ChannelIndex,
-        position: Position,
         cursor: Position,
         end: Offset,
     ) -> Vec<Returned> {
         self.returned(channel, TOGETHER, |theirs| {
-            theirs.epoch == cursor.epoch
-                && theirs.epoch == position.epoch
-                && (cursor.offset..=end).contains(&theirs.offset)
+            theirs.epoch == cursor.epoch && (cursor.offset..=end).contains(&theirs.offset)
         })
     }
 

@@ -297,7 +297,9 @@ fn resumed(
     sweeps: bool,
 ) -> (Vec<u32>, Vec<u64>, bool) {
     let returned = hub.resumed(&key(0), position(cursor), resumption, |_| sweeps);
-    let Return { back, given, ask } = returned.expect("it was asked");
+    let Return {
+        back, given, ask, ..
+    } = returned.expect("it was asked");
     let who = back.iter().map(|one| one.recipient.connection.0).collect();
     let what = match given {
         Given::Publications(all) => all.iter().map(|p| p.offset.0).collect(),
@@ -368,6 +370,27 @@ fn a_part_is_given_and_the_rest_waited_for() {
             .all(|one| one.told && one.cursor == position(5))
     );
     assert_eq!(hub.audience(index), 2);
+}
+
+#[test]
+fn only_clients_below_a_branch_move_to_its_epoch() {
+    let (mut hub, index) = with_clients(&[2, 4, 5]);
+    let branch = Position {
+        epoch: Epoch(2),
+        offset: Offset(5),
+    };
+    hub.set_position(index, branch);
+    assert_eq!(hub.ask(index), Some(position(2)));
+    let publications = publications(3..=5);
+    let answer = Resumption::Branch {
+        publications,
+        branch,
+    };
+    assert_eq!(
+        resumed(&mut hub, 2, &answer, false),
+        (vec![0, 1], vec![3, 4, 5], true)
+    );
+    assert_eq!(hub.ask(index), Some(branch));
 }
 
 #[test]

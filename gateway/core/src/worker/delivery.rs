@@ -108,6 +108,7 @@ impl<S: io::Write> Worker<S> {
         };
         let id = session.connection.id();
         let room = self.config.outbox_bytes_max / 2;
+        let mut left_out = None;
         for (at, broadcast) in broadcasts.iter().enumerate() {
             if broadcast.is_end {
                 let code = CloseCode::Terminated;
@@ -130,6 +131,7 @@ impl<S: io::Write> Worker<S> {
                 if why != Why::Missed {
                     counts.fell_behind += 1;
                     counts.left_out += (broadcasts.len() - at) as u64;
+                    left_out = Some((channel, &broadcasts[at..]));
                 }
                 break;
             }
@@ -142,6 +144,9 @@ impl<S: io::Write> Worker<S> {
             if is_left_out || broadcast.is_silent() || is_stream && broadcast.is_for_websockets() {
                 if let Wire::EventStream(stream) = &mut client.wire {
                     stream.set(&broadcast.key.channel, broadcast.position());
+                    if broadcast.is_branch() {
+                        client.outbox.push(sse::tail(&stream.cursor).into());
+                    }
                 } else if recipient.positions {
                     let moved = text_frame(&client.protocol.encode(&Frame::Moved {
                         channel: broadcast.key.channel.clone(),
@@ -194,6 +199,9 @@ impl<S: io::Write> Worker<S> {
         client.begin_if_much_waits();
         if !client.outbox.is_empty() {
             self.mark_dirty(index);
+        }
+        if let Some((channel, rest)) = left_out {
+            self.send_queued_member_changes(index, channel, rest);
         }
     }
 

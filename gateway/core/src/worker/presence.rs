@@ -16,7 +16,7 @@ use super::delivery::Why;
 use super::{Count, Worker, edge};
 use crate::attachment::{Kept, Place};
 use crate::broadcast::{Broadcast, Content};
-use crate::hub::{ConnectionIndex, Recipient, Returned, Subscribed, Welcomed, Wish};
+use crate::hub::{ChannelIndex, ConnectionIndex, Recipient, Returned, Subscribed, Welcomed, Wish};
 use crate::protocol::{Frame, Recover};
 
 /// How long a client that lost its connection may take to reconnect before others see that
@@ -180,7 +180,8 @@ impl<S: std::io::Write> Worker<S> {
         };
         match missed {
             Some(Missed::Publications(publications)) => {
-                self.give(key, cursor, vec![one], publications, Why::MissedByMember);
+                let epochs = (cursor.epoch, position.epoch);
+                self.give(key, epochs, vec![one], &publications, Why::MissedByMember);
                 if recipient.positions && cursor != position {
                     let channel = key.channel.clone();
                     self.send(client, &Frame::Moved { channel, position });
@@ -236,6 +237,24 @@ impl<S: std::io::Write> Worker<S> {
             } else if !broadcast.is_silent() {
                 self.put_broadcast(client, broadcast);
             }
+        }
+    }
+
+    /// Sends the changes of the member list that were on their way when a member fell behind: those
+    /// in the `rest` of its sweep, and in later ones.
+    pub(super) fn send_queued_member_changes(
+        &mut self,
+        client: usize,
+        channel: ChannelIndex,
+        rest: &[Arc<Broadcast>],
+    ) {
+        let is_change = |broadcast: &&Arc<Broadcast>| {
+            matches!(broadcast.content, Content::Members { .. }) && !broadcast.is_silent()
+        };
+        let queued = rest.iter().chain(self.fanout.waiting(channel));
+        let changes: Vec<_> = queued.filter(is_change).cloned().collect();
+        for broadcast in &changes {
+            self.put_broadcast(client, broadcast);
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proto::channel::{ChannelKey, ChannelKind};
 use proto::namespace::Presence;
-use proto::position::{Gap, GapReason, Position};
+use proto::position::{Epoch, Gap, GapReason, Position};
 use proto::publication::Publication;
 
 use super::channels::Acknowledged;
@@ -13,6 +13,7 @@ use super::client::Wire;
 use super::delivery::{Counts, Why};
 use super::{Count, Worker};
 use crate::attachment::Resumption;
+use crate::branches;
 use crate::broadcast::Broadcast;
 use crate::hub::{ChannelIndex, ConnectionIndex, Given, Return, Returned};
 
@@ -30,7 +31,12 @@ impl<S: std::io::Write> Worker<S> {
     pub(super) fn resumed(&mut self, key: &ChannelKey, cursor: Position, resumption: &Resumption) {
         let fanout = &self.fanout;
         let sweeps = |channel| fanout.is_busy(channel);
-        let Some(Return { back, given, ask }) = self.hub.resumed(key, cursor, resumption, sweeps)
+        let Some(Return {
+            back,
+            given,
+            epoch,
+            ask,
+        }) = self.hub.resumed(key, cursor, resumption, sweeps)
         else {
             return;
         };
@@ -39,7 +45,7 @@ impl<S: std::io::Write> Worker<S> {
         }
         match given {
             Given::Publications(publications) => {
-                self.give(key, cursor, back, publications, Why::Missed);
+                self.give(key, (cursor.epoch, epoch), back, &publications, Why::Missed);
             }
             Given::Gap(gap) if self.is_list_outdated(key, gap) => {
                 for one in back {
@@ -60,26 +66,28 @@ impl<S: std::io::Write> Worker<S> {
         }
     }
 
-    /// Sends to each client the publications after its cursor.
+    /// Sends to each client the publications after its cursor. They begin in the epoch `first`,
+    /// and branches may lead to `latest`.
     pub(super) fn give(
         &mut self,
         key: &ChannelKey,
-        cursor: Position,
+        (first, latest): (Epoch, Epoch),
         back: Vec<Returned>,
-        publications: Vec<Arc<Publication>>,
+        publications: &[Arc<Publication>],
         why: Why,
     ) {
         let has_list = self.config.namespaces.presence(key) == Presence::List;
-        let broadcast = |publication: Arc<Publication>| {
+        let broadcast = |(publication, position): (&Arc<Publication>, Position)| {
             // A gateway with another configuration may have reported members.
             let publication = match publication.change() {
                 Some(_) if !has_list => Arc::new(publication.blank()),
-                _ => publication,
+                _ => Arc::clone(publication),
             };
-            let broadcast = Broadcast::publication(key.clone(), cursor.epoch, publication);
+            let broadcast = Broadcast::publication(key.clone(), position.epoch, publication);
             Arc::new(broadcast)
         };
-        let broadcasts: Vec<_> = publications.into_iter().map(broadcast).collect();
+        let positions = branches::positions(first, latest, publications);
+        let broadcasts: Vec<_> = publications.iter().zip(positions).map(broadcast).collect();
         let mut counts = Counts::default();
         for one in back {
             self.acknowledge_resumed(key, one, one.cursor, true);

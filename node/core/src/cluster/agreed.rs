@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proto::format::Format;
 use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId, ShardMap};
 
@@ -17,6 +18,8 @@ pub struct Agreed {
     pub shards: Vec<Replicas>,
     /// Gateways that were declared dead.
     pub gone: Arc<Gone>,
+    /// The format in which the node writes.
+    pub format: Format,
 }
 
 /// The standbys of a shard, for its owner.
@@ -49,6 +52,7 @@ impl Agreed {
             map,
             shards: Vec::new(),
             gone: Arc::default(),
+            format: Format::One,
         }
     }
 
@@ -61,7 +65,7 @@ impl Agreed {
             Replicas {
                 row: Standbys {
                     version: row.version,
-                    in_sync: row.in_sync().cloned().collect(),
+                    in_sync: row.promotable().cloned().collect(),
                     has_earlier: !row.earlier.is_empty(),
                 },
                 promoted: row.promoted,
@@ -72,6 +76,7 @@ impl Agreed {
             map,
             shards: cluster.rows().iter().map(shard).collect(),
             gone: Arc::clone(cluster.gone()),
+            format: cluster.format(),
         }
     }
 

@@ -4,27 +4,19 @@
 //! exchanges shards between a busy and an idle node, and operators make them to move or pin
 //! a shard. [`placement::targets`](super::placement::targets) follows them.
 //!
-//! **Compatibility.** A member that cannot decode an entry of the Raft log stops following
-//! the cluster, and any member may be restarted as the previous release, which does not know
-//! placements. They are therefore sent as [`Assignment`]s with a version and without a
-//! fence. No row can meet both conditions, so the previous release decodes and ignores them.
-//! For the same reason the destinations are not in the [`Row`](super::Row)s: in snapshots,
-//! they follow the rest of the state as a value of their own.
-//!
-//! A node of the previous release writes snapshots without destinations. It registers when
-//! it is started as this release, and the leader then repeats the pins
-//! ([`Destinations::to_repeat`]).
+//! The destinations are not in the [`Row`](super::Row)s: in snapshots, they follow the rest of
+//! the state as a value of their own.
 
 use std::collections::BTreeMap;
 
-use proto::id::{Incarnation, NodeId, NodeRef};
+use proto::id::{NodeId, NodeRef};
 use proto::shard::{Fence, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{Assignment, AssignmentKind, Cluster, Command};
+use super::{Cluster, Command};
 
 /// A decision about the place of one shard.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The shard.
     pub shard: ShardId,
@@ -35,7 +27,8 @@ pub struct Placement {
 }
 
 /// The kinds of [`Placement`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum PlacementKind {
     /// The shard moves to this incarnation of the node, and may leave it later.
     Move,
@@ -47,57 +40,11 @@ pub enum PlacementKind {
     Unpin,
 }
 
-impl PlacementKind {
-    const ALL: [Self; 4] = [Self::Move, Self::Cancel, Self::Pin, Self::Unpin];
-
-    /// The version that stands for this kind in an [`Assignment`].
-    fn version(self) -> u64 {
-        match self {
-            Self::Move => 0,
-            Self::Cancel => 1,
-            Self::Pin => 2,
-            Self::Unpin => 3,
-        }
-    }
-}
-
-impl Placement {
-    /// The placement that an assignment stands for. `None`: it is an ordinary assignment.
-    pub fn of(assignment: &Assignment) -> Option<Self> {
-        let version = assignment.version.filter(|_| assignment.under.is_none())?;
-        let mut kinds = PlacementKind::ALL.into_iter();
-        Some(Self {
-            shard: assignment.shard,
-            node: assignment.owner.clone(),
-            kind: kinds.find(|kind| kind.version() == version)?,
-        })
-    }
-}
-
-impl From<Placement> for Assignment {
-    fn from(placement: Placement) -> Self {
-        Self {
-            shard: placement.shard,
-            owner: placement.node,
-            under: None,
-            version: Some(placement.kind.version()),
-            how: AssignmentKind::Fresh,
-        }
-    }
-}
-
 impl Command {
-    /// The command that decides these placements.
+    /// The command that decides these placements. Propose it [in the format](Self::in_format)
+    /// of the cluster.
     pub fn place(placements: impl IntoIterator<Item = Placement>) -> Self {
-        Self::Assign(placements.into_iter().map(Assignment::from).collect())
-    }
-
-    /// The placements that this command decides. `None`: it decides something else, too.
-    pub fn placements(&self) -> Option<Vec<Placement>> {
-        match self {
-            Self::Assign(assignments) => assignments.iter().map(Placement::of).collect(),
-            _ => None,
-        }
+        Self::Place(placements.into_iter().collect())
     }
 }
 
@@ -165,24 +112,6 @@ impl Destinations {
             id: id.clone(),
             incarnation: member.incarnation,
         })
-    }
-
-    /// The pins that a node may not know, because it has registered after they were last
-    /// decided.
-    pub fn to_repeat(&self, cluster: &Cluster) -> Vec<Placement> {
-        let members = cluster.members().values();
-        let last = members.map(|member| member.incarnation.0).max();
-        let is_old = |pin: &Pin| last.is_some_and(|last| pin.version < last);
-        let old = self.pins.iter().filter(|(_, pin)| is_old(pin));
-        old.map(|(shard, pin)| Placement {
-            shard: *shard,
-            node: NodeRef {
-                id: pin.node.clone(),
-                incarnation: Incarnation(0),
-            },
-            kind: PlacementKind::Pin,
-        })
-        .collect()
     }
 }
 
@@ -254,6 +183,7 @@ mod tests {
     use super::*;
     use crate::cluster::placement::tests::replicated;
     use crate::cluster::tests::{node, registration};
+    use crate::cluster::{Assignment, AssignmentKind};
 
     fn placement(shard: u16, node: NodeRef, kind: PlacementKind) -> Placement {
         let shard = ShardId(shard);
@@ -262,19 +192,6 @@ mod tests {
 
     fn decide(cluster: &mut Cluster, index: u64, placement: Placement) {
         cluster.apply(index, Command::place([placement]));
-    }
-
-    #[test]
-    fn rows_ignore_placements_so_the_previous_release_does_too() {
-        for row in [None, replicated().rows()[0].as_ref()] {
-            for kind in PlacementKind::ALL {
-                let placement = placement(0, node("b", 3), kind);
-                let assignment = Assignment::from(placement.clone());
-                assert_eq!(Placement::of(&assignment), Some(placement));
-                let row = super::super::rows::assigned(&replicated(), row, assignment, 99);
-                assert_eq!(row, None);
-            }
-        }
     }
 
     #[test]
@@ -319,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_outlive_incarnations_and_are_repeated_for_new_ones() {
+    fn pins_outlive_incarnations() {
         let mut cluster = replicated();
         let b = node("b", 3);
         decide(
@@ -333,15 +250,10 @@ mod tests {
             placement(0, node("c", 4), PlacementKind::Move),
         );
         assert_eq!(cluster.destinations().moves().count(), 0, "it is pinned");
-        assert_eq!(cluster.destinations().to_repeat(&cluster), []);
         cluster.apply(22, Command::Register(registration("b", 2)));
         let shard = ShardId(0);
         let now = cluster.destinations().of(&cluster, shard);
         assert_eq!(now, Some(node("b", 22)));
-        let repeated = cluster.destinations().to_repeat(&cluster);
-        assert_eq!(repeated.len(), 1);
-        cluster.apply(23, Command::place(repeated));
-        assert_eq!(cluster.destinations().to_repeat(&cluster), []);
         assert_eq!(cluster.destinations().pin(shard), Some(&b.id));
         decide(&mut cluster, 24, placement(0, b, PlacementKind::Unpin));
         assert!(cluster.destinations().is_empty());

@@ -16,6 +16,8 @@
 
 pub mod bus;
 pub mod judge;
+pub mod stalls;
+pub mod sync_time;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,6 +60,10 @@ pub struct Beats {
     observed: Option<Timestamp>,
     /// Silence is counted from this time at the earliest.
     since: Option<Timestamp>,
+    /// The time that slow disks add until a node can use a lease.
+    disk_delay: Duration,
+    /// Whether this node has no vote, and therefore receives no beats.
+    is_learner: bool,
 }
 
 /// The beats of one incarnation.
@@ -143,6 +149,25 @@ impl Beats {
         Some(now.since(heard.at))
     }
 
+    /// The time since the last beat of each member that has sent one and has not announced its end.
+    pub fn silences(&self, now: Timestamp, cluster: &Cluster) -> BTreeMap<RaftId, Duration> {
+        let running = self.heard.keys().filter(|it| !self.is_over(cluster, it));
+        let silence = |node: &NodeRef| {
+            let member = cluster.members().get(&node.id)?;
+            Some((member.registration.raft_id, self.silence(now, node)?))
+        };
+        running.filter_map(silence).collect()
+    }
+
+    /// Takes whether this node votes. A new voter begins like one that has just started, because
+    /// the others send it beats only when they have learned of its vote.
+    pub fn observe_vote(&mut self, now: Timestamp, votes: bool) {
+        if std::mem::replace(&mut self.is_learner, !votes) && votes {
+            (self.began, self.since) = (Some(now), Some(now));
+            self.heard.values_mut().for_each(|it| it.once = false);
+        }
+    }
+
     /// Records that a node has announced its end.
     pub fn leave(&mut self, from: &NodeRef) {
         if self.heard.contains_key(from) {
@@ -197,7 +222,8 @@ impl Beats {
     }
 
     /// Whether the leader, this node, receives beats from a majority of the voters. If not,
-    /// it cannot get anything agreed, or it is cut off.
+    /// it cannot get anything agreed, or it is cut off. A leader that has given its
+    /// vote away receives no more beats.
     pub fn hears_majority(
         &self,
         now: Timestamp,
@@ -206,7 +232,7 @@ impl Beats {
         voters: &BTreeSet<RaftId>,
     ) -> bool {
         let is_there = |node: &NodeRef| !self.is_silent(now, node, NODE_SILENCE);
-        self.are_majority(cluster, me, voters, is_there)
+        !self.is_learner && self.are_majority(cluster, me, voters, is_there)
     }
 
     /// Whether the leader, this node, may judge the silence of others. Only nodes that have
@@ -296,9 +322,15 @@ impl Beats {
         awake && !may_be_late && now.since(since.max(heard.at)) >= silence
     }
 
+    /// Gives nodes more time to get a lease. A lease is usable only after its holder has applied
+    /// the log, which waits for disks.
+    pub fn set_disk_delay(&mut self, delay: Duration) {
+        self.disk_delay = delay;
+    }
+
     fn is_leaseless(&self, now: Timestamp, since: Timestamp, node: &NodeRef) -> bool {
         let leaseless = self.heard.get(node).and_then(|heard| heard.leaseless);
-        leaseless.is_some_and(|at| now.since(at.max(since)) >= LEASELESS)
+        leaseless.is_some_and(|at| now.since(at.max(since)) >= LEASELESS + self.disk_delay)
     }
 
     /// The unavailable nodes among members, owners and standbys.
@@ -385,6 +417,29 @@ mod tests {
         assert_eq!(dead(&late, 1_500, &cluster), [a].into(), "heard once");
         go_on(&mut late, &cluster, 1_600, 3_000, &[]);
         assert!(late.is_dead(at(3_000), &cluster, &b));
+    }
+
+    #[test]
+    fn a_new_voter_waits_for_the_first_beats() {
+        let (cluster, mut beats) = (cluster(&["a", "b"]), Beats::default());
+        let (a, b) = (node("a", 2), node("b", 3));
+        go_on(&mut beats, &cluster, 0, 1_000, &[&a, &b]);
+        beats.observe_vote(at(1_000), false);
+        go_on(&mut beats, &cluster, 1_100, 9_000, &[]);
+        beats.observe_vote(at(9_000), true);
+        go_on(&mut beats, &cluster, 9_100, 11_900, &[&a]);
+        assert_eq!(dead(&beats, 11_999, &cluster), [].into());
+        assert_eq!(dead(&beats, 12_000, &cluster), [b].into());
+    }
+
+    #[test]
+    fn a_leader_without_a_vote_stops_leading_at_once() {
+        let (cluster, mut beats) = (cluster(&["a"]), Beats::default());
+        let voters = [registration("a", 1).raft_id].into();
+        go_on(&mut beats, &cluster, 0, 1_000, &[&node("a", 2)]);
+        assert!(beats.hears_majority(at(1_000), &cluster, 7, &voters));
+        beats.observe_vote(at(1_000), false);
+        assert!(!beats.hears_majority(at(1_000), &cluster, 7, &voters));
     }
 
     #[test]
@@ -556,6 +611,9 @@ mod tests {
             [].into(),
             "a new leader waits"
         );
+        beats.set_disk_delay(Duration::from_millis(50));
+        assert_eq!(unreachable(&beats, 2_049, 0), [].into(), "slow disks");
+        assert_eq!(unreachable(&beats, 2_050, 0), [b.clone()].into());
         beats.beat(at(2_000), &b, well());
         assert_eq!(unreachable(&beats, 2_000, 0), [].into());
     }

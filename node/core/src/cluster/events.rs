@@ -54,7 +54,7 @@ fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> 
         to,
         shards: 0,
     };
-    let present = |cluster: &Cluster| -> BTreeMap<NodeRef, (bool, bool)> {
+    let present = |cluster: &Cluster| -> BTreeMap<NodeRef, (bool, bool, bool)> {
         let members = cluster.members().iter();
         members
             .map(|(name, member)| {
@@ -62,18 +62,18 @@ fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> 
                     id: name.clone(),
                     incarnation: member.incarnation,
                 };
-                (node, (member.drains, member.off_bus))
+                (node, (member.drains, member.off_bus, member.is_stalled))
             })
             .collect()
     };
     let (had, has) = (present(before), present(after));
     let mut all = Vec::new();
-    for (node, (drains, off_bus)) in &has {
+    for (node, (drains, off_bus, is_stalled)) in &has {
         let before = had.get(node);
         if before.is_none() {
             all.push(happened(EventKind::Started, None, Some(node.clone())));
         }
-        let (drained, was_off) = before.copied().unwrap_or_default();
+        let (drained, was_off, was_stalled) = before.copied().unwrap_or_default();
         if *drains && !drained {
             all.push(happened(EventKind::Drains, Some(node.clone()), None));
         }
@@ -82,6 +82,12 @@ fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> 
         }
         if !off_bus && was_off {
             all.push(happened(EventKind::OnBus, None, Some(node.clone())));
+        }
+        if *is_stalled && !was_stalled {
+            all.push(happened(EventKind::DiskStalled, Some(node.clone()), None));
+        }
+        if !is_stalled && was_stalled {
+            all.push(happened(EventKind::DiskUsable, None, Some(node.clone())));
         }
     }
     for node in had.keys() {

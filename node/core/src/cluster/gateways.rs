@@ -10,8 +10,8 @@
 //! sees in its next beats that it follows more channels than known, and asks it to restate
 //! them.
 //!
-//! Silence counts only while this node receives its own beats from the bus. Otherwise every
-//! gateway appears silent.
+//! Silence counts only while this node receives its own beats from the bus, and is on the
+//! main side of a [split](proto::split). Otherwise gateways that work appear silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use proto::id::{ClusterUuid, GatewayId, GatewayRef, Incarnation};
 use proto::inspection::GatewayInfo;
 use proto::message::GatewayBeat;
 use proto::pace::Pace;
+use proto::split::{Side, Split};
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +64,8 @@ const COMPLAIN: Duration = Duration::from_secs(10);
 pub struct Gateways {
     known: BTreeMap<GatewayId, Gateway>,
     echo: Option<Echo>,
+    /// Whether the bus is split, and this node cannot reach its main side.
+    is_cut_off: bool,
     gone: Arc<Gone>,
     /// Whether the last report had any contents.
     reported: bool,
@@ -83,7 +86,8 @@ struct Gateway {
 /// A node's report of silent gateways.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
-    /// Whether its own beats come back from the bus. If not, all gateways appear silent.
+    /// Whether it has the bus: its own beats come back, and no split cuts it off. If not,
+    /// gateways that work appear silent.
     pub hears_echo: bool,
     /// Gateways that have been silent for too long.
     pub gateways: BTreeSet<GatewayRef>,
@@ -131,6 +135,7 @@ impl Default for Gateways {
         Self {
             known: BTreeMap::new(),
             echo: None,
+            is_cut_off: false,
             gone: Arc::default(),
             reported: false,
             complaint: Pace::new(COMPLAIN),
@@ -186,6 +191,17 @@ impl Gateways {
         });
     }
 
+    /// Takes this node's side of a split bus. Has to be called before each report.
+    pub fn take_side(&mut self, now: Timestamp, split: &Split) {
+        let side = split.side(self.present(now) > 0);
+        self.is_cut_off = side == Side::CutOff;
+        if side != Side::Main
+            && let Some(echo) = &mut self.echo
+        {
+            (echo.since, echo.keen_since) = (now, now);
+        }
+    }
+
     /// The gateways that are alive, and since when this node would receive others.
     pub fn around(&self, now: Timestamp) -> LiveGateways {
         let there = self
@@ -237,12 +253,12 @@ impl Gateways {
         lost
     }
 
-    /// The report for the leader: that this node does not receive its own beats, or the
+    /// The report for the leader: that this node does not have the bus, or the
     /// silent gateways. It is repeated while there is something to report, and once more
     /// afterwards.
     pub fn report(&mut self, now: Timestamp) -> Option<Silence> {
         let silence = Silence {
-            hears_echo: self.hears_echo(now),
+            hears_echo: self.hears_echo(now) && !self.is_cut_off,
             gateways: self.silent(now).into_iter().collect(),
         };
         let is_any = !silence.gateways.is_empty() || !silence.hears_echo;
@@ -535,10 +551,40 @@ mod tests {
             map_version: u64::MAX,
             replies: vec![reply],
         });
-        assert!(codec::encode(&message).len() <= PAYLOAD_BYTES_MAX);
+        assert!(codec::encode(proto::format::Format::LATEST, &message).len() <= PAYLOAD_BYTES_MAX);
         gateways.asked(now, &gateway("one-more", 1), 1);
         let forgotten = gateways.forget(now).expect("one makes room");
         assert_eq!(forgotten.id.as_str(), name(9));
         assert_eq!(gateways.forget(now), None);
+    }
+
+    #[test]
+    fn a_node_in_the_minority_of_a_split_reports_no_gateway_but_the_loss_of_the_bus() {
+        let nodes = ["a", "b", "c"].map(|id| id.parse::<proto::id::NodeId>().unwrap());
+        let mut split = Split::of_node(nodes[0].clone());
+        let mut gateways = Gateways::default();
+        let silent = Gateway {
+            incarnation: Incarnation(1),
+            heard_at: Timestamp(0),
+            map_version: 1,
+            connections: 0,
+            beat_at: Some(Timestamp(0)),
+        };
+        gateways.known.insert("g".parse().unwrap(), silent);
+        for now in (0..=9_000).step_by(250).map(Timestamp) {
+            gateways.echo(now);
+            split.beat(now, &nodes[0]);
+            split.check(now, nodes.clone().into());
+            gateways.take_side(now, &split);
+            assert_eq!(gateways.report(now), None, "it still searches");
+        }
+        let now = Timestamp(9_000);
+        split.choose(now, &[]);
+        gateways.take_side(now, &split);
+        let lost = Silence {
+            hears_echo: false,
+            gateways: BTreeSet::new(),
+        };
+        assert_eq!(gateways.report(now), Some(lost));
     }
 }

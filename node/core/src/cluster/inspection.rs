@@ -106,7 +106,7 @@ mod tests {
             map_version: u64::MAX,
             replies: vec![Reply::Inspected { id, answer }],
         });
-        codec::encode(&message).len()
+        codec::encode(proto::format::Format::LATEST, &message).len()
     }
 
     fn longest() -> NodeRef {

@@ -1,14 +1,19 @@
 //! What the beats of other nodes reveal: different namespaces, another cluster with the
-//! same name, or a later incarnation of this node.
+//! same name, or a later incarnation of this node. Also which nodes should send beats, so
+//! that a [split](proto::split) of the bus is noticed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::id::{ClusterUuid, Incarnation, NodeId, NodeRef};
+use proto::inspection::NodeInfo;
 use proto::message::NodeBeat;
 use proto::time::Timestamp;
 
 use proto::pace::Pace;
+
+use super::Cluster;
+use super::detection::NODE_SILENCE;
 
 /// Most nodes that are remembered. A cluster has far fewer.
 const NEIGHBOURS_MAX: usize = 1_024;
@@ -122,9 +127,51 @@ impl Neighbours {
     }
 }
 
+/// The nodes whose beats a voter expects from the bus: those whose direct beats arrive. `silence`
+/// returns the time since the last direct beat of a node.
+pub fn expected_by_voter(
+    cluster: &Cluster,
+    me: &NodeRef,
+    silence: impl Fn(&NodeRef) -> Option<Duration>,
+) -> BTreeSet<NodeId> {
+    expected(cluster, me, |node| {
+        silence(node).is_some_and(|silence| silence < NODE_SILENCE)
+    })
+}
+
+/// The nodes whose beats a learner expects from the bus. A learner receives no direct beats, and
+/// gossip takes seconds to notice a death. So only owners count: a dead one soon has no shards.
+pub fn expected_by_learner(
+    cluster: &Cluster,
+    me: &NodeRef,
+    members: &[NodeInfo],
+) -> BTreeSet<NodeId> {
+    let is_living_owner = |info: &&NodeInfo| info.shards > 0 && info.gossip == "alive";
+    let owners = members.iter().filter(is_living_owner);
+    let owners: BTreeSet<&NodeId> = owners.map(|info| &info.name).collect();
+    expected(cluster, me, |node| owners.contains(&node.id))
+}
+
+/// Members that are off the bus count for neither side of a split.
+fn expected(
+    cluster: &Cluster,
+    me: &NodeRef,
+    is_alive: impl Fn(&NodeRef) -> bool,
+) -> BTreeSet<NodeId> {
+    let on_bus = cluster.members().iter().filter(|(_, it)| !it.off_bus);
+    let nodes = on_bus.map(|(id, member)| NodeRef {
+        id: id.clone(),
+        incarnation: member.incarnation,
+    });
+    let living = nodes.filter(|node| node == me || is_alive(node));
+    living.map(|node| node.id).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::Command;
+    use crate::cluster::tests::{node, registration};
 
     const OURS: ClusterUuid = ClusterUuid(1);
 
@@ -137,6 +184,7 @@ mod tests {
             cluster: OURS,
             map_version: 1,
             namespaces,
+            format: proto::format::Format::One,
         }
     }
 
@@ -167,6 +215,27 @@ mod tests {
             "warned of at 1"
         );
         assert_eq!(hear(30_001, "b", 78), (BeatOutcome::NamespacesDiffer, 1));
+    }
+
+    #[test]
+    fn dead_members_and_members_off_the_bus_are_not_expected() {
+        let mut cluster = Cluster::default();
+        for (index, name) in (2..).zip(["a", "b", "c", "d", "e"]) {
+            cluster.apply(index, Command::Register(registration(name, 1)));
+        }
+        let off = Command::Bus {
+            node: node("e", 6),
+            hears: false,
+        };
+        cluster.apply(9, off);
+        let silence = |node: &NodeRef| match node.id.as_str() {
+            "b" | "e" => Some(Duration::ZERO),
+            "c" => Some(NODE_SILENCE),
+            _ => None,
+        };
+        let expected = expected_by_voter(&cluster, &node("a", 2), silence);
+        let names: Vec<&str> = expected.iter().map(NodeId::as_str).collect();
+        assert_eq!(names, ["a", "b"]);
     }
 
     #[test]

@@ -7,8 +7,10 @@
 //! 1. If an `InSync` standby is alive, it is promoted at once. The standby itself waits
 //!    until no earlier owner can still serve.
 //! 2. If the owner or an `InSync` standby is unreachable, the shard waits for it, because
-//!    that node is alive and has the state.
-//! 3. Otherwise the state is lost, and the shard begins again without it. Only the previous
+//!    that node is alive and has the state. It also waits for one that has stopped as planned.
+//! 3. If a standby has restored its copy from disk, it is promoted. Otherwise the shard waits for
+//!    nodes that may still return with one ([`Outages`]).
+//! 4. Otherwise the state is lost, and the shard begins again without it. Only the previous
 //!    owners know when they have stopped serving. The shard therefore waits until the node
 //!    leases of the owner, and of all earlier owners in its row, have ended. Two kinds of
 //!    leases are not waited for:
@@ -27,6 +29,7 @@
 //! nodes may get a new lease: [`Plan::withhold`].
 
 mod absence;
+mod ballot;
 pub mod exchange;
 mod loads;
 mod outage;
@@ -42,11 +45,12 @@ use proto::id::NodeRef;
 use proto::shard::ShardId;
 
 pub use absence::Absences;
+pub(super) use ballot::majority;
 pub use exchange::Exchanges;
-pub use outage::Outages;
-pub use protection::{Unprotected, protection};
+pub use outage::{Awaited, Outages, Patience, Sightings};
+pub use protection::{FirstBalance, Unprotected, protection};
 pub use targets::{MOVES_MAX, SPREAD, Target, Targets, moves, remaining, targets, unsettled};
-pub use voting::{RaftNodes, Unregistered, voters};
+pub use voting::{RaftNodes, Unregistered, Voting};
 
 use super::detection::Unavailable;
 use super::{Assignment, AssignmentKind, Cluster, Member, RaftId, Row};
@@ -55,6 +59,8 @@ use super::{Assignment, AssignmentKind, Cluster, Member, RaftId, Row};
 pub struct LeaderView<'a> {
     /// Nodes that do not serve. Replaced incarnations may be missing from it.
     pub out: Unavailable,
+    /// Nodes that may return with copies of shards.
+    pub awaited: Awaited,
     /// Whether no lease of this incarnation can be valid any more, except leases whose
     /// holder must have applied the log up to this index to use them.
     pub lapsed: &'a dyn Fn(&NodeRef, u64) -> bool,
@@ -66,6 +72,7 @@ impl LeaderView<'static> {
     pub fn nothing() -> Self {
         Self {
             out: Unavailable::default(),
+            awaited: Awaited::default(),
             lapsed: &|_, _| true,
         }
     }
@@ -156,15 +163,18 @@ fn replace(
         version: Some(row.version),
         how,
     };
-    if let Some(standby) = row.in_sync().find(|standby| load.is_there(standby)) {
+    // A node that is alive, or has saved a checkpoint, has all channels.
+    let has_all = |node| seen.out.unreachable.contains(node) || seen.awaited.stopped.contains(node);
+    let waits = row.copies().any(has_all);
+    let is_there = |standby: &&NodeRef| load.is_there(standby);
+    let restored = || row.promotable().find(is_there).filter(|_| !waits);
+    if let Some(standby) = row.in_sync().find(is_there).or_else(restored) {
         load.add(standby);
         let promote = AssignmentKind::Promote { keep: None };
         plan.promotions.push(assignment(standby.clone(), promote));
         return;
     }
-    // A node that is alive still has the state.
-    let mut holders = row.in_sync().chain([&row.owner]);
-    if holders.any(|node| seen.out.unreachable.contains(node)) {
+    if waits || row.copies().any(|node| seen.awaited.crashed.contains(node)) {
         return;
     }
     let is_over = |node, told| cluster.has_ended(node) || (seen.lapsed)(node, told);

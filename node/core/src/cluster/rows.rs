@@ -56,6 +56,9 @@ pub enum Replica {
     /// Complete: it has everything that the owner has acknowledged, so it can become the
     /// owner.
     InSync,
+    /// Format 2: an earlier incarnation of the node was in sync, and this one has read its copy from
+    /// disk. It may lack channels that are not durable, so it becomes the owner only as the last copy.
+    Restored,
 }
 
 /// Gives a shard to an owner.
@@ -107,6 +110,26 @@ impl Row {
     /// Whether a node is an `InSync` standby.
     pub fn is_in_sync(&self, node: &NodeRef) -> bool {
         self.in_sync().any(|standby| standby == node)
+    }
+
+    /// The standbys that may become the owner: those that are `InSync` or `Restored`.
+    pub fn promotable(&self) -> impl Iterator<Item = &NodeRef> {
+        let standbys = self.standbys.iter();
+        standbys
+            .filter(|standby| standby.state != Replica::Filling)
+            .map(|standby| &standby.node)
+    }
+
+    /// The nodes that have everything that was acknowledged: the owner, and the standbys that may
+    /// become it.
+    pub fn copies(&self) -> impl Iterator<Item = &NodeRef> {
+        [&self.owner].into_iter().chain(self.promotable())
+    }
+
+    /// Whether a copy under this fence is the present one, for a node that the row names. A standby
+    /// that has stayed or was promoted has an earlier fence until the new owner proposes something.
+    fn is_present_copy(&self, fence: Fence) -> bool {
+        fence == self.fence || (fence < self.fence && self.promoted && !self.earlier.is_empty())
     }
 
     /// The `InSync` standbys.
@@ -162,7 +185,9 @@ pub(super) fn given_back(
     fence: Fence,
     index: u64,
 ) -> Option<Row> {
-    let is_it = row.fence == fence || row.claimed == Some(fence);
+    let is_it = row.fence == fence
+        || row.claimed == Some(fence)
+        || (!cluster.format().is_one() && row.is_present_copy(fence));
     let is_valid = is_it && row.owner.id == owner.id && cluster.has_ended(&row.owner);
     (is_valid && cluster.may_hold(owner)).then(|| Row {
         owner: owner.clone(),
@@ -173,6 +198,37 @@ pub(super) fn given_back(
         promoted: true,
         claimed: Some(fence),
     })
+}
+
+/// The row after a standby has started again and claims its copy with this fence; `None` if the
+/// claim is not valid. The owner acknowledges nothing until it has dropped that standby, so the copy
+/// stays complete for as long as the row lists it.
+pub(super) fn restored(
+    cluster: &Cluster,
+    row: &Row,
+    node: &NodeRef,
+    fence: Fence,
+    index: u64,
+) -> Option<Row> {
+    if cluster.format().is_one() || !row.is_present_copy(fence) || !cluster.may_hold(node) {
+        return None;
+    }
+    let earlier = row
+        .promotable()
+        .find(|standby| standby.id == node.id && cluster.has_ended(standby))?;
+    let mut restored = Row {
+        version: index,
+        ..row.clone()
+    };
+    let standby = restored
+        .standbys
+        .iter_mut()
+        .find(|standby| standby.node == *earlier)?;
+    *standby = Standby {
+        node: node.clone(),
+        state: Replica::Restored,
+    };
+    Some(restored)
 }
 
 /// Nodes that may still consider themselves the owner after a change.
@@ -187,7 +243,7 @@ fn earlier(cluster: &Cluster, row: &Row, owner: &NodeRef) -> Vec<NodeRef> {
 
 /// The standbys after a promotion; `None` if it is not valid.
 fn promoted(row: &Row, owner: &NodeRef, keep: Option<NodeRef>) -> Option<Vec<Standby>> {
-    if !row.is_in_sync(owner) {
+    if row.promotable().all(|standby| standby != owner) {
         return None;
     }
     let Some(node) = keep else {

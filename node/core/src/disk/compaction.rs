@@ -18,9 +18,9 @@ const MEASURE_TIGHT: Duration = Duration::from_secs(2);
 pub struct Space {
     /// All segments.
     pub log: u64,
-    /// What can still be written, including the reserve.
+    /// What can still be written, including the reserve and the spare room.
     pub free: u64,
-    /// Whether entries were left out because the disk was full.
+    /// Whether entries were left out because the disk was full or too slow.
     pub has_holes: bool,
 }
 

@@ -9,11 +9,20 @@ use proto::time::Timestamp;
 
 use crate::serving::pairs::Echo;
 
-/// If a write takes longer, the standby reports its copies as lost, and owners go on without
-/// it.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// If no sync is completed for this long, or for twice the duration of the last one, the standby
+/// reports its copies as lost, and owners go on without it.
+const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// See the [module](self).
+/// The last completed sync of the log.
+#[derive(Debug, Clone, Copy)]
+pub struct LastSync {
+    /// When it was completed.
+    pub ended_at: Timestamp,
+    /// How long it took.
+    pub duration: Duration,
+}
+
+/// The confirmations of a standby that wait for its disk.
 #[derive(Debug, Default)]
 pub struct Confirmations {
     written: u64,
@@ -60,11 +69,13 @@ impl Confirmations {
     }
 
     /// Gives up if the disk does not answer. Returns the echoes to send.
-    pub fn tick(&mut self, now: Timestamp) -> Vec<Echo> {
+    pub fn tick(&mut self, now: Timestamp, last: LastSync) -> Vec<Echo> {
+        let patience = PATIENCE_MIN.max(2 * last.duration);
+        let waited = |since: Timestamp| now.since(since.max(last.ended_at));
         if self
             .held
             .front()
-            .is_none_or(|(_, since, _)| now.since(*since) < PATIENCE)
+            .is_none_or(|(_, since, _)| waited(*since) < patience)
         {
             return Vec::new();
         }
@@ -112,7 +123,24 @@ mod tests {
             refused: Vec::new(),
             confirmed: shards.iter().map(confirm).collect(),
             lost: Vec::new(),
+            refused_apps: crate::budget::Refused::None,
         }
+    }
+
+    fn sync(ended_at: u64, ms: u64) -> LastSync {
+        LastSync {
+            ended_at: Timestamp(ended_at),
+            duration: Duration::from_millis(ms),
+        }
+    }
+
+    #[test]
+    fn a_slow_disk_has_twice_the_time_of_its_last_sync() {
+        let mut held = Confirmations::default();
+        held.write(ShardId(1));
+        held.hold(Timestamp(0), &mut echo(&[1]));
+        assert_eq!(held.tick(Timestamp(4_399), sync(1_400, 1_500)), []);
+        assert_eq!(held.tick(Timestamp(4_400), sync(1_400, 1_500)).len(), 1);
     }
 
     #[test]
@@ -137,10 +165,10 @@ mod tests {
         let mut held = Confirmations::default();
         let write = held.write(ShardId(1));
         held.hold(Timestamp(0), &mut echo(&[1]));
-        assert_eq!(held.tick(Timestamp(1_999)), []);
+        assert_eq!(held.tick(Timestamp(1_999), sync(0, 1)), []);
         let lost = vec![(ShardId(1), Fence(3))];
         assert_eq!(
-            held.tick(Timestamp(2_000)),
+            held.tick(Timestamp(2_000), sync(0, 1)),
             [Echo {
                 sent_at: 0,
                 lost,

@@ -1,4 +1,4 @@
-//! Format 1 of the log. Numbers are little-endian.
+//! The bytes of the log. Numbers are little-endian. Formats 1 and 2 differ only in their records.
 //!
 //! ```text
 //!   segment   "DUNLOG"  format:u16  group…
@@ -11,6 +11,9 @@
 //! group is synced before the next one is written, so a power cut can tear only the last
 //! group. An invalid group before a valid one is damage.
 
+pub mod end;
+
+use proto::format::Format;
 use proto::id::Incarnation;
 use proto::shard::{Fence, ShardId};
 use proto::time::UnixTime;
@@ -19,10 +22,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Entry;
 use crate::shard::record::Record;
 
-/// The first bytes of a segment.
+/// The first bytes of a segment of format 1.
 pub const HEAD: &[u8; 8] = b"DUNLOG\x01\x00";
 /// The first bytes of a group. No text contains them.
 const MARK: &[u8; 4] = b"\xffGR\xff";
+/// The bytes of a group before its body.
+const BODY: usize = MARK.len() + 16;
 
 /// What all entries of a group have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,12 +66,14 @@ pub struct Encoded<'a> {
     records: &'a [u8],
 }
 
-/// The valid part of a segment.
+/// Consecutive valid groups of a segment.
 #[derive(Debug)]
 pub struct Segment<'a> {
     /// The entries, in order.
     pub entries: Vec<Encoded<'a>>,
-    /// Where the last valid group ends. The rest is a torn group.
+    /// Where the last group begins in the segment.
+    pub last_group: usize,
+    /// Where it ends.
     pub length: usize,
 }
 
@@ -80,9 +87,15 @@ impl Encoded<'_> {
     }
 }
 
+/// The first bytes of a segment.
+pub fn head(format: Format) -> [u8; 8] {
+    let mut head = *HEAD;
+    head[6] = format.into();
+    head
+}
+
 /// Encodes a group that begins at byte `place` of its segment.
 pub fn encode(place: u64, stamp: Stamp, entries: &[Entry]) -> Vec<u8> {
-    const BODY: usize = MARK.len() + 16;
     let mut out = Vec::with_capacity(entries.iter().map(Entry::bytes).sum::<u64>() as usize);
     out.extend(MARK);
     for number in [0, 0, stamp.at.0, stamp.incarnation.0, stamp.rules] {
@@ -104,36 +117,68 @@ pub fn encode(place: u64, stamp: Stamp, entries: &[Entry]) -> Vec<u8> {
     out
 }
 
-/// Reads a segment. The bytes may be anything.
+/// Reads a whole segment, without a torn group at its end. The bytes may be anything.
 ///
 /// # Errors
 /// [`Error::Format`], [`Error::Damaged`].
 pub fn decode(bytes: &[u8]) -> Result<Segment<'_>, Error> {
-    match bytes.first_chunk() {
-        Some(HEAD) => {}
-        Some(&[b'D', b'U', b'N', b'L', b'O', b'G', low, high]) => {
-            return Err(Error::Format(u16::from_le_bytes([low, high])));
-        }
-        _ => return Err(Error::Damaged(0)),
-    }
-    let (mut entries, mut length) = (Vec::new(), HEAD.len());
-    while let Some((body, end)) = group(bytes, length) {
-        split(body, &mut entries).ok_or(Error::Damaged(length))?;
-        length = end;
-    }
-    if (length..bytes.len()).any(|place| group(bytes, place).is_some()) {
-        return Err(Error::Damaged(length));
-    }
-    Ok(Segment { entries, length })
+    decode_head(bytes)?;
+    let segment = decode_groups(&bytes[HEAD.len()..], HEAD.len())?;
+    check_torn(&bytes[segment.length..], segment.length)?;
+    Ok(segment)
 }
 
-/// The body and the end of the group at this place, if it is valid.
-fn group(segment: &[u8], place: usize) -> Option<(&[u8], usize)> {
-    let rest = &mut segment[place..].strip_prefix(MARK)?;
+/// The format of a segment that begins with these bytes.
+///
+/// # Errors
+/// [`Error::Format`], [`Error::Damaged`].
+pub fn decode_head(bytes: &[u8]) -> Result<Format, Error> {
+    let Some(&[b'D', b'U', b'N', b'L', b'O', b'G', low, high]) = bytes.first_chunk() else {
+        return Err(Error::Damaged(0));
+    };
+    let format = Format::try_from(low).ok().filter(|_| high == 0);
+    format.ok_or(Error::Format(u16::from_le_bytes([low, high])))
+}
+
+/// Reads bytes that begin at `place` of a segment, up to the first incomplete or invalid group.
+///
+/// # Errors
+/// [`Error::Damaged`].
+pub fn decode_groups(bytes: &[u8], place: usize) -> Result<Segment<'_>, Error> {
+    let (mut entries, mut last_group, mut length) = (Vec::new(), place, place);
+    while let Some(body) = group(&bytes[length - place..], length) {
+        split(body, &mut entries).ok_or(Error::Damaged(length))?;
+        (last_group, length) = (length, length + BODY + body.len());
+    }
+    Ok(Segment {
+        entries,
+        last_group,
+        length,
+    })
+}
+
+/// Checks the rest of a segment, which begins at `place` with an invalid group.
+///
+/// # Errors
+/// [`Error::Damaged`], if a valid group follows.
+pub fn check_torn(rest: &[u8], place: usize) -> Result<(), Error> {
+    if (0..rest.len()).any(|at| group(&rest[at..], place + at).is_some()) {
+        return Err(Error::Damaged(place));
+    }
+    Ok(())
+}
+
+/// The size that the group at the beginning of these bytes states. It may be wrong.
+pub fn group_bytes(bytes: &[u8]) -> Option<u64> {
+    number(&mut bytes.strip_prefix(MARK)?)?.checked_add(BODY as u64)
+}
+
+/// The body of the first group, if it is valid at this place of a segment.
+fn group(bytes: &[u8], place: usize) -> Option<&[u8]> {
+    let rest = &mut bytes.strip_prefix(MARK)?;
     let (length, checksum) = (number(rest)?, number(rest)?);
     let body = take(rest, length)?;
-    let is_valid = xxh3_64_with_seed(body, place as u64) == checksum;
-    is_valid.then_some((body, segment.len() - rest.len()))
+    (xxh3_64_with_seed(body, place as u64) == checksum).then_some(body)
 }
 
 fn split<'a>(mut body: &'a [u8], entries: &mut Vec<Encoded<'a>>) -> Option<()> {
@@ -216,6 +261,13 @@ mod tests {
     }
 
     #[test]
+    fn format_2_has_its_own_head() {
+        assert_eq!(&head(Format::Two), b"DUNLOG\x02\x00");
+        assert_eq!(decode_head(&head(Format::Two)), Ok(Format::Two));
+        assert_eq!(decode_head(HEAD), Ok(Format::One));
+    }
+
+    #[test]
     fn a_last_group_that_is_cut_or_changed_anywhere_is_left_out() {
         let (first, whole) = (segment(1).len(), segment(2));
         for place in first..whole.len() {
@@ -236,6 +288,6 @@ mod tests {
             assert_eq!(decode(&changed).err(), Some(Error::Damaged(HEAD.len())));
         }
         assert_eq!(decode(b"").err(), Some(Error::Damaged(0)));
-        assert_eq!(decode(b"DUNLOG\x02\x00").err(), Some(Error::Format(2)));
+        assert_eq!(decode(b"DUNLOG\x03\x00").err(), Some(Error::Format(3)));
     }
 }

@@ -8,6 +8,7 @@ use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
+use super::Entry;
 use super::format::{Encoded, Error};
 use crate::cluster::Cluster;
 use crate::shard::record::Record;
@@ -118,17 +119,41 @@ impl Recovery {
             for record in records {
                 known.shard.replay(then, record);
             }
+            // At once, so that a start never holds more than the process before it.
+            known.shard.age(now);
         }
         Ok(())
     }
 
     /// The shards.
     pub fn finish(self) -> impl Iterator<Item = Recovered> {
-        self.shards.into_values()
+        self.shards.into_values().map(|mut recovered| {
+            recovered.shard.end_recovery();
+            recovered
+        })
+    }
+}
+
+impl Recovered {
+    /// An entry that replaces the copy in the log with the present state.
+    pub fn rewrite(&self, now: Timestamp) -> Entry {
+        Entry {
+            fence: self.label.fence,
+            ..self.shard.durable_state(now)
+        }
     }
 }
 
 impl Label {
+    /// The fence to claim from a log that has lost its end: only where the shard has no standby,
+    /// whose copy would be complete.
+    pub fn fence_of_last_copy(&self, cluster: &Cluster, me: &NodeRef) -> Option<Fence> {
+        let row = cluster.rows().get(usize::from(self.shard.0))?.as_ref()?;
+        let was_mine = row.owner.id == me.id && cluster.has_ended(&row.owner);
+        let has_other_copy = !cluster.format().is_one() && row.copies().count() > 1;
+        (was_mine && !has_other_copy).then_some(row.fence)
+    }
+
     /// The fence to claim if an earlier process of this node was made the owner, and ended
     /// before it could write that down. It was in sync then, and a standby confirms only what
     /// is on its disk, so this copy has everything that was acknowledged.

@@ -5,8 +5,9 @@
 //! the node registers again, it lists the saved shards with their fences. Where the
 //! shard map still has the same fence, the cluster gives the shard back, under a new
 //! fence and with its epochs. No fence is used twice, so an outdated checkpoint never
-//! matches the map.
+//! matches the map. In format 2 a node also saves its replicas, and claims them as a standby.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::cluster::Claims;
@@ -20,12 +21,20 @@ use crate::shard::record::Record;
 pub struct ShardCheckpoint {
     /// The shard.
     pub shard: ShardId,
-    /// The fence under which this node owned it.
+    /// The fence of its owner, which was this node or another one.
     pub fence: Fence,
     /// The node did not serve the shard yet, because an earlier owner had its lease.
     pub waits: bool,
     /// From [`Record::Begin`] to [`Record::Whole`].
     pub records: Vec<Record>,
+}
+
+/// One checkpoint for each shard. A worker may still have served a shard while the node became
+/// the standby of its next owner.
+pub fn latest(mut kept: Vec<ShardCheckpoint>) -> Vec<ShardCheckpoint> {
+    kept.sort_by_key(|checkpoint| (checkpoint.shard, Reverse(checkpoint.fence)));
+    kept.dedup_by_key(|checkpoint| checkpoint.shard);
+    kept
 }
 
 /// The shards that a node with these checkpoints may claim, by fence.

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::codec::{self, PAYLOAD_BYTES_MAX};
+use proto::format::Format;
 use proto::id::{GatewayId, GatewayRef, Incarnation, NodeRef};
 use proto::link;
 use proto::message::{Entry, LinkKind, Message, NodeBeat, ReadShared, Repair, Replies, Reply};
@@ -77,6 +78,7 @@ pub enum Kind {
 pub struct Outbound {
     from: NodeRef,
     namespaces: u64,
+    format: Format,
     map: Arc<ShardMap>,
     gone: Arc<Gone>,
     peers: BTreeMap<GatewayId, Peer>,
@@ -91,6 +93,10 @@ pub struct Outbound {
     /// Bytes of repairs that all links may still send in this tick.
     repair_room: usize,
     shared: SharedLink,
+    /// Most bytes in the rings of all direct links.
+    direct_bytes_max: usize,
+    /// Most bytes in the ring of the shared link, which also has a limit of its own.
+    shared_bytes_max: usize,
     /// The number of peers that do not read the shared link.
     direct_only: usize,
     leases: Arc<Leases>,
@@ -137,6 +143,7 @@ impl Outbound {
     pub fn new(from: NodeRef, namespaces: u64, map: Arc<ShardMap>) -> Self {
         Self {
             namespaces,
+            format: Format::One,
             map,
             gone: Arc::default(),
             peers: BTreeMap::new(),
@@ -145,12 +152,25 @@ impl Outbound {
             turns: VecDeque::new(),
             repair_room: REPAIR_BYTES,
             shared: SharedLink::new(from.clone()),
+            direct_bytes_max: KEPT_BYTES_MAX,
+            shared_bytes_max: usize::MAX,
             from,
             direct_only: 0,
             leases: Arc::new(Leases::unlimited()),
             late: Late::default(),
             released: Vec::new(),
         }
+    }
+
+    /// Sets the format of all further messages.
+    pub fn set_format(&mut self, format: Format) {
+        (self.format, self.shared.format) = (format, format);
+    }
+
+    /// Limits the direct rings to an eighth of a memory budget, and the shared ring to a sixteenth.
+    pub fn fit_into(&mut self, budget: usize) {
+        self.direct_bytes_max = self.direct_bytes_max.min(budget / 8);
+        self.shared_bytes_max = budget / 16;
     }
 
     /// Sets until when this node may act as an owner.
@@ -186,7 +206,7 @@ impl Outbound {
         Some(Parcel {
             to: Address::Map,
             kind: Kind::Map,
-            bytes: codec::encode(&Message::Map(update)),
+            bytes: codec::encode(self.format, &Message::Map(update)),
         })
     }
 
@@ -329,7 +349,7 @@ impl Outbound {
             Some(Parcel {
                 to: Address::Gateway(id.clone()),
                 kind: Kind::Beat,
-                bytes: codec::encode(&beat),
+                bytes: codec::encode(self.format, &beat),
             })
         }));
     }
@@ -342,11 +362,12 @@ impl Outbound {
             cluster: self.map.cluster,
             map_version: self.map.version,
             namespaces: self.namespaces,
+            format: self.format,
         };
         (!self.map.rows.is_empty()).then(|| Parcel {
             to: Address::NodeBeats,
             kind: Kind::Beat,
-            bytes: codec::encode(&Message::NodeBeat(beat)),
+            bytes: codec::encode(self.format, &Message::NodeBeat(beat)),
         })
     }
 
@@ -405,7 +426,7 @@ impl Outbound {
                 parcels.push(Parcel {
                     to: Address::Gateway(id.clone()),
                     kind: Kind::Repair,
-                    bytes: codec::encode(&Message::Repair(batch)),
+                    bytes: codec::encode(self.format, &Message::Repair(batch)),
                 });
             });
             peer.repair_room = peer.repair_room.saturating_sub(sent);
@@ -416,11 +437,11 @@ impl Outbound {
         }
     }
 
-    /// Enforces the bound of the rings of all direct links together. The shared link has its
-    /// own.
+    /// Enforces the bound of the rings of all direct links together, and that of the shared link.
     fn shed(&mut self) {
+        self.shared.shrink_to(self.shared_bytes_max);
         let mut kept = self.direct_bytes();
-        while kept > KEPT_BYTES_MAX {
+        while kept > self.direct_bytes_max {
             let largest = self
                 .peers
                 .values_mut()
@@ -494,7 +515,7 @@ impl Outbound {
                 parcels.push(Parcel {
                     to,
                     kind: Kind::Batch,
-                    bytes: codec::encode(&Message::Batch(batch)),
+                    bytes: codec::encode(self.format, &Message::Batch(batch)),
                 });
             });
             if !peer.replies.is_empty() {
@@ -524,7 +545,7 @@ impl Outbound {
             map_version: self.map.version,
             replies,
         });
-        let bytes = codec::encode(&message);
+        let bytes = codec::encode(self.format, &message);
         let Message::Replies(Replies { mut replies, .. }) = message else {
             return;
         };

@@ -18,6 +18,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::budget::Refused;
 use crate::cluster::lease::{PAIR_BEAT, PairLease};
 use crate::shard::record::Changes;
 use crate::wire;
@@ -71,6 +72,9 @@ pub struct Echo {
     pub confirmed: Vec<Confirmation>,
     /// Shards whose earlier records the standby lacks.
     pub lost: Vec<(ShardId, Fence)>,
+    /// Format 2: the apps for which the standby has no more memory.
+    #[serde(default, skip_serializing_if = "Refused::is_none")]
+    pub refused_apps: Refused,
 }
 
 /// What a standby has of one shard.
@@ -102,6 +106,8 @@ pub enum Effect {
     Reopened(NodeRef),
     /// This incarnation of a standby has ended.
     Ended(NodeRef),
+    /// A standby has no more memory for these apps.
+    RefusedApps(NodeRef, Refused),
 }
 
 /// See the [module](self).
@@ -117,6 +123,7 @@ struct Pair {
     parts: Vec<Changes>,
     lease: PairLease,
     sent_at: Option<Timestamp>,
+    refused_apps: Refused,
 }
 
 impl Pairs {
@@ -193,6 +200,11 @@ impl Pairs {
         let refused = echo.refused.into_iter();
         effects.extend(refused.map(|(shard, fence)| Effect::Refused(from.clone(), shard, fence)));
         pair.lease.echo(now, Timestamp(echo.sent_at));
+        // An echo without a time has waited for the disk, so it is out of date.
+        if echo.sent_at > 0 && echo.refused_apps != pair.refused_apps {
+            pair.refused_apps = echo.refused_apps.clone();
+            effects.push(Effect::RefusedApps(from.clone(), echo.refused_apps));
+        }
         let lost = echo.lost.into_iter();
         effects.extend(lost.map(|(shard, fence)| Effect::Lost(from.clone(), shard, fence)));
         let confirmed = echo.confirmed.into_iter();
@@ -250,6 +262,7 @@ impl Pair {
             parts: Vec::new(),
             lease: PairLease::new(now),
             sent_at: None,
+            refused_apps: Refused::None,
         }
     }
 }

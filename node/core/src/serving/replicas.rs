@@ -8,12 +8,14 @@
 //! ([`Record::Release`]). Records that still arrive from the previous owner are applied,
 //! too. No client has seen their effects, and all remaining replicas receive the same.
 //!
-//! A replica is dropped only when its shard has another owner under a higher fence and
+//! A replica is dropped when its owner dismisses it ([`Record::Dismiss`]), or
+//! when its shard has another owner under a higher fence and
 //! this node is not recorded as in sync with that owner. A node that is recorded as in
 //! sync may be made the owner at any time. A remaining replica belongs to the earlier
 //! owner until the new one sends what it continues from ([`Record::Attach`]). If the
 //! replica has something else, it is useless.
 
+mod memory;
 mod writing;
 
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ use proto::time::Timestamp;
 
 use super::checkpoint::ShardCheckpoint;
 use super::pairs::{Batch, Confirmation, Echo};
+use crate::budget::{Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
 use crate::disk::{Entry, durable_part};
@@ -79,6 +82,9 @@ pub struct Replicas {
     /// Entries that are still to be written. `None`: the node writes no log.
     unwritten: Option<Vec<Entry>>,
     is_disk_full: bool,
+    refused_apps: Refused,
+    changed_memory: usize,
+    round: Round,
 }
 
 #[derive(Debug)]
@@ -116,6 +122,8 @@ struct Owner {
     /// The shards with other owners were reported to this owner up to this version of the map, on
     /// this connection.
     refused_through: u64,
+    /// When this owner was last asked about replicas that are not in sync.
+    asked_at: Option<Timestamp>,
 }
 
 impl Replicas {
@@ -132,6 +140,9 @@ impl Replicas {
             owners: BTreeMap::new(),
             unwritten: None,
             is_disk_full: false,
+            refused_apps: Refused::None,
+            changed_memory: 0,
+            round: Round::default(),
         }
     }
 
@@ -146,6 +157,13 @@ impl Replicas {
                 waits,
                 records,
             } = checkpoint;
+            let has_later = self
+                .replicas
+                .get(&id)
+                .is_some_and(|known| known.fence > fence);
+            if has_later || !self.was_claimed(id) {
+                continue;
+            }
             let tenure = Tenure {
                 shard: id,
                 fence,
@@ -156,6 +174,7 @@ impl Replicas {
             for record in records {
                 shard.replay(then, record);
             }
+            shard.close_epochs(self.agreed.format);
             let mut replica = Replica::new(self.me.clone(), fence, 0, shard);
             // An earlier incarnation of this node may have sent an echo until just now.
             replica.waits_until = waits.then(|| may_serve_from(now));
@@ -163,20 +182,27 @@ impl Replicas {
         }
     }
 
-    /// Stops taking over shards, and returns the state of those that were still to begin.
+    /// Whether the cluster has accepted this node's claim of a shard, as owner or as standby.
+    fn was_claimed(&self, id: ShardId) -> bool {
+        self.agreed.fence_of(id, &self.me).is_some() || self.agreed.stands_by(id, &self.me)
+    }
+
+    /// Stops taking over shards, and returns the state of those that were still to begin. In format
+    /// 2 it returns all replicas and confirms nothing any more, because their owners may be stopping too.
     pub fn rest(&mut self, now: Timestamp) -> Vec<ShardCheckpoint> {
         self.rests = true;
-        let coming = std::mem::take(&mut self.coming).into_iter();
-        let kept = coming.filter_map(|(id, coming)| {
-            let replica = self.replicas.remove(&id)?;
-            Some(ShardCheckpoint {
-                shard: id,
-                fence: coming.fence,
-                waits: true,
-                records: replica.shard.checkpoint(now),
-            })
-        });
-        kept.collect()
+        let coming = std::mem::take(&mut self.coming);
+        let keeps_all = !self.agreed.format.is_one();
+        let kept = self
+            .replicas
+            .extract_if(.., |id, _| keeps_all || coming.contains_key(id));
+        let checkpoint = |(id, replica): (ShardId, Replica)| ShardCheckpoint {
+            shard: id,
+            fence: coming.get(&id).map_or(replica.fence, |coming| coming.fence),
+            waits: true,
+            records: replica.shard.checkpoint(now),
+        };
+        kept.map(checkpoint).collect()
     }
 
     /// The cluster has agreed on other owners or standbys.
@@ -194,12 +220,15 @@ impl Replicas {
             if *owner != self.me {
                 self.coming.remove(&id);
                 let stays = agreed.stands_by(id, &self.me);
-                let is_over = |replica: &mut Replica| replica.fence < fence && !stays;
-                self.replicas
-                    .extract_if(id..=id, |_, replica| is_over(replica))
-                    .for_each(drop);
+                // A copy from this node's own disk has no owner that could dismiss it.
+                let is_over = |replica: &Replica| {
+                    (replica.fence < fence || replica.owner == self.me) && !stays
+                };
+                if self.replicas.get(&id).is_some_and(is_over) {
+                    self.drop_replica(id);
+                }
             } else if !replicas.promoted {
-                self.replicas.remove(&id);
+                self.drop_replica(id);
             } else if self.begun.get(&id).is_none_or(|begun| *begun < fence) {
                 self.begun.insert(id, fence);
                 let until = |owner: &NodeRef| {
@@ -256,6 +285,7 @@ impl Replicas {
         self.coming.remove(&id);
         let shard = self.replicas.remove(&id).map(|replica| {
             let mut shard = replica.shard;
+            self.changed_memory = self.changed_memory.saturating_add(shard.memory());
             shard.succeed(now, tenure.clone(), stays);
             shard
         });
@@ -275,7 +305,8 @@ impl Replicas {
 
     /// An owner has sent a batch.
     pub fn batch(&mut self, now: Timestamp, batch: Batch, effects: &mut Vec<Effect>) {
-        if batch.to != self.me {
+        // An echo after a checkpoint of the replicas would let owners acknowledge what it lacks.
+        if batch.to != self.me || (self.rests && !self.agreed.format.is_one()) {
             return;
         }
         let mut echo = Echo {
@@ -283,8 +314,9 @@ impl Replicas {
             to: batch.from.clone(),
             sent_at: batch.sent_at,
             refused: self.refusals(&batch.from),
-            confirmed: Vec::new(),
+            confirmed: self.doubtful(now, &batch.from),
             lost: Vec::new(),
+            refused_apps: self.refused_apps.clone(),
         };
         let shards: Vec<ShardId> = batch.parts.iter().map(|part| part.shard).collect();
         for part in batch.parts {
@@ -346,6 +378,13 @@ impl Replicas {
             first,
             records,
         } = part;
+        if matches!(records.first().map(Arc::as_ref), Some(Record::Dismiss)) {
+            let is_meant = |known: &Replica| (known.fence, known.fill) == (fence, fill);
+            if self.replicas.get(&shard).is_some_and(is_meant) {
+                self.drop_replica(shard);
+            }
+            return;
+        }
         let known = self.replicas.get_mut(&shard);
         let floor = self.agreed.map.owner(shard).map(|(_, floor)| floor);
         // A node that keeps the replica of an earlier owner, as the new owner or as a
@@ -398,7 +437,7 @@ impl Replicas {
         if (replica.fence, replica.fill) != (fence, fill) {
             return;
         }
-        let mut durable = Vec::new();
+        let (mut durable, before) = (Vec::new(), replica.shard.memory());
         for (number, record) in (first..=u64::MAX).zip(records) {
             if replica.received.checked_add(1) == Some(number) {
                 if self.unwritten.is_some() {
@@ -412,7 +451,14 @@ impl Replicas {
                 replica.received = number;
             }
         }
-        if let Some(unwritten) = self.unwritten.as_mut().filter(|_| !durable.is_empty()) {
+        let grown = replica.shard.memory().saturating_sub(before);
+        self.changed_memory = self.changed_memory.saturating_add(grown);
+        // A standby that stays states the new fence, even without records.
+        if let Some(unwritten) = self
+            .unwritten
+            .as_mut()
+            .filter(|_| is_new || !durable.is_empty())
+        {
             unwritten.push(Entry {
                 shard,
                 fence,

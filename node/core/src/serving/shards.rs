@@ -10,6 +10,7 @@
 
 mod describing;
 mod leases;
+mod memory;
 mod writing;
 
 use std::collections::BTreeMap;
@@ -29,13 +30,15 @@ use super::handoff::{self, Handoff};
 use super::pairs;
 use super::replicas::Succession;
 use super::routing::{Elsewhere, elsewhere};
+use crate::budget::{Refusals, Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::gateways::LiveGateways;
 use crate::cluster::gone::Gone;
 use crate::cluster::placement::Targets;
 use crate::disk::Receipt;
 use crate::feed::Fed;
-use crate::shard::effect::{Count, Decision, Effect, ToEgress, ToWorker};
+use crate::shard::effect::{Count, Decision, Effect, ToEgress, ToReplicator, ToWorker};
+use crate::shard::record::{Changes, Record};
 use crate::shard::replication::Leases;
 use crate::shard::{self, Shard, Tenure};
 use crate::sharing::FOLLOWERS_MIN;
@@ -101,6 +104,8 @@ pub enum Input {
     Synced(Vec<Receipt>),
     /// Whether the log cannot grow.
     DiskFull(bool),
+    /// The apps for which this node has no more memory.
+    Refuse(Refused),
     /// Where webhooks go.
     Endpoints(Arc<Endpoints>),
     /// What has become of webhook jobs.
@@ -188,6 +193,11 @@ pub struct Shards {
     uses_disk: bool,
     endpoints: Arc<Endpoints>,
     is_disk_full: bool,
+    refusals: Arc<Refusals>,
+    changed_memory: usize,
+    round: Round,
+    /// Where the shards begin to count their epochs.
+    epoch_seed: u64,
     /// Empty between inputs. Reused, so that decisions cost no allocation.
     decisions: Vec<Decision>,
 }
@@ -225,6 +235,10 @@ impl Shards {
             uses_disk: false,
             endpoints: Arc::default(),
             is_disk_full: false,
+            refusals: Arc::default(),
+            changed_memory: 0,
+            round: Round::default(),
+            epoch_seed: 0,
             decisions: Vec::new(),
         }
     }
@@ -237,7 +251,14 @@ impl Shards {
         self
     }
 
-    /// Applies one input. Nothing else changes the shards, except [`Self::rest`].
+    /// Sets a random number from which the shards count their epochs, before any shard is served.
+    #[must_use]
+    pub fn minting_from(mut self, epoch_seed: u64) -> Self {
+        self.epoch_seed = epoch_seed;
+        self
+    }
+
+    /// Applies one input. Nothing else changes the shards, except [`Self::rest`] and [`Self::evict`].
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         if self.rests {
             return;
@@ -314,6 +335,7 @@ impl Shards {
                     self.one(now, fed.shard, shard::Input::Feed(fed), effects);
                 }
             }
+            Input::Refuse(refused) => self.refuse(now, None, refused, effects),
             Input::UseDisk => self.use_disk(now, effects),
             Input::Synced(receipts) => self.synced(now, receipts, effects),
             Input::DiskFull(is_full) => {
@@ -448,9 +470,12 @@ impl Shards {
 
     fn one(&mut self, now: Timestamp, id: ShardId, input: shard::Input, effects: &mut Vec<Effect>) {
         if let Some(shard) = self.served.get_mut(&id) {
+            let before = shard.memory();
             shard.handle(now, input, &mut self.decisions);
             shard.gate(now, &self.leases, &mut self.decisions, effects);
             self.unsettled.update(id, shard);
+            let grown = shard.memory().saturating_sub(before);
+            self.changed_memory = self.changed_memory.saturating_add(grown);
         }
     }
 
@@ -468,6 +493,7 @@ impl Shards {
                     number,
                 } = confirmed;
                 if is_of(&self.served, &shard, fence) {
+                    self.dismiss_if_unknown(&from, confirmed, effects);
                     let input = shard::Input::Confirmed { from, fill, number };
                     self.one(now, shard, input, effects);
                 } else if let Some(handoff) = self.leaving.get_mut(&shard)
@@ -497,11 +523,47 @@ impl Shards {
                 self.all(now, || shard::Input::Reopened(node.clone()), effects);
                 self.hand_over(now, || handoff::Input::Reopened(node.clone()), effects);
             }
+            pairs::Effect::RefusedApps(node, refused) => {
+                self.refuse(now, Some(node), refused, effects)
+            }
             pairs::Effect::Ended(node) => {
+                self.refuse(now, Some(node.clone()), Refused::None, effects);
                 self.all(now, || shard::Input::Lost(node.clone()), effects);
             }
             pairs::Effect::Send(_) => {}
         }
+    }
+
+    /// Tells a node to drop its replica if it is no standby any more. The node cannot decide that,
+    /// because the owner may be about to propose it as in sync.
+    fn dismiss_if_unknown(
+        &self,
+        node: &NodeRef,
+        confirmed: pairs::Confirmation,
+        effects: &mut Vec<Effect>,
+    ) {
+        let pairs::Confirmation {
+            shard, fence, fill, ..
+        } = confirmed;
+        let is_known = |served: &Shard| served.replication().has_recruited(node, fill);
+        if self.agreed.format.is_one()
+            || self.served.get(&shard).is_none_or(is_known)
+            || self.agreed.stands_by(shard, node)
+        {
+            return;
+        }
+        let records = vec![Arc::new(Record::Dismiss)];
+        let part = Changes {
+            shard,
+            fence,
+            fill,
+            first: 0,
+            records,
+        };
+        effects.push(Effect::Replicator(ToReplicator::Replicate {
+            to: node.clone(),
+            part,
+        }));
     }
 
     /// Stops serving a shard, and begins to hand it over.
@@ -510,6 +572,7 @@ impl Shards {
             return;
         };
         stopped(id, effects);
+        self.end_log(id, shard.fence(), effects);
         let place = (id, shard.fence());
         let handoff = Handoff::stop(now, place, shard.stop(now));
         self.leaving.extend(handoff.map(|handoff| (id, handoff)));
@@ -568,6 +631,10 @@ impl Shards {
             return;
         };
         shard.share_from(self.followers_min);
+        shard.mint_from(self.epoch_seed);
+        shard.write_in(self.agreed.format);
+        let refusals = shard::Input::Refusals(Arc::clone(&self.refusals));
+        shard.handle(now, refusals, &mut self.decisions);
         shard.listen(now, Arc::clone(&self.live_gateways));
         shard.handle(
             now,
@@ -649,12 +716,9 @@ impl Shards {
             let reply = answer.map(|answer| Reply::Inspected { id, answer });
             let reply = reply.map(|reply| ToEgress::Reply { to: from, reply });
             effects.extend(reply.map(Effect::Egress));
-        } else if let Some(shard) = self.served.get_mut(&id) {
+        } else if let Some(shard) = self.served.get(&id) {
             if shard.replication().held() < HELD_MAX {
-                let input = shard::Input::Request { from, request };
-                shard.handle(now, input, &mut self.decisions);
-                shard.gate(now, &self.leases, &mut self.decisions, effects);
-                self.unsettled.update(id, shard);
+                self.one(now, id, shard::Input::Request { from, request }, effects);
             }
         } else if self.agreed.fence_of(id, &self.me).is_some() || self.is_ahead(id, &request) {
             // The shard is to start here, or this node does not know the new owner yet.
@@ -685,6 +749,11 @@ impl Shards {
 
     fn follow(&mut self, now: Timestamp, agreed: Arc<Agreed>, effects: &mut Vec<Effect>) {
         let before = std::mem::replace(&mut self.agreed, agreed);
+        if before.format != self.agreed.format {
+            self.served
+                .values_mut()
+                .for_each(|shard| shard.write_in(self.agreed.format));
+        }
         self.lose(now, &before.gone, effects);
         let map = Arc::clone(&self.agreed.map);
         // A shard whose fence is higher than the map's stays: the map is older.

@@ -13,27 +13,59 @@ use proto::message::Cached;
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
+use super::history::memory;
+use crate::budget::{Account, Kind, Usage};
+
 /// The last event of each channel, and when it was published.
 #[derive(Debug, Default)]
-pub struct Caches(BTreeMap<ChannelKey, (Timestamp, Arc<Publication>)>);
+pub struct Caches {
+    events: BTreeMap<ChannelKey, (Timestamp, Arc<Publication>)>,
+    /// An event also counts here while it is in the history.
+    usage: Usage,
+}
+
+fn account(publication: &Publication) -> Account {
+    Account::of(Kind::Cache, memory(publication) + 128)
+}
 
 impl Caches {
     /// Takes a publication, if its channel is a cache channel.
     pub fn keep(&mut self, now: Timestamp, key: &ChannelKey, publication: &Arc<Publication>) {
         if key.channel.is_cache() && publication.is_cached() {
-            self.0.insert(key.clone(), (now, Arc::clone(publication)));
+            self.insert(key.clone(), now, Arc::clone(publication));
         }
     }
 
     /// Takes an event from another process.
     pub fn restore(&mut self, now: Timestamp, key: ChannelKey, cached: Cached) {
         let since = Timestamp(now.0.saturating_sub(cached.age_ms));
-        self.0.insert(key, (since, cached.publication));
+        self.insert(key, since, cached.publication);
+    }
+
+    fn insert(&mut self, key: ChannelKey, since: Timestamp, publication: Arc<Publication>) {
+        let (app, after) = (key.app.clone(), account(&publication));
+        let before = self.events.insert(key, (since, publication));
+        let before = before
+            .map(|(_, before)| account(&before))
+            .unwrap_or_default();
+        self.usage.change(Some(&app), &before, &after);
+    }
+
+    /// The memory of all events.
+    pub fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    /// The memory of all events, without trusting any counter.
+    pub fn recount(&self, usage: &mut Usage) {
+        for (key, (_, publication)) in &self.events {
+            usage.add(Some(&key.app), &account(publication));
+        }
     }
 
     /// The last event of a channel, unless it is too old.
     pub fn get(&self, now: Timestamp, key: &ChannelKey) -> Option<Cached> {
-        let (since, publication) = self.0.get(key)?;
+        let (since, publication) = self.events.get(key)?;
         let age = now.since(*since);
         (age < CACHE_AGE).then(|| Cached {
             age_ms: age.as_millis() as u64,
@@ -43,12 +75,12 @@ impl Caches {
 
     /// Whether there is an event, even if it is too old.
     pub fn contains(&self, key: &ChannelKey) -> bool {
-        self.0.contains_key(key)
+        self.events.contains_key(key)
     }
 
     /// When the event becomes too old.
     pub fn expires_at(&self, key: &ChannelKey) -> Option<Timestamp> {
-        let (since, _) = self.0.get(key)?;
+        let (since, _) = self.events.get(key)?;
         Some(*since + CACHE_AGE)
     }
 
@@ -61,6 +93,9 @@ impl Caches {
 
     /// Removes the event, because the channel has gone.
     pub fn remove(&mut self, key: &ChannelKey) {
-        self.0.remove(key);
+        if let Some((_, publication)) = self.events.remove(key) {
+            self.usage
+                .change(Some(&key.app), &account(&publication), &Account::default());
+        }
     }
 }

@@ -14,11 +14,19 @@ use proto::time::Timestamp;
 use super::history::{Audience, History, Past};
 use super::interest::Interest;
 use super::record::ChannelPiece;
+use crate::budget::{Account, Kind, Usage};
 
 /// Most bytes of missed publications in one answer. A gateway requests the rest.
 const MISSED_BYTES_MAX: usize = 400 * 1_024;
 
-/// The state of a channel during one epoch.
+/// The memory of a channel without its name: its place in a table that grows by doubling, its
+/// timer, and the smallest ring.
+const CHANNEL_BYTES: usize = 512;
+
+/// The memory of a gateway that follows a channel.
+const INTEREST_BYTES: usize = 64;
+
+/// The state of a channel.
 #[derive(Debug)]
 pub struct Channel {
     epoch: Epoch,
@@ -30,6 +38,12 @@ pub struct Channel {
     pub check_is_set: bool,
     /// Whether only the owner has the channel, because it is not replicated.
     pub is_alone: bool,
+    /// Whether the history is on disk, and therefore never evicted.
+    pub is_durable: bool,
+    /// Whether no gateway followed the channel at its last publication. No gateway can then ask for
+    /// a repair, so its part of the repair log may be evicted, too.
+    pub is_unfollowed: bool,
+
     /// The reason for the gap of a client with an earlier epoch: the channel's state was
     /// lost, or perhaps only its last position was forgotten.
     other_epoch: GapReason,
@@ -55,6 +69,9 @@ impl Channel {
             interest: Interest::default(),
             check_is_set: false,
             is_alone: false,
+            is_durable: false,
+            is_unfollowed: false,
+
             other_epoch: GapReason::NewEpoch,
         }
     }
@@ -113,11 +130,14 @@ impl Channel {
     pub fn replay(
         &mut self,
         now: Timestamp,
+        epoch: Epoch,
         publication: Arc<Publication>,
         limits: &HistoryLimits,
     ) -> bool {
-        let is_next = publication.offset == self.head.next();
+        let follows = publication.branch().unwrap_or(epoch);
+        let is_next = follows == self.epoch && publication.offset == self.head.next();
         if is_next {
+            self.epoch = epoch;
             self.head = publication.offset;
             self.history.append(now, publication, limits);
         }
@@ -130,6 +150,11 @@ impl Channel {
             epoch: self.epoch,
             offset: self.head,
         }
+    }
+
+    /// Gives the channel a new epoch, and returns the previous one. Offsets continue.
+    pub fn replace_epoch(&mut self, epoch: Epoch) -> Epoch {
+        std::mem::replace(&mut self.epoch, epoch)
     }
 
     /// Assigns the next offset to a publication and keeps it.
@@ -146,8 +171,9 @@ impl Channel {
     }
 
     /// The position of the channel, and the publications after `since`. There may be more
-    /// than fit into one message; then the list ends early. A position of an earlier epoch
-    /// results in a gap that ends before the first available publication.
+    /// than fit into one message; then the list ends early. An earlier epoch is valid up to
+    /// its branch. Any other results in a gap that ends before the last branch, or before the first
+    /// available publication.
     pub fn since(&self, since: Since) -> (Position, Missed) {
         let head = self.position();
         let (have, audience) = match since {
@@ -164,8 +190,14 @@ impl Channel {
             (head, Missed::Gap(gap))
         };
         if have.epoch != self.epoch {
-            let first = self.history.first(self.head, audience);
-            return gap(self.other_epoch, Offset(first.0.saturating_sub(1)));
+            let mut branches = self.history.branches();
+            let end = branches.find(|(_, before)| *before == have.epoch);
+            if end.is_none_or(|(end, _)| have.offset >= end) {
+                let first = self.history.first(self.head, audience);
+                let branch = end.or_else(|| self.history.branches().next());
+                let first = branch.map_or(first, |(offset, _)| offset.max(first));
+                return gap(self.other_epoch, Offset(first.0.saturating_sub(1)));
+            }
         }
         if have.offset > self.head {
             return gap(GapReason::Ahead, self.head);
@@ -182,6 +214,71 @@ impl Channel {
     /// The repair log drops its oldest publication of this channel.
     pub fn release(&mut self) {
         self.history.release();
+    }
+
+    /// Makes a change that affects the memory of the channel, and counts the difference.
+    pub fn change<T>(
+        &mut self,
+        key: &ChannelKey,
+        usage: &mut Usage,
+        change: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let before = self.account(key);
+        let result = change(self);
+        usage.change(Some(&key.app), &before, &self.account(key));
+        result
+    }
+
+    /// The memory of the channel.
+    pub fn account(&self, key: &ChannelKey) -> Account {
+        self.account_with(key, &self.history)
+    }
+
+    /// The memory of the channel, without trusting any counter.
+    pub fn recount(&self, key: &ChannelKey) -> Account {
+        let (past, retired, held) = self.history.piece(Timestamp(0));
+        self.account_with(key, &History::of(Timestamp(0), past, retired, held))
+    }
+
+    fn account_with(&self, key: &ChannelKey, history: &History) -> Account {
+        let all = history.released_memory() + history.repair_memory();
+        let repair = if self.needs_repair() {
+            history.repair_memory()
+        } else {
+            0
+        };
+        let kind = if self.is_durable {
+            Kind::Durable
+        } else {
+            Kind::History
+        };
+        // The table and the timer may each have a copy of the names.
+        let names = 2 * (key.app.as_str().len() + key.channel.as_str().len());
+        let mut account = Account::of(kind, all - repair)
+            .with(Kind::Repair, repair)
+            .with(
+                Kind::Channels,
+                CHANNEL_BYTES + names + INTEREST_BYTES * self.interest.rows(),
+            );
+        account.histories = usize::from(account.get(Kind::History) > 0);
+        account
+    }
+
+    fn needs_repair(&self) -> bool {
+        self.is_durable || !self.is_unfollowed
+    }
+
+    /// Whether the publication with this offset is in the repair log.
+    pub fn holds(&self, offset: Offset) -> bool {
+        offset.0 + u64::from(self.history.held()) > self.head.0
+    }
+
+    /// Drops the older half of the history that may be evicted. Returns whether the repair log has
+    /// lost publications.
+    pub fn evict_half(&mut self) -> bool {
+        let held = self.history.held();
+        self.history.evict_half(self.needs_repair());
+        self.history.held() < held
     }
 
     /// Drops what is too old. Returns when to check again. `None`: nothing can expire.

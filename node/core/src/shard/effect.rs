@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::id::{GatewayRef, NodeRef};
+use proto::id::{AppId, GatewayRef, NodeRef};
 use proto::message::{Entry, Published, ReadShared, Refusal, Repair, Reply};
 use proto::shard::{Fence, ShardId};
 
@@ -156,8 +156,10 @@ pub enum ToWorker {
 }
 
 /// Something that metrics count.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Count {
+    /// A request of this app was refused for lack of memory.
+    MemoryRefused(AppId),
     /// A restatement of interest has ended a difference.
     InterestHealed,
     /// A new owner knows all members of its presence channels, after this time.

@@ -3,13 +3,13 @@
 
 use proto::channel::ChannelKey;
 use proto::id::{GatewayId, GatewayRef, Incarnation};
-use proto::message::{InterestDigest, Join, Joined, Leave, Refusal, Reply, RestateEnd};
+use proto::message::{InterestDigest, Join, Joined, Leave, Refusal, Reply, RestateEnd, Since};
 use proto::time::Timestamp;
 
 use super::effect::{Count, Decision};
 use super::interest::Change;
 use super::interest_check::Verdict;
-use super::{Gateway, SILENT_MAX, Shard, Tenure};
+use super::{Channel, Gateway, OpenChannel, SILENT_MAX, Shard, Tenure};
 use crate::cluster::gone::Gone;
 
 impl Shard {
@@ -144,9 +144,11 @@ impl Shard {
         let mut ended = Vec::new();
         let mut unwanted = Vec::new();
         for (key, channel) in &mut self.channels {
-            if channel.interest.forget(gateway, &goes) == Change::Ended {
+            let forget = |channel: &mut Channel| channel.interest.forget(gateway, &goes);
+            if channel.change(key, &mut self.usage, forget) == Change::Ended {
                 ended.push(key.clone());
             }
+
             if channel.is_idle() {
                 unwanted.push(key.clone());
             }
@@ -176,6 +178,12 @@ impl Shard {
         decisions: &mut Vec<Decision>,
     ) -> Option<Result<Joined, Refusal>> {
         if let Err(refusal) = self.check_fence(join.fence) {
+            return Some(Err(refusal));
+        }
+        // A gateway that has delivered something has clients that are subscribed already.
+        let is_new =
+            !matches!(join.since, Since::Delivered(_)) && !self.channels.contains_key(&join.key);
+        if is_new && let Err(refusal) = self.check_room(&join.key.app, decisions) {
             return Some(Err(refusal));
         }
         let fence = self.tenure.fence;
@@ -233,8 +241,10 @@ impl Shard {
         }
         // Not `from`, because each message allocates its own name.
         let me = gateway.me.clone();
-        let (_, channel) = self.channel(key)?;
-        let change = channel.interest.set(now, &me, count, version);
+        let OpenChannel { channel, usage, .. } = self.channel(key)?;
+        let change = channel.change(key, usage, |channel| {
+            channel.interest.set(now, &me, count, version)
+        });
         let verdict = match change {
             Change::Began => {
                 self.interest += 1;

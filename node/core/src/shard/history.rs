@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use proto::namespace::HistoryLimits;
-use proto::position::Offset;
+use proto::position::{Epoch, Offset};
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
@@ -20,7 +20,10 @@ const ALONG: usize = 32;
 /// Most bytes of these earlier publications.
 const ALONG_BYTES_MAX: usize = 32 * 1_024;
 
-/// The latest publications of one epoch, contiguous up to the channel's head.
+/// The memory of an entry in the repair log, with the names in it.
+const REPAIR_ENTRY_BYTES: usize = 160;
+
+/// The latest publications of a channel, contiguous up to the channel's head.
 #[derive(Debug, Default)]
 pub struct History {
     ring: VecDeque<(Timestamp, Arc<Publication>)>,
@@ -30,6 +33,17 @@ pub struct History {
     retired: u32,
     /// How many publications, at the back, are in the repair log.
     held: u32,
+    /// How many of the publications that are not retired are branches. The limit does not count them.
+    branches: u32,
+    /// The [`memory`] of all publications, and of those in the repair log.
+    memory: usize,
+    held_memory: usize,
+}
+
+/// The memory of a publication. The allocator rounds sizes up, by an eighth on average.
+pub(super) fn memory(publication: &Publication) -> usize {
+    let bytes = publication.bytes();
+    bytes + bytes / 8 + 32
 }
 
 /// Who requests history.
@@ -59,10 +73,15 @@ impl History {
         publication: Arc<Publication>,
         limits: &HistoryLimits,
     ) {
+        self.memory += memory(&publication);
+        self.held_memory += memory(&publication);
         self.bytes += publication.bytes();
+        self.branches += u32::from(publication.branch().is_some());
         self.ring.push_back((now, publication));
         self.held += 1;
-        while self.len() > limits.publications as usize || self.bytes > limits.bytes as usize {
+        while self.len() - self.branches as usize > limits.publications as usize
+            || self.bytes > limits.bytes as usize
+        {
             self.retire();
         }
         self.expire(now, limits);
@@ -91,9 +110,21 @@ impl History {
         let retired = retired.min(ring.len() as u32);
         let held = held.min(ring.len() as u32);
         let kept = ring.iter().skip(retired as usize);
+        let branches = kept
+            .clone()
+            .filter(|(_, publication)| publication.branch().is_some())
+            .count() as u32;
         let bytes = kept.map(|(_, publication)| publication.bytes()).sum();
         let at = |age: u64| Timestamp(now.0.saturating_sub(age));
+        let sizes = || {
+            ring.iter()
+                .rev()
+                .map(|(_, publication)| memory(publication))
+        };
         Self {
+            memory: sizes().sum(),
+            branches,
+            held_memory: sizes().take(held as usize).sum(),
             ring: ring.into_iter().map(|(age, p)| (at(age), p)).collect(),
             bytes,
             retired,
@@ -115,8 +146,51 @@ impl History {
 
     /// The repair log drops its oldest publication.
     pub fn release(&mut self) {
-        self.held = self.held.saturating_sub(1);
+        self.release_oldest();
         self.trim();
+    }
+
+    fn release_oldest(&mut self) {
+        if let Some((_, publication)) = self.ring.get(self.ring.len() - self.held as usize) {
+            self.held_memory -= memory(publication);
+            self.held -= 1;
+        }
+    }
+
+    /// How many publications are in the repair log.
+    pub fn held(&self) -> u32 {
+        self.held
+    }
+
+    /// Drops the older half of the publications, rounded up. `keeps_held`: only of those that have left
+    /// the repair log.
+    pub fn evict_half(&mut self, keeps_held: bool) {
+        let kept = if keeps_held { self.held as usize } else { 0 };
+        let evicted = (self.ring.len() - kept).div_ceil(2);
+        let left = self.ring.len() - evicted;
+        while self.held as usize > left {
+            self.release_oldest();
+        }
+        while (self.retired as usize) < evicted {
+            self.retire();
+        }
+        self.trim();
+    }
+
+    /// The memory of the publications that have left the repair log.
+    pub fn released_memory(&self) -> usize {
+        self.memory - self.held_memory
+    }
+
+    /// The memory of the publications in the repair log.
+    pub fn repair_memory(&self) -> usize {
+        self.held_memory + self.held as usize * REPAIR_ENTRY_BYTES
+    }
+
+    /// The offsets at which the channel got a new epoch, each with the epoch before, the latest first.
+    pub fn branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
+        self.latest()
+            .filter_map(|publication| Some((publication.offset, publication.branch()?)))
     }
 
     /// When the oldest publication becomes too old.
@@ -201,6 +275,7 @@ impl History {
     fn retire(&mut self) {
         if let Some((_, publication)) = self.ring.get(self.retired as usize) {
             self.bytes -= publication.bytes();
+            self.branches -= u32::from(publication.branch().is_some());
             self.retired += 1;
         }
     }
@@ -208,12 +283,16 @@ impl History {
     /// Drops retired publications that are not in the repair log.
     fn trim(&mut self) {
         while self.retired > 0 && self.ring.len() > self.held as usize {
-            self.ring.pop_front();
+            if let Some((_, publication)) = self.ring.pop_front() {
+                self.memory -= memory(&publication);
+            }
             self.retired -= 1;
         }
         // A quiet channel does not keep the memory of its ring.
         if self.ring.is_empty() {
             self.ring = VecDeque::new();
+        } else if self.ring.len() * 8 < self.ring.capacity() {
+            self.ring.shrink_to(self.ring.len() * 2);
         }
     }
 }

@@ -13,11 +13,13 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use proto::id::AppId;
 use proto::message::{Digest, Idempotency};
-use proto::position::Position;
+use proto::position::{Epoch, Position};
 use proto::time::Timestamp;
 
 use super::record::KeyPiece;
+use crate::budget::{Account, Kind, Usage};
 
 /// How long a key is remembered.
 pub const KEPT: Duration = Duration::from_secs(120);
@@ -35,12 +37,26 @@ pub struct Keys {
     /// The keys in order of their age.
     order: VecDeque<(Timestamp, Digest)>,
     max: usize,
+    usage: Usage,
 }
 
 #[derive(Debug)]
 struct Remembered {
     body: Digest,
     first: Publication,
+    /// `None`: the key has come from another process, which sends only digests.
+    app: Option<AppId>,
+}
+
+impl Remembered {
+    fn count(&self, usage: &mut Usage) {
+        usage.add(self.app.as_ref(), &Account::of(Kind::Keys, ENTRY_BYTES));
+    }
+
+    fn uncount(&self, usage: &mut Usage) {
+        let before = Account::of(Kind::Keys, ENTRY_BYTES);
+        usage.change(self.app.as_ref(), &before, &Account::default());
+    }
 }
 
 /// The result of the first publish. Without the fence, because a repeated request is
@@ -78,6 +94,7 @@ impl Keys {
             known: HashMap::new(),
             order: VecDeque::new(),
             max,
+            usage: Usage::default(),
         }
     }
 
@@ -94,21 +111,57 @@ impl Keys {
     }
 
     /// Remembers a result, unless the key already has one.
-    pub fn remember(&mut self, now: Timestamp, publish: &Idempotency, first: Publication) {
+    pub fn remember(
+        &mut self,
+        now: Timestamp,
+        publish: &Idempotency,
+        first: Publication,
+        app: Option<AppId>,
+    ) {
         if let Entry::Vacant(free) = self.known.entry(publish.key) {
             let body = publish.body;
-            free.insert(Remembered { body, first });
+            free.insert(Remembered { body, first, app })
+                .count(&mut self.usage);
             self.order.push_back((now, publish.key));
         }
     }
 
     /// Remembers a result that comes from the owner, in place of any other.
-    pub fn replace(&mut self, now: Timestamp, publish: &Idempotency, now_known: Publication) {
-        if self.known.contains_key(&publish.key) {
-            self.known.remove(&publish.key);
+    pub fn replace(
+        &mut self,
+        now: Timestamp,
+        publish: &Idempotency,
+        now_known: Publication,
+        app: Option<AppId>,
+    ) {
+        if let Some(known) = self.known.remove(&publish.key) {
+            known.uncount(&mut self.usage);
             self.order.retain(|(_, key)| *key != publish.key);
         }
-        self.remember(now, publish, now_known);
+        self.remember(now, publish, now_known, app);
+    }
+
+    /// Finds the apps of keys that have come from another process, by the epochs of their channels.
+    pub fn attribute<'a>(&mut self, channels: impl Iterator<Item = (Epoch, &'a AppId)>) {
+        if self.usage.of(None).total() == 0 {
+            return;
+        }
+        let apps: HashMap<Epoch, &AppId> = channels.collect();
+        for known in self.known.values_mut().filter(|known| known.app.is_none()) {
+            known.uncount(&mut self.usage);
+            known.app = apps.get(&known.first.position.epoch).copied().cloned();
+            known.count(&mut self.usage);
+        }
+    }
+
+    /// The memory of all keys.
+    pub fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    /// The memory of all keys, without trusting any counter.
+    pub fn recount(&self, usage: &mut Usage) {
+        self.known.values().for_each(|known| known.count(usage));
     }
 
     /// The positions of publications in channels that are not replicated.
@@ -121,11 +174,11 @@ impl Keys {
 
     /// Forgets the keys of publications that are lost.
     pub fn forget(&mut self, goes: impl Fn(&Publication) -> bool) {
-        let known = &mut self.known;
+        let (known, usage) = (&mut self.known, &mut self.usage);
         self.order.retain(|(_, key)| {
             let stays = known.get(key).is_some_and(|known| !goes(&known.first));
-            if !stays {
-                known.remove(key);
+            if !stays && let Some(lost) = known.remove(key) {
+                lost.uncount(usage);
             }
             stays
         });
@@ -154,7 +207,9 @@ impl Keys {
                     position: piece.position,
                     is_alone: piece.copies < 2,
                 },
-            });
+                app: None,
+            })
+            .count(&mut self.usage);
             let at = Timestamp(now.0.saturating_sub(piece.age_ms));
             self.order.push_back((at, piece.key));
         }
@@ -164,11 +219,14 @@ impl Keys {
     pub fn expire(&mut self, now: Timestamp) {
         let is_due = |(at, _): &mut (Timestamp, Digest)| now.since(*at) >= KEPT;
         while let Some((_, key)) = self.order.pop_front_if(is_due) {
-            self.known.remove(&key);
+            if let Some(known) = self.known.remove(&key) {
+                known.uncount(&mut self.usage);
+            }
         }
         // Returns the memory after a burst.
-        if self.known.is_empty() && self.known.capacity() > 0 {
-            *self = Self::with_room_for(self.max);
+        if self.known.len() * 4 < self.known.capacity() {
+            self.known.shrink_to(self.known.len() * 2);
+            self.order.shrink_to(self.order.len() * 2);
         }
     }
 
@@ -213,7 +271,7 @@ mod tests {
         assert_eq!(keys.admit(now, &publish(1, 1)), Admission::New);
         // It was refused for another reason: nothing is remembered.
         assert_eq!(keys.admit(now, &publish(1, 2)), Admission::New);
-        keys.remember(now, &publish(1, 2), publication(5));
+        keys.remember(now, &publish(1, 2), publication(5), None);
         assert_eq!(
             keys.admit(now, &publish(1, 2)),
             Admission::Repeat(publication(5))
@@ -226,7 +284,7 @@ mod tests {
     fn a_key_is_free_again_after_its_time_and_a_repeat_does_not_prolong_it() {
         let mut keys = Keys::default();
         let end = KEPT.as_millis() as u64;
-        keys.remember(Timestamp(0), &publish(1, 1), publication(1));
+        keys.remember(Timestamp(0), &publish(1, 1), publication(1), None);
         let repeat = Admission::Repeat(publication(1));
         assert_eq!(keys.admit(Timestamp(end - 1), &publish(1, 1)), repeat);
         assert_eq!(keys.admit(Timestamp(end), &publish(1, 2)), Admission::New);
@@ -236,8 +294,8 @@ mod tests {
     #[test]
     fn what_cannot_be_remembered_is_refused_and_nothing_is_forgotten_early() {
         let mut keys = Keys::with_room_for(2);
-        keys.remember(Timestamp(0), &publish(1, 1), publication(1));
-        keys.remember(Timestamp(10), &publish(2, 1), publication(2));
+        keys.remember(Timestamp(0), &publish(1, 1), publication(1), None);
+        keys.remember(Timestamp(10), &publish(2, 1), publication(2), None);
         let end = KEPT.as_millis() as u64;
         for at in [10, end - 1] {
             let now = Timestamp(at);
@@ -265,12 +323,12 @@ mod tests {
     fn a_key_that_is_forgotten_or_replaced_counts_from_when_it_is_used_again() {
         let mut keys = Keys::default();
         for (at, key) in [(0, 1), (1_000, 2)] {
-            keys.remember(Timestamp(at), &publish(key, key), publication(at));
+            keys.remember(Timestamp(at), &publish(key, key), publication(at), None);
         }
         keys.forget(|first| first.position.offset == Offset(0));
         assert_eq!(keys.admit(Timestamp(2_000), &publish(1, 1)), Admission::New);
         for key in [1, 2] {
-            keys.replace(Timestamp(60_000), &publish(key, key), publication(9));
+            keys.replace(Timestamp(60_000), &publish(key, key), publication(9), None);
         }
         assert_eq!(keys.len(), 2);
         let later = Timestamp(1_000 + KEPT.as_millis() as u64);
@@ -304,7 +362,7 @@ mod tests {
                 let admission = keys.admit(now, &asked);
                 prop_assert_eq!(admission, expected);
                 if admission == Admission::New {
-                    keys.remember(now, &asked, publication(number));
+                    keys.remember(now, &asked, publication(number), None);
                     model.push((now, asked, publication(number)));
                 }
                 prop_assert_eq!(keys.len(), model.len());

@@ -241,6 +241,10 @@ impl Shard {
         let roster = self.rosters.get(&key).unwrap_or(&empty);
         let admission = roster.admit(from, &member, users_max);
         match admission {
+            Admission::New if self.gateways[&from.id].stated => {
+                self.check_room(&key.app, decisions)?
+            }
+            // The gateway states the members that it had before this owner began.
             Admission::New => {}
             Admission::Full => return Err(Refusal::RosterFull),
             Admission::Here | Admission::Moved => {
@@ -511,21 +515,12 @@ impl Shard {
     ) {
         match (change, from) {
             (Change::Came { member, .. }, Some(from)) => {
-                self.rosters
-                    .entry(key.clone())
-                    .or_default()
-                    .enter(member, from);
+                self.change_roster(key, |roster| roster.enter(member, from));
             }
             // Only a gateway can report that a member has joined.
             (Change::Came { .. }, None) => {}
             (Change::Went { connection, .. }, _) => {
-                let Some(roster) = self.rosters.get_mut(key) else {
-                    return;
-                };
-                roster.exit(*connection);
-                if roster.is_empty() {
-                    self.rosters.remove(key);
-                }
+                self.change_roster(key, |roster| roster.exit(*connection));
             }
         }
     }

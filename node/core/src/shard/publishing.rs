@@ -9,7 +9,7 @@ use proto::message::{Entry, Idempotency, Publish, PublishResult, Published, Refu
 use proto::namespace::Standby;
 use proto::position::{Epoch, Offset, Position};
 use proto::presence::Mark;
-use proto::publication::Publication;
+use proto::publication::{Publication, TERMINATE};
 use proto::time::Timestamp;
 use proto::webhook::CACHE_MISS;
 
@@ -17,7 +17,7 @@ use super::effect::{Count, Decision};
 use super::idempotency;
 use super::publish_table::{Admission, PublishTable};
 use super::record::{Performed, Record};
-use super::{Shard, Tenure};
+use super::{OpenChannel, Shard, Tenure};
 use crate::webhooks::What;
 
 /// What a request has changed, for the standbys.
@@ -88,7 +88,13 @@ impl Shard {
                 publication,
                 idempotency,
             }) => self.replication.log(|| {
+                let is_unfollowed = !self.format.is_one()
+                    && self
+                        .channels
+                        .get(&key)
+                        .is_some_and(|channel| channel.is_unfollowed);
                 Record::Publish(Box::new(Performed {
+                    is_unfollowed,
                     from: from.clone(),
                     sequence,
                     low_mark,
@@ -146,11 +152,12 @@ impl Shard {
                 return Err(Refusal::IdempotencyFull);
             }
         }
+        let app = publish.key.app.clone();
         let result = self.publish(now, publish, standby, done, decisions)?;
         if let Published::Accepted { position, .. } = result {
             let is_alone = matches!(done, Some(Done::Alone(_)));
             let first = idempotency::Publication { position, is_alone };
-            self.keys.remember(now, &idempotency, first);
+            self.keys.remember(now, &idempotency, first, Some(app));
         }
         Ok(result)
     }
@@ -175,6 +182,9 @@ impl Shard {
         }
         if self.is_disk_full && self.namespaces.is_durable(&key) {
             return Err(Refusal::DiskFull);
+        }
+        if &*publish.event != TERMINATE {
+            self.check_room(&key.app, decisions)?;
         }
         let idempotency = publish.idempotency;
         let (position, publication) = self.append(now, &key, decisions, |offset| Publication {
@@ -214,11 +224,34 @@ impl Shard {
         decisions: &mut Vec<Decision>,
         make: impl FnOnce(Offset) -> Publication,
     ) -> Result<(Position, Arc<Publication>), Refusal> {
+        self.branch_if_closed(now, key, decisions)?;
+        self.append_entry(now, key, decisions, make)
+    }
+
+    /// Appends in the present epoch of the channel, even if it is closed.
+    pub(super) fn append_entry(
+        &mut self,
+        now: Timestamp,
+        key: &ChannelKey,
+        decisions: &mut Vec<Decision>,
+        make: impl FnOnce(Offset) -> Publication,
+    ) -> Result<(Position, Arc<Publication>), Refusal> {
         let Tenure { shard, fence, .. } = self.tenure;
         let sharing = self.sharing;
         let clock = self.replication.clock(now);
-        let (limits, channel) = self.channel(key)?;
-        let publication = channel.append(clock, limits, make);
+        // What waits for the gate takes memory, whoever follows it.
+        let is_waiting = self.replication.is_stalled(now);
+        let knows_followers = self.counts(now);
+        let OpenChannel {
+            channel,
+            limits,
+            usage,
+        } = self.channel(key)?;
+        let publication = channel.change(key, usage, |channel| {
+            let is_known = channel.is_unfollowed || knows_followers;
+            channel.is_unfollowed = is_known && channel.interest.is_empty() && !is_waiting;
+            channel.append(clock, limits, make)
+        });
         let position = channel.position();
         let to = channel.interest.recipients();
         let is_wide = to.are_many(sharing);

@@ -127,6 +127,10 @@ pub enum Record {
     Attach(Held),
     /// A change of the webhook jobs.
     Hook(HookRecord),
+    /// Format 2: epochs that were read from disk, and get no more publications.
+    Closed(Vec<Epoch>),
+    /// Format 2: this recruitment has ended, so the node drops its replica. It has no number.
+    Dismiss,
 }
 
 /// How many records a standby has.
@@ -170,6 +174,9 @@ pub struct Performed {
     pub publication: Arc<Publication>,
     /// The idempotency key.
     pub idempotency: Option<Idempotency>,
+    /// Format 2: no gateway follows the channel, so none can need a repair.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unfollowed: bool,
 }
 
 /// An idempotency key with its result.
@@ -279,6 +286,7 @@ impl Record {
                 }
                 Self::Hook(record) => record.bytes(),
                 Self::Keys(keys) => keys.len() * 64,
+                Self::Closed(epochs) => epochs.len() * 9,
                 Self::Tombstones(stones) => stones.len() * 32,
                 Self::Channel(piece) => piece.bytes(),
                 Self::Presence(piece) => piece.channel.bytes() + piece.roster.bytes(),
@@ -292,6 +300,7 @@ impl Record {
                 | Self::Forget { .. }
                 | Self::Confirm { .. }
                 | Self::Release(_)
+                | Self::Dismiss
                 | Self::Attach(_) => 0,
             }
     }

@@ -109,6 +109,13 @@ impl Shard {
                 .map(|piece| Record::Keys(piece.to_vec())),
         );
         head.extend(self.stones(now, goes));
+        let mut closed: Vec<Epoch> = self.closed.iter().copied().collect();
+        closed.sort_unstable();
+        head.extend(
+            closed
+                .chunks(PIECES)
+                .map(|piece| Record::Closed(piece.to_vec())),
+        );
         head.extend(self.hooks.outbox.pieces(now).map(Record::Hook));
         head
     }
@@ -146,24 +153,26 @@ impl Shard {
                 let PresencePiece { channel, roster } = *piece;
                 let key = channel.key.clone();
                 if self.restore(now, channel) {
-                    self.rosters.insert(key, Roster::of_piece(&roster));
+                    self.change_roster(&key, |known| *known = Roster::of_piece(&roster));
                 }
             }
             Record::Cached { key, cached } => {
                 if self.channels.contains_key(&key) {
-                    self.caches.restore(now, key, cached);
+                    self.caches.restore(now, key.clone(), cached);
+                    self.set_expiry(now, &key);
                 }
             }
+            Record::Closed(epochs) => self.closed.extend(epochs),
+            Record::Whole => self.attribute_keys(),
             // `Replicas` handles these.
-            Record::Whole | Record::Release(_) | Record::Attach(_) => {}
+            Record::Release(_) | Record::Attach(_) | Record::Dismiss => {}
             Record::Create {
                 key,
                 position,
                 forgetful,
             } => {
                 self.tombstones.lift(&key);
-                self.channels
-                    .insert(key, Channel::begun(position, forgetful));
+                self.insert_channel(key, Channel::begun(position, forgetful));
             }
             Record::Publish(performed) => self.replay_publish(now, *performed),
             Record::Append {
@@ -194,16 +203,14 @@ impl Shard {
                 {
                     let is_alone = true;
                     let first = idempotency::Publication { position, is_alone };
-                    self.keys.replace(now, &idempotency, first);
+                    self.keys.replace(now, &idempotency, first, None);
                 }
                 if let Some(table) = self.table_of(now, &from, low_mark) {
                     table.replay(sequence, low_mark, result);
                 }
             }
             Record::Evict { key, position } => {
-                self.channels.remove(&key);
-                self.rosters.remove(&key);
-                self.caches.remove(&key);
+                self.remove_channel(&key);
                 let is_alone = false;
                 let stood = Stood { position, is_alone };
                 self.tombstones.lay(now, &key, stood);
@@ -219,7 +226,45 @@ impl Shard {
     pub fn age(&mut self, now: Timestamp) {
         self.release_repaired(now);
         self.keys.expire(now);
+        while let Some(key) = self.timers.pop_due(now) {
+            self.expire_channel(now, &key);
+            self.set_expiry(now, &key);
+        }
+        if self.has_many_stale_timers() {
+            self.reset_timers(now, Self::set_expiry);
+        }
         self.shrink();
+    }
+
+    /// Sets the timer of a channel at a standby, if the channel has something that expires.
+    fn set_expiry(&mut self, now: Timestamp, key: &ChannelKey) {
+        let limits = self.namespaces.history(key);
+        let channel = self.channels.get(key);
+        if channel.is_some_and(|channel| channel.check_at(limits).is_some())
+            || self.caches.contains(key)
+        {
+            self.set_check(now, key);
+        }
+    }
+
+    /// The whole log is replayed. Its gateways end no others, as in [`Record::Begin`]: a gateway may
+    /// have restarted with its clock set back, and no node remembers its earlier incarnation.
+    pub(crate) fn end_recovery(&mut self) {
+        let tables = self
+            .gateways
+            .drain()
+            .filter_map(|(_, gateway)| Some((gateway.me, gateway.publishes?)));
+        let mut tables: Vec<_> = tables.collect();
+        tables.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        self.silent.extend(tables);
+        self.attribute_keys();
+    }
+
+    /// Finds the apps of idempotency keys, after all channels have arrived.
+    fn attribute_keys(&mut self) {
+        let channels = self.channels.iter();
+        self.keys
+            .attribute(channels.map(|(key, channel)| (channel.position().epoch, &key.app)));
     }
 
     /// The standby stays one, with a new owner.
@@ -236,11 +281,7 @@ impl Shard {
         self.rosters.values_mut().for_each(Roster::begin);
         self.drop_changed();
         self.forget_lost();
-        let mut keys: Vec<ChannelKey> = self.channels.keys().cloned().collect();
-        keys.sort_unstable();
-        for key in keys {
-            self.set_check(now, &key);
-        }
+        self.reset_timers(now, Self::set_check);
     }
 
     /// Drops channels whose namespace has changed between replicated and not replicated.
@@ -289,9 +330,7 @@ impl Shard {
     fn drop_channels(&mut self, keys: &[ChannelKey]) {
         let mut dropped = HashSet::new();
         for key in keys {
-            self.rosters.remove(key);
-            self.caches.remove(key);
-            if self.channels.remove(key).is_some() {
+            if self.remove_channel(key) {
                 dropped.insert(key);
             }
         }
@@ -330,7 +369,8 @@ impl Shard {
             self.repair.push(at, key.clone(), publication.offset, bytes);
         }
         self.tombstones.lift(&key);
-        self.channels.insert(key, Channel::of(now, piece));
+        self.insert_channel(key.clone(), Channel::of(now, piece));
+        self.set_expiry(now, &key);
         true
     }
 
@@ -343,17 +383,19 @@ impl Shard {
             epoch,
             publication,
             idempotency,
+            is_unfollowed,
         } = performed;
         let position = Position {
             epoch,
             offset: publication.offset,
         };
         let copies = 2;
-        self.replay_append(now, key, epoch, publication, Some(&from));
+        let app = idempotency.map(|_| key.app.clone());
+        self.replay_append(now, key, epoch, publication, Some((&from, is_unfollowed)));
         if let Some(idempotency) = idempotency {
             let is_alone = false;
             let first = idempotency::Publication { position, is_alone };
-            self.keys.replace(now, &idempotency, first);
+            self.keys.replace(now, &idempotency, first, app);
         }
         let fence = self.tenure.fence;
         if let Some(table) = self.table_of(now, &from, low_mark) {
@@ -366,22 +408,34 @@ impl Shard {
         }
     }
 
+    /// `request` is the gateway that has published, and whether no gateway follows the channel.
     fn replay_append(
         &mut self,
         now: Timestamp,
         key: ChannelKey,
         epoch: Epoch,
         publication: Arc<Publication>,
-        from: Option<&GatewayRef>,
+        request: Option<(&GatewayRef, bool)>,
     ) {
+        let (from, is_unfollowed) = request.unzip();
         let limits = self.namespaces.history(&key);
         let (offset, bytes) = (publication.offset, publication.bytes());
         let change = publication.change().cloned();
+        if let Some(before) = publication.branch() {
+            self.closed.remove(&before);
+        }
+        let replay = |channel: &mut Channel| {
+            channel.is_unfollowed = is_unfollowed == Some(true);
+            channel.replay(now, epoch, Arc::clone(&publication), limits)
+        };
         if let Some(channel) = self.channels.get_mut(&key)
-            && channel.position().epoch == epoch
-            && channel.replay(now, Arc::clone(&publication), limits)
+            && channel.change(&key, &mut self.usage, replay)
         {
+            let has_timer = channel.check_is_set;
             self.caches.keep(now, &key, &publication);
+            if !has_timer {
+                self.set_expiry(now, &key);
+            }
             if let Some(change) = change {
                 self.apply_change(&key, &change, from);
             }

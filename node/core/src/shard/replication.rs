@@ -138,6 +138,7 @@ impl Replication {
             self.recruited = 1;
             let mut peer = Peer::new(held.node.clone(), 1, Stage::Counting);
             peer.push(Record::Attach(held));
+            peer.awaited_after = peer.sent;
             self.peers.push(peer);
         }
     }
@@ -239,6 +240,7 @@ impl Replication {
         } = peer.stage
             && peer.confirmed >= whole
         {
+            peer.awaited_after = peer.sent;
             peer.become_stage(Stage::Counting);
         }
     }
@@ -292,7 +294,10 @@ impl Replication {
             self.make_room(wanted);
         }
         let room = STANDBYS_MAX.saturating_sub(self.peers.len());
-        let is_new = |node: &&&NodeRef| self.peers.iter().all(|peer| peer.node != ***node);
+        // A node that may be made the owner keeps its copy, until the row no longer lists it.
+        let is_new = |node: &&&NodeRef| {
+            !self.row.in_sync.contains(node) && self.peers.iter().all(|peer| peer.node != ***node)
+        };
         wanted.iter().filter(is_new).take(room).copied().collect()
     }
 
@@ -328,6 +333,13 @@ impl Replication {
     /// The owner has stopped: decisions that still wait are dropped.
     pub fn stop(&mut self) {
         self.held.clear();
+    }
+
+    /// Whether this recruitment of a node has not ended.
+    pub fn has_recruited(&self, node: &NodeRef, fill: u64) -> bool {
+        self.peers
+            .iter()
+            .any(|peer| peer.node == *node && peer.fill == fill)
     }
 
     /// Whether a node is one of the standbys that count.

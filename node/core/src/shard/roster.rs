@@ -19,11 +19,17 @@ const PAGE_BYTES_MAX: usize = 256 * 1_024;
 /// Bytes of a user in an answer, in addition to its texts.
 const USER_BYTES: usize = 16;
 
+/// The memory of a connection, and of a user without its texts.
+const MEMBER_MEMORY: usize = 192;
+const USER_MEMORY: usize = 160;
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub struct Roster {
     members: BTreeMap<ConnectionId, Held>,
     users: BTreeMap<Arc<str>, Here>,
+    /// The bytes of the ids and infos of all users.
+    texts: usize,
 }
 
 #[derive(Debug)]
@@ -39,6 +45,12 @@ struct Held {
 struct Here {
     info: Option<Arc<str>>,
     connections: u32,
+}
+
+impl Here {
+    fn texts(&self, id: &str) -> usize {
+        id.len() + self.info.as_ref().map_or(0, |info| info.len())
+    }
 }
 
 /// The result for a member that a gateway states.
@@ -131,6 +143,9 @@ impl Roster {
             info: user.info.clone(),
             connections: 0,
         });
+        if here.connections == 0 {
+            self.texts += here.texts(&id);
+        }
         here.connections += 1;
         let held = Held {
             user: id,
@@ -147,6 +162,7 @@ impl Roster {
         if let Some(here) = self.users.get_mut(&held.user) {
             here.connections -= 1;
             if here.connections == 0 {
+                self.texts -= here.texts(&held.user);
                 self.users.remove(&held.user);
             }
         }
@@ -174,6 +190,17 @@ impl Roster {
     /// The gateway of each member.
     pub fn gateways(&self) -> impl Iterator<Item = &GatewayRef> {
         self.members.values().map(|held| &held.gateway)
+    }
+
+    /// The memory of the roster, in bytes.
+    pub fn memory(&self) -> usize {
+        // The first nodes of both trees have room for eleven entries.
+        let trees = if self.is_empty() { 0 } else { 1_536 };
+        trees
+            + self.members.len() * MEMBER_MEMORY
+            + self.users.len() * USER_MEMORY
+            + self.texts
+            + self.texts / 8
     }
 
     /// Whether there are no members.

@@ -1,3 +1,6 @@
+mod branches;
+mod memory;
+
 use super::effect::Count;
 use super::idempotency;
 use super::*;
@@ -818,7 +821,7 @@ fn a_full_table_refuses_only_publishes_with_keys() {
             position,
             is_alone: false,
         };
-        shard.keys.remember(Timestamp(0), &known, first);
+        shard.keys.remember(Timestamp(0), &known, first, None);
     }
     let refused = keyed(&mut shard, 0, 1, 1, FULL_KEYS, 0);
     assert_eq!(

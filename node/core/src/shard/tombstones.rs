@@ -17,6 +17,9 @@ const AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// time is forgotten first.
 const COUNT_MAX: usize = 65_536;
 
+/// The memory of a tombstone, in tables that grow by doubling.
+const MEMORY: usize = 144;
+
 /// See the [module](self). Channels are stored by fingerprint. If two have the same one,
 /// the second continues after the position of the first, which does no harm.
 #[derive(Debug, Default)]
@@ -74,6 +77,28 @@ impl Tombstones {
         {
             self.forget_first();
         }
+        self.shrink();
+    }
+
+    /// Forgets the older half, rounded up.
+    pub fn evict_half(&mut self) {
+        let kept = self.stones.len() / 2;
+        while self.stones.len() > kept && !self.order.is_empty() {
+            self.forget_first();
+        }
+        self.shrink();
+    }
+
+    fn shrink(&mut self) {
+        if self.stones.len() * 3 < self.stones.capacity() {
+            self.stones.shrink_to_fit();
+            self.order.shrink_to_fit();
+        }
+    }
+
+    /// The memory of all tombstones, in bytes.
+    pub fn memory(&self) -> usize {
+        self.stones.len() * MEMORY
     }
 
     /// The epochs of all remembered channels.

@@ -91,9 +91,19 @@ pub struct Dispatcher {
     queues: BTreeMap<EndpointId, Queue>,
     /// The fence of the jobs of each shard.
     fences: BTreeMap<ShardId, Fence>,
+    memory_budget: Option<usize>,
 }
 
 impl Dispatcher {
+    /// A dispatcher whose jobs take at most a quarter of a memory budget: three sixteenths for
+    /// those that wait, and one for those that were given up.
+    pub fn within(memory_budget: Option<usize>) -> Self {
+        Self {
+            memory_budget,
+            ..Self::default()
+        }
+    }
+
     /// Applies one input.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
         match input {
@@ -139,7 +149,17 @@ impl Dispatcher {
     /// Begins the requests that are due. To be called only while the node has its lease.
     pub fn send(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         self.queues.retain(|_, queue| !queue.is_unused());
-        while self.queues.values().map(|queue| queue.bytes).sum::<usize>() > BYTES_MAX
+        let sixteenth = self.memory_budget.unwrap_or(usize::MAX) / 16;
+        let mut failed: usize = self.queues.values().map(|queue| queue.failed_bytes).sum();
+        while failed > sixteenth
+            && let Some(largest) = self.queues.values_mut().max_by_key(|it| it.failed_bytes)
+        {
+            failed -= largest.failed_bytes;
+            largest.shrink_failed(largest.failed_bytes / 8 * 7, effects);
+            failed += largest.failed_bytes;
+        }
+        let bytes_max = BYTES_MAX.min(3 * sixteenth);
+        while self.queues.values().map(|queue| queue.bytes).sum::<usize>() > bytes_max
             && let Some(largest) = self.queues.values_mut().max_by_key(|queue| queue.bytes)
         {
             largest.shed(effects);

@@ -39,15 +39,19 @@ pub fn pattern(text: &str) -> Result<Option<Regex>, regex::Error> {
 impl Endpoints {
     /// The endpoints of a catalog. Its entries were checked before they were stored.
     pub fn of(catalog: &Catalog) -> Self {
+        // Many apps often have the same pattern, and compiling one is slow.
+        let mut patterns = BTreeMap::new();
         let apps = catalog.entries.iter().filter_map(|(app, entry)| {
             let webhooks = entry.declared.as_ref().or(entry.webhooks.as_ref())?;
             let targets = webhooks.endpoints.iter().filter_map(|endpoint| {
+                let text = endpoint.channel_pattern.as_str();
+                let compiled = patterns.entry(text).or_insert_with(|| pattern(text).ok());
                 Some(Arc::new(Target {
                     id: xxh3_64(format!("{app} {}", endpoint.name).as_bytes()),
                     app: app.clone(),
                     key: Arc::clone(&webhooks.key),
                     secrets: Some(webhooks.secrets.clone()).filter(|all| !all.is_empty())?,
-                    pattern: pattern(&endpoint.channel_pattern).ok()?,
+                    pattern: compiled.clone()?,
                     endpoint: endpoint.clone(),
                 }))
             });

@@ -57,7 +57,7 @@ pub(super) struct Queue {
     requests: BTreeMap<u64, Vec<ShardId>>,
     failed: VecDeque<Offer>,
     pub(super) bytes: usize,
-    failed_bytes: usize,
+    pub(super) failed_bytes: usize,
     /// The number of the last request.
     requested: u64,
     /// How many requests were accepted.
@@ -475,7 +475,12 @@ impl Queue {
     fn keep_failed(&mut self, offer: Offer, effects: &mut Vec<Effect>) {
         self.failed_bytes += offer.job.bytes();
         self.failed.push_back(offer);
-        while self.failed_bytes > FAILED_BYTES_MAX
+        self.shrink_failed(FAILED_BYTES_MAX, effects);
+    }
+
+    /// Removes the oldest failed jobs until the others take at most this many bytes.
+    pub(super) fn shrink_failed(&mut self, bytes_max: usize, effects: &mut Vec<Effect>) {
+        while self.failed_bytes > bytes_max
             && let Some(oldest) = self.failed.pop_front()
         {
             self.failed_bytes -= oldest.job.bytes();

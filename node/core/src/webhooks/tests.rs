@@ -249,6 +249,30 @@ fn records_and_the_catalog_have_these_bytes() {
 }
 
 #[test]
+fn a_batch_of_apps_keeps_its_bytes() {
+    let change = Catalog::default().edit(&"b".parse().unwrap(), |_| {});
+    let batch = crate::cluster::Command::Apps(vec![change.unwrap()]);
+    let bytes = hex::encode(crate::wire::encode(&batch));
+    assert_eq!(bytes, "0181a461707073919300a16293c0c0c0");
+}
+
+#[test]
+fn jobs_beyond_their_share_of_the_memory_budget_are_dropped_and_counted() {
+    let dropped = |budget| {
+        let rig = Rig {
+            dispatcher: Dispatcher::within(budget),
+            ..Rig::default()
+        };
+        let mut rig = rig.with(&["e"]);
+        (0..2_000).for_each(|number| rig.offer(number % 10, number));
+        rig.run(1, |_, _| None);
+        rig.lost.iter().filter(|it| **it == Loss::Overflow).count()
+    };
+    assert_eq!(dropped(None), 0);
+    assert!((1..2_000).contains(&dropped(Some(160_000))));
+}
+
+#[test]
 fn an_endpoint_that_is_away_for_ten_minutes_gets_everything_and_delays_no_other() {
     let mut rig = Rig::default().with(&["away", "well"]);
     (0..2_000).for_each(|number| rig.offer(number % 100, number));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use proto::format::Format;
 use proto::id::{ClusterUuid, NodeRef};
 
 use super::{ASK, CALLERS_MAX, Host};
@@ -27,6 +28,10 @@ impl Serve for Host {
             raft_id: self.identity.raft_id,
             address: self.address(),
         }
+    }
+
+    fn format(&self) -> Format {
+        self.format.get()
     }
 
     fn meet(&self, other: &Hello) -> Result<(), Refusal> {
@@ -71,6 +76,7 @@ impl Host {
         };
         match call {
             Call::Status => Reply::Status(self.status()),
+            Call::Format => Reply::Format(self.config.first_format),
             Call::Leader => match self.leading() {
                 Ok(_) => Reply::Elsewhere(Some(self.address())),
                 Err(reply) => *reply,
@@ -132,21 +138,6 @@ impl Host {
         let term = consensus.status().term;
         self.monitor.report_work(term, node, work);
         Reply::Reported
-    }
-
-    /// On the leader: whether all nodes follow placements of single shards.
-    ///
-    /// # Errors
-    /// Why it is not certain.
-    pub(in crate::membership) fn may_place(&self, consensus: &Consensus) -> Result<(), String> {
-        let cluster = Arc::clone(&consensus.cluster().borrow());
-        let out = self.out(&cluster, &consensus.status());
-        match self.monitor.silent_owner(&cluster, &out) {
-            None => Ok(()),
-            Some(node) => Err(format!(
-                "node {node} has not reported its work to the leader yet; it does so every 10 s, unless it runs an earlier version, which cannot move single shards"
-            )),
-        }
     }
 
     async fn take_raft(&self, cluster: ClusterUuid, to: RaftId, rpc: &[u8]) -> Reply {
@@ -271,16 +262,12 @@ impl Host {
                 return self.decide(&consensus, command).await;
             }
             // For the node itself, or for another one at the request of an operator.
-            Command::Drain(_) | Command::Remove(_) | Command::App(_) => {
+            Command::Drain(_) | Command::Remove(_) | Command::App(_) | Command::Format(_) => {
                 return self.decide(&consensus, command).await;
             }
+            Command::Apps(_) => return self.decide(&consensus, command).await,
             // Likewise. All other assignments are up to the leader.
-            Command::Assign(_) if command.placements().is_some() => {
-                return match self.may_place(&consensus) {
-                    Ok(()) => self.decide(&consensus, command).await,
-                    Err(why) => Reply::Refused(why),
-                };
-            }
+            _ if command.is_placement() => return self.decide(&consensus, command).await,
             _ => return Reply::Refused("only the leader can decide this".into()),
         };
         let agreed = Arc::clone(&consensus.cluster().borrow());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use proto::format::Format;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 
@@ -39,7 +40,8 @@ impl Host {
             Some(leader) => leader,
             None => self.find_leader(&peers, consensus).await?,
         };
-        match peers.call(&leader, &Call::Propose(command), DECIDE).await {
+        let within = DECIDE + consensus.disk_delay();
+        match peers.call(&leader, &Call::Propose(command), within).await {
             Ok(Reply::Outcome(outcome)) => Ok(outcome),
             Ok(Reply::Refused(why)) => Err(why),
             Ok(Reply::Elsewhere(_)) => Err("the leader has just changed".into()),
@@ -135,7 +137,12 @@ impl Host {
         };
         let votes = voters.contains(&self.identity.raft_id);
         let misses = votes.then(|| self.monitor.missed(cluster));
-        let beat = Beat { misses, ..beat };
+        let disk = beat.disk.filter(|_| !cluster.format().is_one());
+        let beat = Beat {
+            misses,
+            disk,
+            ..beat
+        };
         let bytes = Bytes::from(beat.encode());
         for voter in voters {
             if *voter == self.identity.raft_id {
@@ -166,6 +173,27 @@ impl Host {
             Ok(Reply::Refused(why)) => unavailable(&why),
             Ok(_) => unavailable("it sent an unexpected answer"),
             Err(error) => unavailable(&error.to_string()),
+        }
+    }
+
+    /// The format with which a node would found a cluster. `None`: it does not answer.
+    pub(in crate::membership) async fn ask_format(
+        &self,
+        consensus: &Consensus,
+        node: RaftId,
+    ) -> Option<Format> {
+        let address = self
+            .addresses
+            .get(node)
+            .or_else(|| consensus.address_of(node))?;
+        match self
+            .peers()?
+            .call(&address, &Call::Format, ASK)
+            .await
+            .ok()?
+        {
+            Reply::Format(format) => Some(format),
+            _ => Some(Format::One),
         }
     }
 

@@ -101,6 +101,7 @@ impl Follower {
         let metrics = RaftMetrics::register(&prometheus::Registry::new()).unwrap();
         let (snapshots, applied) = Snapshots::open(store.clone()).unwrap();
         let log = Log {
+            activity: crate::raft::activity::SharedActivity::new(1),
             store: store.clone(),
             me: ME,
             snapshot: snapshots.reach(),

@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 
 use async_nats::ConnectOptions;
 
-use super::servers::{self, Identity};
-use super::tls;
-use proto::text::decode;
+use super::{servers, tls};
 
 /// Why the options cannot be used. An unreachable server is not an error.
 #[derive(Debug, thiserror::Error)]
@@ -83,55 +81,6 @@ pub(super) struct Access {
     pub(super) ca: bool,
     /// Whether there is a client certificate.
     pub(super) certificate: bool,
-}
-
-/// Sets user and password. The library does not read them from URLs.
-pub(super) fn authenticated(
-    client: ConnectOptions,
-    identity: Option<Identity>,
-    credentials: Option<&Path>,
-) -> Result<(ConnectOptions, Who), ConnectError> {
-    match (identity, credentials) {
-        (None, None) => Ok((client, Who::Nobody)),
-        (Some(Identity::Token(token)), None) => Ok((client.token(token), Who::Token)),
-        (Some(Identity::User { name, password }), None) => {
-            Ok((client.user_and_password(name, password), Who::User))
-        }
-        (None, Some(path)) => {
-            let text = read("NATS credentials file", path)?;
-            let text = decode(&text).ok();
-            text.and_then(|text| credited(client, &text))
-                .ok_or_else(|| ConnectError::NotCredentials(path.to_owned()))
-        }
-        (Some(_), Some(_)) => Err(ConnectError::TwoIdentities),
-    }
-}
-
-/// Extracts the two secrets from a credentials file, whatever text surrounds them. The
-/// errors of the library could contain a part of a secret, so they are dropped.
-fn credited(client: ConnectOptions, text: &str) -> Option<(ConnectOptions, Who)> {
-    let words = || {
-        let words = text.split_whitespace();
-        words.map(|word| word.trim_matches(['"', '\'']))
-    };
-    let seed = words().find(|word| word.starts_with("SU") && word.len() == 58)?;
-    let jwt = words().find(|word| word.starts_with("ey") && word.matches('.').count() == 2);
-    let file = |jwt: &str| {
-        format!(
-            "-----BEGIN NATS USER JWT-----\n{jwt}\n------END NATS USER JWT------\n\n\
-             -----BEGIN USER NKEY SEED-----\n{seed}\n------END USER NKEY SEED------\n"
-        )
-    };
-    match jwt {
-        Some(jwt) => Some((client.credentials(&file(jwt)).ok()?, Who::Credentials)),
-        // The library checks a seed only if there is a JWT.
-        None if text.contains("JWT")
-            || ConnectOptions::new().credentials(&file("a.b.c")).is_err() =>
-        {
-            None
-        }
-        None => Some((client.nkey(seed.to_owned()), Who::Nkey)),
-    }
 }
 
 /// Adds the certificates. The library reads the files again for every connection, so that

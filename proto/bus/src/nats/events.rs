@@ -3,7 +3,7 @@
 
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use async_nats::{ClientError, ConnectOptions, Event, Server, ServerError};
@@ -17,6 +17,8 @@ use super::{Counters, cause, greeting};
 /// Counts and logs events.
 pub(super) struct Events {
     pub(super) access: Access,
+    /// Whether the bus uses this connection. The events of others are of no interest.
+    pub(super) is_current: Arc<AtomicBool>,
     pub(super) reporter: Arc<Reporter>,
     pub(super) counters: Arc<Counters>,
     pub(super) refusals: Arc<Refusals>,
@@ -26,15 +28,18 @@ impl Events {
     /// Registers the callbacks of the client library.
     pub(super) fn watch(self, client: ConnectOptions) -> ConnectOptions {
         let (access, tries) = (self.access, Arc::clone(&self.reporter));
+        let is_current = Arc::clone(&self.is_current);
         client
             .event_callback(move |event| {
-                self.happened(event);
+                if self.is_current.load(Ordering::Relaxed) {
+                    self.happened(event);
+                }
                 ready(())
             })
             // Called before each round over the servers, with the results of the last one.
             // The library chooses the server.
             .reconnect_to_server_callback(move |servers, _| {
-                if tries.is_to_look() {
+                if is_current.load(Ordering::Relaxed) && tries.is_to_look() {
                     // In parallel to further attempts.
                     tokio::spawn(explain(servers, access, Arc::clone(&tries)));
                 }

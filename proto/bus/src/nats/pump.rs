@@ -1,5 +1,6 @@
 //! The task of a subscription: it moves messages from the client library to the queue of
-//! the subscription, and subscribes again after the server has refused permission.
+//! the subscription, and subscribes again after the server has refused permission, or
+//! after a switch to another server.
 
 use std::sync::{Arc, Weak};
 
@@ -10,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use super::Counters;
+use super::connection::Current;
 use crate::queue::{Fed, Feed};
 
 /// The task of a subscription.
@@ -29,9 +31,9 @@ pub(super) fn subscribing(client: Client, subject: String) -> Subscribing {
     Box::pin(async move { client.subscribe(subject).await })
 }
 
-/// Repeats a refused subscription.
+/// Repeats a subscription.
 pub(super) struct Source {
-    pub(super) client: Client,
+    pub(super) current: Arc<Current>,
     pub(super) subject: String,
     pub(super) again: Arc<Notify>,
 }
@@ -63,6 +65,7 @@ pub(super) async fn run(
                 return;
             }
         }
-        subscribing = self::subscribing(source.client.clone(), source.subject.clone());
+        let client = source.current.get().client.clone();
+        subscribing = self::subscribing(client, source.subject.clone());
     }
 }

@@ -161,6 +161,16 @@ impl Reporter {
         }
     }
 
+    /// The credentials file was valid before, and is not now.
+    pub(super) fn not_renewed(&self, error: &str) {
+        if self.is_new(error) {
+            tracing::warn!(
+                error,
+                "the credentials file for the bus cannot be used now: its last valid content is used"
+            );
+        }
+    }
+
     /// A message is larger than the server accepts.
     pub(super) fn too_large(&self, bytes: usize, bytes_max: usize) {
         if self.is_new("max_payload") {

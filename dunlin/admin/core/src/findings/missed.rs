@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proto::inspection::EventKind;
 
-use super::{Answer, State, alerts};
+use super::{Answer, State, alerts, memory};
 use crate::messages::Troubles;
 use crate::seen::{Members, Seen};
 use crate::words::{ago, channel, counted, list, shards};
@@ -44,6 +44,9 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members) -> Answer {
             "Yes",
             format!("Subscribers have missed messages. {gaps}"),
         );
+    }
+    if let Some(answer) = memory::evicting(seen) {
+        return answer;
     }
     let unheard = seen.unheard_gateways(members);
     if !unheard.is_empty() || !seen.has_bus {

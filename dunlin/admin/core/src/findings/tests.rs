@@ -4,6 +4,7 @@ use super::Question::{Missed, Restart, Served, Slow};
 use super::State::{Bad, Good, Unknown, Wait};
 use super::*;
 use crate::channel::ChannelFindings;
+use crate::messages::MemoryVitals;
 use crate::words::{duration, shards};
 use crate::world::{World, before, busy, event, key};
 
@@ -129,6 +130,43 @@ fn slow_clients_are_reported_with_their_gateways() {
     let mut world = World::new(3, 2);
     world.gateway("g2").last_hour.slow_clients = 3;
     world.expect(Slow, Good, "No: Nothing was delivered in the last 10 seconds. 3 clients of g2 read too slowly in the last hour; the log there has the channels of those that were disconnected.");
+}
+
+fn memory_of(pinned_mib: u64, budget_mib: u64) -> MemoryVitals {
+    MemoryVitals {
+        budget_bytes: budget_mib << 20,
+        pinned_bytes: pinned_mib << 20,
+        most_evictable: Some("chat".parse().unwrap()),
+        most_pinned: Some(("shop".parse().unwrap(), "keys".to_owned())),
+        ..MemoryVitals::default()
+    }
+}
+
+#[test]
+fn refusals_of_an_owner_name_the_standby_that_is_full() {
+    let mut world = World::new(3, 2);
+    world.node("n2").memory = Some(memory_of(13, 16));
+    world.node("n3").memory = Some(memory_of(90, 0));
+    assert_eq!(world.states(), [Good; 4]);
+    world.node("n1").memory = Some(MemoryVitals {
+        refusals: 7,
+        ..memory_of(20, 64)
+    });
+    world.expect(Served, Bad, "No: A node refuses requests for lack of memory. n2 has 13.0 MiB that cannot be evicted, with a budget of 16.0 MiB. The largest user is the app shop, with the kind \"keys\". 7 refusals in the last 10 seconds. Raise --memory-budget or add nodes.");
+    assert_eq!(world.states(), [Bad, Good, Good, Good]);
+}
+
+#[test]
+fn evictions_name_their_nodes_and_the_largest_app() {
+    let mut world = World::new(3, 2);
+    for name in ["n1", "n3"] {
+        world.node(name).memory = Some(MemoryVitals {
+            evicted_bytes: 3 << 20,
+            ..memory_of(1, 16)
+        });
+    }
+    world.expect(Missed, Bad, "Possibly: History is shorter than configured. n1 and n3 evicted 6.0 MiB in the last 10 minutes, so clients that resume may get a gap. The app chat has the most history. Raise --memory-budget or add nodes, or keep less history.");
+    assert_eq!(world.headline(), "History is shorter than configured.");
 }
 
 #[test]

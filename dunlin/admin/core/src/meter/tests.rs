@@ -49,6 +49,25 @@ fn a_gap_is_reported_for_an_hour() {
 }
 
 #[test]
+fn a_refusal_is_reported_for_ten_seconds_and_an_eviction_for_ten_minutes() {
+    let mut meter = NodeMeter::default();
+    let (mut refusing, mut evicting) = (Vec::new(), Vec::new());
+    for at in 0..700_u64 {
+        let totals = MemoryVitals {
+            evicted_bytes: u64::from(at >= 3),
+            refusals: u64::from(at >= 3),
+            ..MemoryVitals::default()
+        };
+        meter.measure_memory(second(at), totals);
+        let memory = meter.vitals.memory.as_ref().unwrap();
+        refusing.extend((memory.refusals == 1).then_some(at));
+        evicting.extend((memory.evicted_bytes == 1).then_some(at));
+    }
+    assert_eq!(refusing, (3..13).collect::<Vec<u64>>());
+    assert_eq!(evicting, (3..603).collect::<Vec<u64>>());
+}
+
+#[test]
 fn the_load_of_a_shard_is_one_digit() {
     let mut meter = NodeMeter::default();
     let shards = |totals: [u64; 3]| {

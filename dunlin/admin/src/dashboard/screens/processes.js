@@ -40,6 +40,28 @@ const NODE = [
   ...PROCESS,
 ];
 
+const KINDS = ["History", "Tombstones", "Repair", "Durable", "Keys", "Cache", "Members", "Channels"];
+/** @param {NodeRow} row @param {string[]} kinds */
+const used = ({ memory }, kinds) =>
+  memory ? kinds.reduce((sum, kind) => sum + (memory.used_bytes[kind.toLowerCase()] ?? 0), 0) : undefined;
+/** A column with a share of the budget. @param {string} heading @param {(row: NodeRow) => number | undefined} bytes @returns {Column<NodeRow>} */
+const share = (heading, bytes) =>
+  numbers(
+    heading,
+    (row) => (row.memory?.budget_bytes ? Math.round((100 * (bytes(row) ?? 0)) / row.memory.budget_bytes) : undefined),
+    percent,
+  );
+/** @type {Column<NodeRow>[]} */
+const BUDGET = [
+  ["Node", (row) => row.name],
+  numbers("Budget", (row) => row.memory?.budget_bytes || undefined, size),
+  share("Used", (row) => used(row, KINDS)),
+  share("Pinned", (row) => row.memory?.pinned_bytes),
+  ["~Largest kind", (row) => row.memory && KINDS.toSorted((a, b) => (used(row, [b]) ?? 0) - (used(row, [a]) ?? 0))[0]],
+];
+/** @type {Column<NodeRow>[]} */
+const BY_KIND = KINDS.map((kind) => numbers(kind, (/** @type {NodeRow} */ row) => used(row, [kind]), size));
+
 /** Rows that need attention come first. @template {ProcessRow} T @param {string} caption @param {Record<string, T>} rows @param {Column<T>[]} columns */
 const list = (caption, rows, columns) =>
   table(
@@ -85,7 +107,15 @@ export function gateways(state, [name]) {
 
 /** @type {View} */
 export function nodes(state, [name]) {
-  if (name === undefined) return [title("Nodes"), answer(state, "restart"), list("Nodes", state.nodes, NODE)];
+  if (name === undefined)
+    return [
+      title("Nodes"),
+      answer(state, "restart"),
+      list("Nodes", state.nodes, NODE),
+      h("h2", {}, "Memory budget"),
+      table("Memory budget", named(state.nodes), BUDGET, { look: aged }),
+      h("p.dim", {}, "Above 100% used, history is evicted. From 80% pinned, the largest apps are refused."),
+    ];
   const row = state.nodes[name];
   const top = h("div.top.narrow", {}, title(foreign(name)), row && nodeActions(name, row));
   if (!row) return [top, h("p", {}, "The cluster has no node of this name.")];
@@ -95,6 +125,7 @@ export function nodes(state, [name]) {
     answer(state, "restart"),
     facts([
       ...cells({ ...row, name }, NODE),
+      ...cells({ ...row, name }, [...BUDGET, ...BY_KIND]),
       ["Zone", row.zone],
       ["Address", row.address],
       ["Dashboard", href && h("a", { href }, href)],

@@ -403,6 +403,34 @@ fn a_new_epoch_that_is_announced_is_no_breach() {
 }
 
 #[test]
+fn a_branch_is_no_gap_and_hides_no_duplicate() {
+    let mut trace = Trace::new(1);
+    let first = trace.publish(at(1, 1));
+    trace.ledger.moved(trace.readers[0], at(2, 2));
+    trace.publish(at(2, 3));
+    trace.all_got(at(2, 4), first);
+    let found = trace.finish();
+    assert_eq!((found.duplicated, found.breaches()), (1, 1), "{found:?}");
+}
+
+#[test]
+fn a_branch_in_the_first_position_of_a_new_connection_is_no_gap() {
+    let mut trace = Trace::new(1);
+    trace.publish(at(1, 1));
+    trace.ledger.attached(trace.readers[0], at(2, 2), 0);
+    trace.publish(at(2, 3));
+    assert_eq!(trace.finish().breaches(), 0);
+}
+
+#[test]
+fn a_branch_that_skips_an_offset_is_a_silent_gap() {
+    let mut trace = Trace::new(1);
+    trace.publish(at(1, 1));
+    trace.ledger.moved(trace.readers[0], at(2, 3));
+    assert_eq!(trace.finish().silent_gaps, 1);
+}
+
+#[test]
 fn a_new_epoch_without_a_word_is_a_silent_gap() {
     let mut trace = Trace::new(1);
     trace.publish(at(1, 1));

@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use proto::message::Missed;
-use proto::position::{Epoch, Gap, Position};
+use proto::position::{Gap, Position};
 use proto::publication::Publication;
 
 use crate::attachment::resuming::concerns;
 use crate::attachment::window::Window;
+use crate::branches::{self, Excerpt};
 
 /// What is known of the missed publications.
 #[derive(Debug)]
@@ -40,13 +41,9 @@ impl Returning {
             let latest = position;
             return Some(Missed::Gap(Gap { latest, ..gap }));
         }
-        let Position { epoch, offset } = self.cursor;
-        if epoch != position.epoch || offset > position.offset {
-            return None;
-        }
-        let rest = window.since(offset, position.offset)?;
+        let rest = window.since(self.cursor, position)?;
         let all = self.known.iter().chain(&rest);
-        let all = all.filter(|publication| tells_no_member(publication));
+        let all = all.filter(|it| tells_no_member(it) || it.branch().is_some());
         Some(Missed::Publications(all.cloned().collect()))
     }
 
@@ -59,16 +56,11 @@ impl Returning {
     }
 
     /// The owner has sent these publications, and they have been delivered here.
-    pub(super) fn take(&mut self, epoch: Epoch, publications: &[Arc<Publication>]) {
-        let (Some(first), Some(last)) = (publications.first(), publications.last()) else {
-            return;
-        };
-        let cursor = self.cursor;
-        if cursor.epoch == epoch && cursor.offset.next() >= first.offset {
-            let new = publications.partition_point(|it| it.offset <= cursor.offset);
-            self.known.extend_from_slice(&publications[new..]);
-            self.cursor.offset = cursor.offset.max(last.offset);
-        }
+    pub(super) fn take(&mut self, excerpt: Excerpt<'_>) {
+        let new = excerpt.after(self.cursor);
+        self.known.extend_from_slice(new);
+        let positions = branches::positions(self.cursor.epoch, excerpt.latest, new);
+        self.cursor = positions.last().unwrap_or(self.cursor);
     }
 }
 

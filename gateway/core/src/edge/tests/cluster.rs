@@ -255,6 +255,7 @@ fn another_cluster_and_another_sharding_are_refused_and_said_now_and_then() {
             cluster,
             map_version: 50,
             namespaces: 0,
+            format: Format::One,
         }))
     };
     let x = || Some(node("x").id);
@@ -310,6 +311,7 @@ fn a_stranger_with_the_name_of_our_node_does_not_silence_it() {
         cluster: ClusterUuid(99),
         map_version: 1,
         namespaces: 0,
+        format: Format::One,
     };
     bench.tell(10, Input::Message(Message::NodeBeat(beat)));
     let effects = bench.reply(20, "a", joined(join.version, FENCE, 4));
@@ -335,6 +337,7 @@ fn namespaces_are_kept_and_named_in_beats() {
             cluster: ClusterUuid(1),
             map_version: 1,
             namespaces: digest,
+            format: Format::One,
         };
         asks_for_map(bench.tell(at, Input::Message(Message::NodeBeat(beat))))
     };
@@ -350,4 +353,25 @@ fn namespaces_are_kept_and_named_in_beats() {
     bench.tell(30_000, Input::Tick);
     assert_eq!(bench.beats.last().unwrap().namespaces, digest);
     assert_eq!(bench.edge.namespaces(), &namespaces);
+}
+
+#[test]
+fn the_format_rises_with_the_beats_of_the_own_cluster_and_never_falls() {
+    let mut bench = Bench::new();
+    for (from, cluster, format, expected) in [
+        ("x", 2, Format::Two, Format::One),
+        ("a", 1, Format::One, Format::One),
+        ("b", 1, Format::Two, Format::Two),
+        ("a", 1, Format::One, Format::Two),
+    ] {
+        let beat = NodeBeat {
+            from: node(from),
+            cluster: ClusterUuid(cluster),
+            map_version: 1,
+            namespaces: Namespaces::default().digest(),
+            format,
+        };
+        bench.tell(0, Input::Message(Message::NodeBeat(beat)));
+        assert_eq!(bench.edge.format(), expected, "after a beat of {from}");
+    }
 }

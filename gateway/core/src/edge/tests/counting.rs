@@ -34,18 +34,17 @@ impl Bench {
 
     /// The counts in eight beats, beginning at this time.
     fn counted(&mut self, from: u64) -> Vec<ShardCounts> {
-        let mut all = self.reported(from);
-        all.retain(|counts| DeliveryDetails::from_counts(counts).is_none());
-        all
+        let reports = self.reported(from).into_iter();
+        reports.flat_map(|report| report.counts).collect()
     }
 
-    fn reported(&mut self, from: u64) -> Vec<ShardCounts> {
+    fn reported(&mut self, from: u64) -> Vec<GatewayDeliveries> {
         let mut all = Vec::new();
         for at in (from..from + 4_000).step_by(20) {
             for effect in self.tell(at, Input::Tick) {
                 if let Effect::Counts(counts) = effect {
                     assert_eq!((&counts.from, counts.cluster), (&me(), ClusterUuid(1)));
-                    all.extend(&counts.counts);
+                    all.push(counts.clone());
                 }
             }
         }
@@ -135,7 +134,7 @@ fn the_owner_receives_latencies_and_the_subscribers_of_the_main_channel() {
     };
     bench.tell_deliveries(shard, FENCE, delivered);
     let reported = bench.reported(4_000);
-    let details = reported.iter().filter_map(DeliveryDetails::from_counts);
+    let details = reported.into_iter().flat_map(|report| report.details);
     let expected = DeliveryDetails {
         shard,
         fence: FENCE,

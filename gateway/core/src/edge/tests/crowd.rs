@@ -69,7 +69,7 @@ impl Bench {
     }
 }
 
-/// An edge that follows the channel. Its node supports everything.
+/// An edge that follows the channel.
 fn following() -> Bench {
     let mut bench = Bench::new();
     bench.beat(0, node("a"), 1);

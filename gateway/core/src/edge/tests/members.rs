@@ -68,7 +68,7 @@ fn said(effects: &[Effect]) -> Vec<String> {
     said.collect()
 }
 
-/// An edge whose nodes all support presence.
+/// An edge whose node has answered its greeting.
 fn greeted() -> Bench {
     let mut bench = Bench::new();
     bench.beat(0, node("a"), 1);
@@ -86,24 +86,6 @@ fn the_first_member_of_a_shard_is_said_to_be_all_and_the_next_ones_are_not() {
     assert_eq!(enter(&mut bench, 50, 2), ["+2@1"]);
     assert_eq!(exit(&mut bench, 60, 1), ["-1@1"]);
     assert_eq!(exit(&mut bench, 60, 1), [""; 0], "once");
-}
-
-/// A node of an earlier version would reject the whole message.
-#[test]
-fn nothing_is_said_of_members_before_all_nodes_know_of_presence() {
-    let mut bench = Bench::new();
-    bench.attach("presence-a", 0);
-    bench.beat(0, node("a"), 1);
-    bench.beat(0, node("b"), 1);
-    let both = said(bench.tell(20, Input::Tick));
-    assert_eq!(both, ["greet 0", "greet 0"]);
-    bench.reply(20, "a", Reply::Greeted { map_version: 1 });
-    assert_eq!(enter(&mut bench, 30, 1), [""; 0]);
-    assert_eq!(enter(&mut bench, 30, 2), [""; 0]);
-    assert_eq!(exit(&mut bench, 30, 2), [""; 0], "nobody was told of it");
-    assert_eq!(said(bench.tell(270, Input::Tick)), ["greet 0"], "b again");
-    bench.reply(280, "b", Reply::Greeted { map_version: 1 });
-    assert_eq!(said(bench.tell(300, Input::Tick)), ["+1@1", "all 1@1"]);
 }
 
 /// Unanswered statements are repeated first, with the same sequence numbers. Then all current
@@ -157,72 +139,25 @@ fn an_owner_that_asks_for_a_restatement_is_told_of_members_too() {
     assert_eq!(told, ["+1@1", "all 1@1"]);
 }
 
-/// For an earlier version the channel's name is invalid, and it would reject the whole message.
 #[test]
-fn a_user_s_channel_is_asked_about_once_all_nodes_know_what_it_is() {
+fn a_query_of_a_backend_is_sent_at_once_and_fails_without_an_answer() {
     let mut bench = Bench::new();
-    bench.beat(0, node("a"), 1);
-    let joins = |effects: &[Effect]| {
-        let join = |effect: &&Effect| {
-            let Effect::Request { request, .. } = effect else {
-                return false;
-            };
-            matches!(request, Request::Join(_))
-        };
-        effects.iter().filter(join).count()
+    let input = Input::Query {
+        ticket: Ticket(1),
+        shard: None,
+        what: QueryKind::Channel { key: key("c") },
     };
-    let follow = Input::Follow {
-        worker: W,
-        follow: FollowId(1),
-        key: key("#server-to-user-a"),
-        cursor: None,
-    };
-    assert_eq!(joins(bench.tell(10, follow)), 0);
-    assert_eq!(joins(bench.tell(20, Input::Tick)), 0);
-    bench.reply(20, "a", Reply::Greeted { map_version: 1 });
-    assert_eq!(joins(bench.tell(40, Input::Tick)), 1);
-    assert_eq!(joins(bench.tell(41, Input::Tick)), 0);
-}
-
-#[test]
-fn what_a_backend_asks_waits_until_nodes_have_said_that_they_know_of_presence() {
-    let ask = |bench: &mut Bench| {
-        let input = Input::Query {
-            ticket: Ticket(1),
-            shard: None,
-            what: QueryKind::Channel { key: key("c") },
-        };
-        assert_eq!(bench.tell(0, input), []);
-    };
-    let is_query = |effect: &Effect| {
-        matches!(
-            effect,
-            Effect::Request {
-                request: Request::Query(_),
-                ..
-            }
-        )
-    };
-    let mut bench = Bench::new();
-    ask(&mut bench);
-    assert!(!bench.tell(120, Input::Tick).iter().any(is_query));
-    bench.beat(130, node("a"), 1);
-    bench.tell(140, Input::Tick);
-    bench.reply(150, "a", Reply::Greeted { map_version: 1 });
-    bench.tell(160, Input::Tick);
-    assert!(bench.tell(240, Input::Tick).iter().any(is_query));
-
-    let mut bench = Bench::new();
-    ask(&mut bench);
+    let sent = requests(bench.tell(0, input));
+    assert!(matches!(sent[..], [("a", Request::Query(_))]), "{sent:?}");
     let mut answers = Vec::new();
-    for at in (0..6_000).step_by(100) {
+    for at in (0..8_000).step_by(100) {
         let told = bench.tell(at, Input::Tick).iter();
         answers.extend(told.filter_map(|effect| match effect {
             Effect::QueryReply { result, .. } => Some(result.clone()),
             _ => None,
         }));
     }
-    assert_eq!(answers, [Err(ErrorCode::Unavailable)], "not for ever");
+    assert_eq!(answers, [Err(ErrorCode::Unavailable)]);
 }
 
 /// The numbers of the questions for a member list.

@@ -1,8 +1,8 @@
 //! Finds nodes that have lost the bus: they are alive, but do not receive their own beats
-//! from it. Other nodes can reach them, gateways cannot. They give their shards away, as if
-//! they drained, until they have received their own beats again for a while.
+//! from it, or a [split](proto::split) cuts them off. Other nodes can reach them, gateways cannot.
+//! They give their shards away, as if they drained, until they have had the bus again for a while.
 //!
-//! This applies only while a majority of the members has the bus. If it is away for all,
+//! This applies only while at least half of the members have the bus. If it is away for all,
 //! moving shards does not help.
 
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ impl Lost {
 }
 
 impl Buses {
-    /// Records whether a node receives its own beats.
+    /// Records whether a node has the bus.
     pub fn report(&mut self, now: Timestamp, from: &NodeRef, hears_echo: bool) {
         if hears_echo {
             self.lost.remove(&from.id);
@@ -71,7 +71,7 @@ impl Buses {
             lost.lasts(now) && member.is_some_and(|m| m.incarnation <= lost.incarnation)
         });
         let hear = members.len() - self.lost.len();
-        if hear < members.len() / 2 + 1 {
+        if 2 * hear < members.len() {
             self.well_since.clear();
             // Counted from when most nodes have the bus again, because they do not
             // reconnect all at once.
@@ -177,6 +177,16 @@ mod tests {
         for at in (2_000..=9_000).step_by(50) {
             assert_eq!(buses.changes(Timestamp(at), &cluster), []);
         }
+    }
+
+    #[test]
+    fn one_half_of_the_members_gives_its_shards_to_the_other() {
+        let (mut cluster, mut buses) = (cluster(), Buses::default());
+        cluster.apply(5, Command::Register(registration("d", 1)));
+        let half = [node("c", 4), node("d", 5)];
+        lose(&mut buses, 0, 1_000, &half);
+        let off = half.map(|node| (node, false));
+        assert_eq!(buses.changes(Timestamp(1_000), &cluster), off);
     }
 
     #[test]

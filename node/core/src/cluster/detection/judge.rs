@@ -49,9 +49,15 @@ impl Judge {
         self.reports.insert(id, heard);
     }
 
-    /// The gateways to declare dead: a majority of all members, including those without a
-    /// report, has reported their silence, and they have not been declared dead before.
-    pub fn gone(&mut self, now: Timestamp, cluster: &Cluster) -> Vec<GatewayRef> {
+    /// The gateways to declare dead: a majority of the members, including those without a
+    /// report, has reported their silence, and they have not been declared dead before. Nodes that
+    /// are `dead` do not count, because a zone that fails may have most of the members.
+    pub fn gone(
+        &mut self,
+        now: Timestamp,
+        cluster: &Cluster,
+        dead: impl FnOnce() -> BTreeSet<NodeRef>,
+    ) -> Vec<GatewayRef> {
         let members = cluster.members();
         self.reports.retain(|id, heard| {
             let current = members.get(id).map(|member| member.incarnation);
@@ -67,7 +73,11 @@ impl Judge {
                 }
             }
         }
-        let majority = members.len() / 2 + 1;
+        if votes.is_empty() {
+            return Vec::new();
+        }
+        let dead = dead().iter().filter(|it| cluster.is_living(it)).count();
+        let majority = (members.len() - dead) / 2 + 1;
         let silent = votes.into_iter().filter(|(_, votes)| *votes >= majority);
         let silent = silent.map(|(gateway, _)| gateway);
         let new = silent.filter(|gateway| !cluster.gone().contains(gateway));
@@ -118,14 +128,25 @@ mod tests {
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(1), node("a", 2), silent());
         assert_eq!(
-            judge.gone(at(1), &cluster),
+            judge.gone(at(1), &cluster, BTreeSet::new),
             [],
             "one node is not a majority"
         );
         judge.report(at(2), node("w", 4), silent());
-        assert_eq!(judge.gone(at(2), &cluster), [gateway(1)]);
+        assert_eq!(judge.gone(at(2), &cluster, BTreeSet::new), [gateway(1)]);
         cluster.apply(9, Command::GatewaysGone(vec![gateway(1)]));
-        assert_eq!(judge.gone(at(2), &cluster), []);
+        assert_eq!(judge.gone(at(2), &cluster, BTreeSet::new), []);
+    }
+
+    #[test]
+    fn dead_nodes_do_not_count_for_the_majority() {
+        let (mut cluster, mut judge) = (cluster(), Judge::default());
+        cluster.apply(5, Command::Register(registration("c", 1)));
+        judge.report(at(0), node("a", 2), silent());
+        judge.report(at(0), node("w", 4), silent());
+        assert_eq!(judge.gone(at(0), &cluster, BTreeSet::new), []);
+        let dead = || [node("b", 3), node("c", 5)].into();
+        assert_eq!(judge.gone(at(0), &cluster, dead), [gateway(1)]);
     }
 
     #[test]
@@ -137,7 +158,7 @@ mod tests {
             ..silent()
         };
         judge.report(at(0), node("b", 3), deaf);
-        assert_eq!(judge.gone(at(0), &cluster), []);
+        assert_eq!(judge.gone(at(0), &cluster, BTreeSet::new), []);
     }
 
     #[test]
@@ -145,15 +166,15 @@ mod tests {
         let (cluster, mut judge) = (cluster(), Judge::default());
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(1_000), node("b", 3), silent());
-        assert_eq!(judge.gone(at(1_000), &cluster), [gateway(1)]);
-        assert_eq!(judge.gone(at(1_001), &cluster), []);
+        assert_eq!(judge.gone(at(1_000), &cluster, BTreeSet::new), [gateway(1)]);
+        assert_eq!(judge.gone(at(1_001), &cluster, BTreeSet::new), []);
         judge.report(at(1_001), node("a", 2), silent());
         let hears = Silence {
             gateways: BTreeSet::new(),
             ..silent()
         };
         judge.report(at(1_001), node("b", 3), hears);
-        assert_eq!(judge.gone(at(1_001), &cluster), []);
+        assert_eq!(judge.gone(at(1_001), &cluster, BTreeSet::new), []);
     }
 
     #[test]
@@ -162,10 +183,14 @@ mod tests {
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(0), node("x", 1), silent());
         judge.report(at(0), node("b", 2), silent());
-        assert_eq!(judge.gone(at(0), &cluster), []);
+        assert_eq!(judge.gone(at(0), &cluster, BTreeSet::new), []);
         judge.report(at(0), node("b", 9), silent());
-        assert_eq!(judge.gone(at(0), &cluster), [], "not yet registered");
+        assert_eq!(
+            judge.gone(at(0), &cluster, BTreeSet::new),
+            [],
+            "not yet registered"
+        );
         cluster.apply(9, Command::Register(registration("b", 2)));
-        assert_eq!(judge.gone(at(0), &cluster), [gateway(1)]);
+        assert_eq!(judge.gone(at(0), &cluster, BTreeSet::new), [gateway(1)]);
     }
 }

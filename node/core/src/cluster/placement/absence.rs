@@ -1,9 +1,9 @@
 //! Decides which members lose their membership because they stay away.
 //!
 //! A node drains when it stops, for good as well as for a restart, so only the length of its
-//! absence shows the difference. Until it is removed, it counts as a voter that does not
-//! answer: after a cluster of five has been reduced to three, one more failure would stop
-//! it. Removing a node by mistake does little harm, because it joins again when it starts.
+//! absence shows the difference. Until it is removed, it is listed as a member that is down,
+//! and may hold a vote that no other node can take. Removing a node by mistake does little harm,
+//! because it joins again when it starts.
 //!
 //! A node that died without draining stays a member until an operator removes it.
 
@@ -13,15 +13,12 @@ use std::time::Duration;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
-use super::voting::{RaftNodes, choose};
+use super::voting::{GAP, RaftNodes};
 use crate::cluster::{Cluster, Member, RaftId};
 
 /// How long a drained node must have been away. A machine restarts, or its volumes move to
 /// another one, in less time.
 const ABSENCE: Duration = Duration::from_secs(10 * 60);
-/// If the leader has not looked for this long, it may have been paused, or another node may
-/// have led. Absences are then counted from the beginning.
-const GAP: Duration = Duration::from_secs(10);
 /// Fewest voters after the removal of one. With fewer, no other voter may fail.
 const VOTERS_MIN: usize = 3;
 
@@ -77,7 +74,7 @@ fn is_dispensable(cluster: &Cluster, seen: &RaftNodes, node: &NodeRef) -> bool {
         return false;
     }
     let registered = cluster.members().values();
-    let mut members: BTreeSet<RaftId> = registered.map(|m| m.registration.raft_id).collect();
+    let members: BTreeSet<RaftId> = registered.map(|m| m.registration.raft_id).collect();
     if !seen.voting.is_subset(&members) {
         // The vote of a previous member has not been taken away yet.
         return false;
@@ -89,15 +86,10 @@ fn is_dispensable(cluster: &Cluster, seen: &RaftNodes, node: &NodeRef) -> bool {
     if !seen.voting.contains(&raft_id) {
         return true;
     }
-    members.remove(&raft_id);
-    members.retain(|member| seen.present.contains(member));
-    let keep_up = seen.keep_up.difference(&seen.given_up).copied().collect();
-    let Some(next) = choose(&seen.voting, &members, &keep_up) else {
-        return false;
-    };
-    let answer =
-        |voters: &BTreeSet<RaftId>| 2 * voters.difference(&seen.given_up).count() > voters.len();
-    next.len() >= VOTERS_MIN && answer(&seen.voting) && answer(&next)
+    // If another node could take its vote, that has happened long ago.
+    let mut others = seen.voting.clone();
+    others.remove(&raft_id);
+    others.len() >= VOTERS_MIN && seen.can_decide(&seen.voting) && seen.can_decide(&others)
 }
 
 #[cfg(test)]
@@ -105,7 +97,7 @@ mod tests {
     use super::super::tests::{cluster, to_do};
     use super::*;
     use crate::cluster::Command;
-    use crate::cluster::placement::voters;
+    use crate::cluster::placement::Voting;
     use crate::cluster::tests::{node, registration};
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -123,6 +115,7 @@ mod tests {
             present: all.clone(),
             keep_up: all,
             given_up: ids(away),
+            ..RaftNodes::default()
         }
     }
 
@@ -166,7 +159,7 @@ mod tests {
         assert_eq!(first, node("d", 12));
         cluster.apply(30, Command::Remove(first));
         assert_eq!(absences.overdue(now, &cluster, &five), None, "d votes");
-        let four = voters(&cluster, &five).unwrap();
+        let four = Voting::default().next(now, &cluster, &five).unwrap();
         assert_eq!(four, ids(&["a", "b", "c", "e"]));
         let four = seen(&["a", "b", "c", "e"], &["d", "e"]);
         let second = absences.overdue(now, &cluster, &four);
@@ -208,10 +201,10 @@ mod tests {
         let most = seen(&all, &["c", "d", "e"]);
         assert_eq!(overdue(&drained(&all, &["e"]), &most), None, "no majority");
 
-        // Another node takes over its vote, or it has none.
+        // Another node takes over its vote first.
         let four = drained(&all[..4], &["d"]);
-        let replaced = seen(&["a", "b", "d"], &["d"]);
-        assert_eq!(overdue(&four, &replaced), Some(node("d", 12)));
+        let voter = seen(&["a", "b", "d"], &["d"]);
+        assert_eq!(overdue(&four, &voter), None);
         let learner = seen(&["a", "b", "c"], &["d"]);
         assert_eq!(overdue(&four, &learner), Some(node("d", 12)));
     }

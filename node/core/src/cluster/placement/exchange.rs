@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::id::{NodeId, NodeRef};
+use proto::id::NodeRef;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
@@ -84,17 +84,10 @@ impl Exchanges {
         self.loads.report(now, node, work);
     }
 
-    /// A member that owns shards and does not report its work. Nodes of the previous
-    /// release do not, and do not move shards to destinations.
-    pub fn silent_owner(
-        &self,
-        now: Timestamp,
-        cluster: &Cluster,
-        out: &Unavailable,
-    ) -> Option<NodeId> {
+    /// Whether all members that own shards report their work. The others would seem idle.
+    fn all_report(&self, now: Timestamp, cluster: &Cluster, out: &Unavailable) -> bool {
         let mut nodes = cluster.members().values().filter_map(owner);
-        let silent = nodes.find(|node| !out.has(node) && !self.loads.knows(now, node));
-        silent.map(|node| node.id)
+        nodes.all(|node| out.has(&node) || self.loads.knows(now, &node))
     }
 
     /// The moves that take too long, or whose node is out.
@@ -132,7 +125,7 @@ impl Exchanges {
         let Some(work) = self.loads.means(now) else {
             return Balance::default();
         };
-        if self.silent_owner(now, cluster, out).is_some() {
+        if !self.all_report(now, cluster, out) {
             return Balance::default();
         }
         let Some(loads) = node_loads(cluster, out, &work) else {

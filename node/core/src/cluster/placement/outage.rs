@@ -1,7 +1,7 @@
-//! Owners for which the leader waits, because their shards are on their disks.
+//! Nodes for which the leader waits, because copies of shards are on their disks.
 //!
-//! After a power cut, machines return one after the other. The first majority must not give
-//! the shards of the others to new owners, which would begin without their state.
+//! After a power cut, or when a node has stopped before it could hand over its shards, the others
+//! must not give those shards to new owners, which would begin without their state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,44 +9,103 @@ use std::time::Duration;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
-use crate::cluster::Cluster;
-use crate::cluster::detection::Unavailable;
+use crate::cluster::detection::{Beats, Cause, Unavailable};
+use crate::cluster::{Cluster, Row};
 
-/// Since when the leader has waited for each owner.
+/// How long shards wait for a checkpoint, or for webhook jobs. Their channels are not served
+/// meanwhile. A pod or a machine restarts in less time.
+const SHORT_WAIT: Duration = Duration::from_secs(60);
+
+/// How long the leader waits for a node.
+#[derive(Debug, Clone, Copy)]
+pub struct Patience {
+    stopped: Duration,
+    crashed: Duration,
+}
+
+impl Patience {
+    /// For a cluster that waits at most `disk_wait`. A crash leaves only durable channels and
+    /// webhook jobs on disk.
+    pub fn new(disk_wait: Duration, has_durable: bool, has_webhooks: bool) -> Self {
+        let stopped = disk_wait.min(SHORT_WAIT);
+        let crashed = match (has_durable, has_webhooks) {
+            (true, _) => disk_wait,
+            (false, true) => stopped,
+            (false, false) => Duration::ZERO,
+        };
+        Self { stopped, crashed }
+    }
+}
+
+/// What the leader knows about the other nodes.
+#[derive(Debug, Clone, Copy)]
+pub struct Sightings<'a> {
+    /// The nodes that do not serve.
+    pub out: &'a Unavailable,
+    /// The beats that the leader has received.
+    pub beats: &'a Beats,
+    /// Whether the previous process of the leader stopped as planned. Nodes from which it has
+    /// received nothing since have probably stopped with it.
+    pub follows_planned_stop: bool,
+}
+
+/// The nodes that may still claim copies.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Awaited {
+    /// They have stopped as planned, so their checkpoints have all channels.
+    pub stopped: BTreeSet<NodeRef>,
+    /// They may have a log.
+    pub crashed: BTreeSet<NodeRef>,
+}
+
+/// Since when the leader has waited for each node.
 #[derive(Debug, Default)]
 pub struct Outages {
     since: BTreeMap<NodeRef, Timestamp>,
 }
 
 impl Outages {
-    /// The owners that may still claim their shards. A node that `serves` again has claimed all
-    /// that it has, and a node with another data directory has none.
+    /// The owners and standbys that may still claim their copies. A node that sends beats again has
+    /// claimed all that it has, and a node with another data directory has none.
     pub fn awaited(
         &mut self,
         now: Timestamp,
-        patience: Duration,
-        (cluster, out): (&Cluster, &Unavailable),
-        serves: impl Fn(&NodeRef) -> bool,
-    ) -> BTreeSet<NodeRef> {
-        let owners: BTreeSet<&NodeRef> = cluster
-            .rows()
-            .iter()
-            .flatten()
-            .map(|row| &row.owner)
-            .collect();
+        patience: Patience,
+        cluster: &Cluster,
+        seen: Sightings<'_>,
+    ) -> Awaited {
+        let is_heard = |node: &NodeRef| seen.beats.silence(now, node).is_some();
         let may_claim =
-            |owner: &&NodeRef| match cluster.members().get(&owner.id).and_then(super::owner) {
-                Some(latest) if latest == **owner => out.has(owner),
-                Some(latest) => cluster.has_ended(owner) && !serves(&latest),
+            |node: &&NodeRef| match cluster.members().get(&node.id).and_then(super::owner) {
+                Some(latest) if latest == **node => seen.out.has(node),
+                Some(latest) => cluster.has_ended(node) && !is_heard(&latest),
                 None => false,
             };
-        let since =
-            |owner: &NodeRef| (owner.clone(), self.since.get(owner).copied().unwrap_or(now));
-        self.since = owners.into_iter().filter(may_claim).map(since).collect();
-        let recent = self
-            .since
-            .iter()
-            .filter(|(_, since)| now.since(**since) < patience);
-        recent.map(|(owner, _)| owner.clone()).collect()
+        let has_stopped = |node: &NodeRef| {
+            let drains = cluster
+                .members()
+                .get(&node.id)
+                .is_some_and(|member| member.drains);
+            let has_left = seen.beats.cause(cluster, node) == Cause::Farewell;
+            cluster.is_living(node)
+                && (drains || has_left || (seen.follows_planned_stop && !is_heard(node)))
+        };
+        // Usually all nodes serve, and the set stays empty.
+        let copies = cluster.rows().iter().flatten().flat_map(Row::copies);
+        let copies = copies.filter(|node| seen.out.has(node));
+        let copies: BTreeSet<&NodeRef> = copies.collect();
+        let since = |node: &NodeRef| (node.clone(), self.since.get(node).copied().unwrap_or(now));
+        self.since = copies.into_iter().filter(may_claim).map(since).collect();
+        let within = |patience| {
+            let recent = self
+                .since
+                .iter()
+                .filter(move |(_, since)| now.since(**since) < patience);
+            recent.map(|(node, _)| node.clone())
+        };
+        Awaited {
+            stopped: within(patience.stopped).filter(has_stopped).collect(),
+            crashed: within(patience.crashed).collect(),
+        }
     }
 }

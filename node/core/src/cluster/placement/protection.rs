@@ -5,11 +5,16 @@
 //! node that drains has to be replaced first.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use proto::id::NodeRef;
+use proto::time::Timestamp;
 
 use super::eligible;
 use crate::cluster::{Cluster, RaftId, Row};
+
+/// Longest wait for the first balance. A move that cannot be completed must not stop a rollout.
+const BALANCE_WAIT: Duration = Duration::from_secs(120);
 
 /// Shards that wait for another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +25,33 @@ pub enum Unprotected {
     /// Shards whose state is not on as many nodes as it could be.
     #[error("{0} shards wait for a standby")]
     NoStandby(usize),
+    /// Shards that get another owner or standby after the start of this node.
+    #[error("{0} shards are being balanced")]
+    Balancing(usize),
+}
+
+/// The wait of a node that has started until it has its share of the shards. Otherwise the next
+/// node of a rollout would stop while it has more than its share, and while shards move. Later
+/// moves are ordinary, and are not waited for.
+#[derive(Debug, Default)]
+pub struct FirstBalance {
+    since: Option<Timestamp>,
+    is_over: bool,
+}
+
+impl FirstBalance {
+    /// Takes the number of [unsettled](super::unsettled) shards of a protected cluster.
+    ///
+    /// # Errors
+    /// [`Unprotected::Balancing`].
+    pub fn check(&mut self, now: Timestamp, unsettled: usize) -> Result<(), Unprotected> {
+        let waited = now.since(*self.since.get_or_insert(now));
+        self.is_over |= unsettled == 0 || waited >= BALANCE_WAIT;
+        match self.is_over {
+            true => Ok(()),
+            false => Err(Unprotected::Balancing(unsettled)),
+        }
+    }
 }
 
 /// Whether each shard has its owner and a standby, as far as there are nodes for them.
@@ -69,6 +101,18 @@ mod tests {
         assert_eq!(protected(&cluster, &[]), Err(Unprotected::NoStandby(12)));
         stand_by(&mut cluster, 11);
         assert_eq!(protected(&cluster, &[]), Ok(()));
+    }
+
+    #[test]
+    fn only_the_first_balance_is_waited_for_and_not_forever() {
+        let (start, waits) = (Timestamp(0), Err(Unprotected::Balancing(7)));
+        let mut balance = FirstBalance::default();
+        assert_eq!(balance.check(start, 7), waits);
+        assert_eq!(balance.check(start, 0), Ok(()));
+        assert_eq!(balance.check(start, 7), Ok(()));
+        let mut stuck = FirstBalance::default();
+        assert_eq!(stuck.check(start, 7), waits);
+        assert_eq!(stuck.check(start + BALANCE_WAIT, 7), Ok(()));
     }
 
     #[test]

@@ -105,6 +105,8 @@ fn able(
         "is draining; it takes shards again after a restart"
     } else if member.off_bus {
         "does not receive its own beats from NATS, so gateways cannot reach it"
+    } else if member.is_stalled {
+        "has a disk that is slow or full"
     } else {
         ""
     };

@@ -89,7 +89,14 @@ fn what_belonged_to_a_forgotten_name_waits_for_it() {
 /// A leader that considers these nodes dead, and whether all leases have ended.
 fn plan_with(cluster: &Cluster, dead: &[NodeRef], lapsed: &dyn Fn(&NodeRef, u64) -> bool) -> Plan {
     let out = dead_ones(dead);
-    plan(cluster, &LeaderView { out, lapsed })
+    plan(
+        cluster,
+        &LeaderView {
+            out,
+            lapsed,
+            awaited: Awaited::default(),
+        },
+    )
 }
 
 fn dead_ones(dead: &[NodeRef]) -> Unavailable {
@@ -469,7 +476,14 @@ fn what_an_unreachable_node_has_is_taken_over_by_others_who_have_it_or_waited_fo
             unreachable: [unreachable.clone()].into(),
         };
         let lapsed = &|_: &NodeRef, _| true;
-        plan(cluster, &LeaderView { out, lapsed })
+        plan(
+            cluster,
+            &LeaderView {
+                out,
+                lapsed,
+                awaited: Awaited::default(),
+            },
+        )
     };
     // All leases have ended, but no shard begins without its state.
     let of_a = plan_with(&cluster, &[], &a);

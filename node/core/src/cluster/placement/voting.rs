@@ -1,15 +1,26 @@
 //! Decides which nodes vote, and which ones have failed to register.
+//!
+//! A voter that does not answer keeps its vote for 30 seconds, so a restart changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::time::Timestamp;
 
+use super::ballot::{self, Candidate, majority};
 use crate::cluster::{Cluster, RaftId};
+
+/// A voter that has not answered for this long is replaced.
+const LOST: Duration = Duration::from_secs(30);
+/// If the leader has not looked for this long, it may have been paused, or another node may
+/// have led. Absences are then counted from the beginning.
+pub(super) const GAP: Duration = Duration::from_secs(10);
 
 /// What the leader sees of the nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RaftNodes {
+    /// The leader itself.
+    pub leader: RaftId,
     /// Current voters.
     pub voting: BTreeSet<RaftId>,
     /// Voters and learners.
@@ -19,50 +30,75 @@ pub struct RaftNodes {
     /// Nodes that gossip has given up. A node that had the whole log may have died since,
     /// while nothing new was added.
     pub given_up: BTreeSet<RaftId>,
+    /// Members whose beats do not reach the leader.
+    pub silent: BTreeSet<RaftId>,
 }
 
-/// The voters from now on. `None`: no change. Founders vote even before all of them have
-/// registered, which they have when all shards have owners.
-pub fn voters(cluster: &Cluster, seen: &RaftNodes) -> Option<BTreeSet<RaftId>> {
-    let founding = cluster.founding()?;
-    let registered = cluster.members().values();
-    let registered: BTreeSet<RaftId> = registered.map(|m| m.registration.raft_id).collect();
-    let members: BTreeSet<RaftId> = registered.intersection(&seen.present).copied().collect();
-    let is_founding = cluster.rows().iter().any(Option::is_none);
-    let expect = usize::from(founding.expect);
-    // A founder that was removed later keeps its vote until there are three other members.
-    let fewest = if is_founding { expect } else { expect.min(3) };
-    if members.len() < fewest {
-        return None;
+impl RaftNodes {
+    fn answers(&self, node: &RaftId) -> bool {
+        let is_missing = self.given_up.contains(node) || self.silent.contains(node);
+        *node == self.leader || (self.keep_up.contains(node) && !is_missing)
     }
-    let keep_up = seen.keep_up.difference(&seen.given_up).copied().collect();
-    choose(&seen.voting, &members, &keep_up)
+
+    /// Whether a majority of these voters answers.
+    pub(super) fn can_decide(&self, voters: &BTreeSet<RaftId>) -> bool {
+        voters.iter().filter(|it| self.answers(it)).count() >= majority(voters.len())
+    }
 }
 
-/// With three or four members three vote, with five or more five. An even number of voters
-/// would tolerate no more failures than one voter less.
-pub(super) fn choose(
-    voting: &BTreeSet<RaftId>,
-    members: &BTreeSet<RaftId>,
-    keep_up: &BTreeSet<RaftId>,
-) -> Option<BTreeSet<RaftId>> {
-    let present: BTreeSet<RaftId> = voting.intersection(members).copied().collect();
-    let wanted = match members.len() {
-        0..=2 => present.len().max(1),
-        3..=4 => 3,
-        _ => 5,
-    };
-    let mut next = present;
-    // Current voters stay, because every change of voters is a risk.
-    for candidate in keep_up.intersection(members) {
-        if next.len() >= wanted {
-            break;
+/// The voters that do not answer, and since when. Only the leader counts.
+#[derive(Debug, Default)]
+pub struct Voting {
+    missing_since: BTreeMap<RaftId, Timestamp>,
+    looked_at: Option<Timestamp>,
+}
+
+impl Voting {
+    /// The voters from now on. `None`: no change. Founders vote even before all of them have
+    /// registered, which they have when all shards have owners.
+    pub fn next(
+        &mut self,
+        now: Timestamp,
+        cluster: &Cluster,
+        seen: &RaftNodes,
+    ) -> Option<BTreeSet<RaftId>> {
+        self.observe(now, seen);
+        let members = cluster.members().values();
+        let members = members.filter(|it| seen.present.contains(&it.registration.raft_id));
+        let members = members.map(|member| {
+            let id = member.registration.raft_id;
+            let missing = self.missing_since.get(&id);
+            Candidate {
+                id,
+                zone: &member.registration.zone,
+                is_witness: member.registration.witness,
+                votes: seen.voting.contains(&id),
+                leads: id == seen.leader,
+                drains: member.drains,
+                answers: seen.answers(&id),
+                has_failed: member.is_stalled || missing.is_some_and(|at| now.since(*at) >= LOST),
+            }
+        });
+        let members: Vec<Candidate<'_>> = members.collect();
+        let is_founding = cluster.rows().iter().any(Option::is_none);
+        let expect = usize::from(cluster.founding()?.expect);
+        // A founder that was removed later keeps its vote until there are three other members.
+        let fewest = if is_founding { expect } else { expect.min(3) };
+        if members.len() < fewest || !seen.can_decide(&seen.voting) {
+            return None;
         }
-        next.insert(*candidate);
+        ballot::next(&seen.voting, &members)
     }
-    // Two or four voters would be worse than the present number.
-    let better = next.len() % 2 == 1 || next.len() < voting.len();
-    (next != *voting && better && !next.is_empty()).then_some(next)
+
+    fn observe(&mut self, now: Timestamp, seen: &RaftNodes) {
+        let before = self.looked_at.replace(now);
+        if before.is_none_or(|before| now.since(before) >= GAP) {
+            self.missing_since.clear();
+        }
+        let missing = seen.voting.iter().filter(|it| !seen.answers(it));
+        let since = |id: &RaftId| (*id, self.missing_since.get(id).copied().unwrap_or(now));
+        self.missing_since = missing.map(since).collect();
+    }
 }
 
 /// Time in which a node must register after it was added.
@@ -122,34 +158,28 @@ mod tests {
         ids.iter().copied().collect()
     }
 
+    fn voters(cluster: &Cluster, seen: &RaftNodes) -> Option<BTreeSet<RaftId>> {
+        Voting::default().next(Timestamp(0), cluster, seen)
+    }
+
     #[test]
-    fn three_vote_then_five_and_never_an_even_number() {
-        for (voting, members, keep_up, next) in [
-            (&[1][..], &[1, 2][..], &[1, 2][..], None),
-            (&[1], &[1, 2, 3], &[1, 2], None),
-            (&[1], &[1, 2, 3], &[1, 2, 3], Some(&[1, 2, 3][..])),
-            (&[1, 2, 3], &[1, 2, 3, 4], &[1, 2, 3, 4], None),
-            (&[1, 2, 3], &[1, 2, 3, 4, 5], &[1, 2, 3, 4], None),
-            (
-                &[1, 2, 3],
-                &[1, 2, 3, 4, 5],
-                &[1, 2, 3, 4, 5],
-                Some(&[1, 2, 3, 4, 5]),
-            ),
-            (&[1, 2, 3], &[1, 2, 4], &[1, 2, 4], Some(&[1, 2, 4])),
-            (
-                &[1, 2, 3, 4, 5],
-                &[1, 2, 3, 4, 5, 6],
-                &[1, 2, 3, 4, 5, 6],
-                None,
-            ),
-        ] {
-            assert_eq!(
-                choose(&set(voting), &set(members), &set(keep_up)),
-                next.map(set),
-                "{voting:?} {members:?} {keep_up:?}"
-            );
-        }
+    fn a_voter_is_replaced_after_thirty_seconds_without_an_answer() {
+        let names = ["a", "b", "c", "d"];
+        let [a, b, c, d] = names.map(|name| registration(name, 1).raft_id);
+        let cluster = cluster(8, 3, &names);
+        let seen = RaftNodes {
+            leader: a,
+            voting: set(&[a, b, c]),
+            present: set(&[a, b, c, d]),
+            keep_up: set(&[a, b, c, d]),
+            given_up: set(&[]),
+            silent: set(&[c]),
+        };
+        let mut voting = Voting::default();
+        let mut next = |second: u64| voting.next(Timestamp(second * 1_000), &cluster, &seen);
+        assert_eq!((0..30).find_map(&mut next), None);
+        assert_eq!((40..70).find_map(&mut next), None, "the leader was paused");
+        assert_eq!(next(70), Some(set(&[a, b, d])));
     }
 
     #[test]
@@ -172,6 +202,7 @@ mod tests {
                 present: all(names),
                 keep_up: all(names),
                 given_up: all(&names[last..]),
+                ..RaftNodes::default()
             };
             assert_eq!(voters(&cluster, &seen), None);
             // It has no shards, because there is one less than nodes.
@@ -189,7 +220,7 @@ mod tests {
             voting: set(&[a]),
             present: set(&[a, b, c]),
             keep_up: set(&[a, b, c]),
-            given_up: set(&[]),
+            ..RaftNodes::default()
         };
         let three = cluster(8, 1, &["a", "b", "c"]);
         assert_eq!(voters(&three, &seen), Some(set(&[a, b, c])));

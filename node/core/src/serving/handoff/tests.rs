@@ -69,6 +69,7 @@ fn agreed(owner: &str, fence: u64) -> Agreed {
             ..AgreedReplicas::default()
         }],
         gone: Arc::default(),
+        format: proto::format::Format::One,
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayId, NodeRef};
 use proto::link::{Sender, Wanted};
 use proto::message::{Batch, Message, SharedBatch, Span};
@@ -26,6 +27,7 @@ const SHARE_OF_ALL: usize = 4;
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct SharedLink {
+    pub(super) format: Format,
     link: Sender,
     /// Gateways that have asked for repairs, and wait for the others.
     asked: BTreeMap<GatewayId, Wanted>,
@@ -45,6 +47,7 @@ struct Turn {
 impl SharedLink {
     pub(super) fn new(from: NodeRef) -> Self {
         Self {
+            format: Format::One,
             link: Sender::shared(from, Timestamp(0)),
             asked: BTreeMap::new(),
             due: None,
@@ -61,6 +64,10 @@ impl SharedLink {
         self.link.kept_bytes()
     }
 
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
+        self.link.shrink_to(bytes);
+    }
+
     pub(super) fn push(&mut self, entry: Bytes) {
         self.link.push(entry);
     }
@@ -68,14 +75,22 @@ impl SharedLink {
     /// Sends the pending entries.
     pub(super) fn seal(&mut self, now: Timestamp, cluster: ClusterUuid, out: &mut Vec<Parcel>) {
         self.link.seal(now, |batch| {
-            out.push(parcel(Kind::SharedBatch, cluster, Address::Shared, batch));
+            out.push(parcel(
+                self.format,
+                Kind::SharedBatch,
+                cluster,
+                Address::Shared,
+                batch,
+            ));
         });
     }
 
     /// Sends the tail beat that is due, if any.
     pub(super) fn beat(&mut self, now: Timestamp, cluster: ClusterUuid, out: &mut Vec<Parcel>) {
         let beat = self.link.beat(now);
-        out.extend(beat.map(|batch| parcel(Kind::Beat, cluster, Address::Shared, batch)));
+        out.extend(
+            beat.map(|batch| parcel(self.format, Kind::Beat, cluster, Address::Shared, batch)),
+        );
     }
 
     /// A gateway has missed entries. `Some`: entries below this number are not available.
@@ -142,7 +157,13 @@ impl SharedLink {
             let sent = self
                 .link
                 .repeat_for(&mut turn.wanted, each.min(room), |batch| {
-                    out.push(parcel(Kind::SharedRepair, cluster, turn.to.clone(), batch));
+                    out.push(parcel(
+                        self.format,
+                        Kind::SharedRepair,
+                        cluster,
+                        turn.to.clone(),
+                        batch,
+                    ));
                 });
             room = room.saturating_sub(sent);
             if !turn.wanted.is_empty() {
@@ -153,7 +174,7 @@ impl SharedLink {
     }
 }
 
-fn parcel(kind: Kind, cluster: ClusterUuid, to: Address, batch: Batch) -> Parcel {
+fn parcel(format: Format, kind: Kind, cluster: ClusterUuid, to: Address, batch: Batch) -> Parcel {
     let shared = SharedBatch { cluster, batch };
     let message = match kind {
         Kind::SharedRepair => Message::SharedRepair(shared),
@@ -162,6 +183,6 @@ fn parcel(kind: Kind, cluster: ClusterUuid, to: Address, batch: Batch) -> Parcel
     Parcel {
         to,
         kind,
-        bytes: proto::codec::encode(&message),
+        bytes: proto::codec::encode(format, &message),
     }
 }

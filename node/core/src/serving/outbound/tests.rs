@@ -135,6 +135,7 @@ fn beats_and_replies_contain_the_map_version_and_without_a_map_there_is_no_beat(
         cluster: ClusterUuid(4),
         map_version: 9,
         namespaces: 77,
+        format: Format::One,
     };
     let sent_beat = codec::decode(&outbound.beat().unwrap().bytes).unwrap();
     assert_eq!(sent_beat, Message::NodeBeat(beat));
@@ -408,6 +409,16 @@ fn repairs_are_paced_by_link_and_by_node_and_gateways_take_turns() {
         firsts.values().all(|at| *at < 2 * gateways.len()),
         "{order:?}"
     );
+}
+
+#[test]
+fn direct_rings_take_an_eighth_of_the_memory_budget() {
+    let mut outbound = outbound();
+    outbound.fit_into(16_000_000);
+    for _ in 0..30 {
+        sent(&mut outbound, vec![deliver_to([&named("g")], 100_000)]);
+    }
+    assert!((1_800_000..=2_000_000).contains(&outbound.kept_bytes()));
 }
 
 /// A gateway that receives much shortens only its own repair log.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proto::shard::ShardId;
+use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::{Replica, Replicas, Succession};
@@ -18,16 +18,37 @@ impl Replicas {
         for Recovered {
             label,
             is_on_disk,
-            shard,
+            mut shard,
         } in recovered
         {
-            if self.agreed.fence_of(label.shard, &self.me).is_some() {
+            if self.was_claimed(label.shard) {
+                shard.close_epochs(self.agreed.format);
                 let mut replica = Replica::new(self.me.clone(), label.fence, 0, shard);
                 // An earlier incarnation of this node may have sent an echo until just now.
                 replica.waits_until = Some(may_serve_from(now));
                 replica.is_on_disk = is_on_disk;
                 self.replicas.insert(label.shard, replica);
+            } else if shard.memory() > 0 {
+                self.end_log(label.shard, label.fence);
             }
+        }
+    }
+
+    /// Drops a replica that no claim and no promotion can need any more.
+    pub(super) fn drop_replica(&mut self, id: ShardId) {
+        if let Some(replica) = self.replicas.remove(&id) {
+            self.changed_memory = self.changed_memory.saturating_add(replica.shard.memory());
+            self.end_log(id, replica.fence);
+        }
+    }
+
+    fn end_log(&mut self, id: ShardId, fence: Fence) {
+        if let Some(unwritten) = self
+            .unwritten
+            .as_mut()
+            .filter(|_| self.namespaces.has_durable())
+        {
+            unwritten.push(Entry::empty(id, fence));
         }
     }
 

@@ -460,6 +460,7 @@ fn waiting_requests_of_a_dead_gateway_are_refused() {
             map: map(2, [(&a, 2); 4]),
             shards: vec![replicas; 4],
             gone: Arc::new(gone),
+            format: proto::format::Format::One,
         }))
     };
     told(&mut shards, promoted(0));

@@ -1,12 +1,12 @@
 //! The shards of a worker and the log on disk.
 
-use proto::shard::ShardId;
+use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::Shards;
 use crate::disk::{Entry, Receipt};
 use crate::shard::Input;
-use crate::shard::effect::Effect;
+use crate::shard::effect::{Effect, ToWorker};
 
 impl Shards {
     /// An entry that replaces all earlier ones of a shard. `None`: it is not served here.
@@ -34,6 +34,21 @@ impl Shards {
         if let Some(shard) = self.served.get_mut(&id).filter(|_| self.uses_disk) {
             shard.use_disk(now, is_on_disk);
             self.one(now, id, Input::DiskFull(self.is_disk_full), effects);
+        }
+    }
+
+    /// Another node owns the shard now, so no start needs its copy. Nothing waits for the receipt.
+    pub(super) fn end_log(&self, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
+        if self.uses_disk && self.namespaces.has_durable() {
+            let receipt = Receipt {
+                shard,
+                fence,
+                number: 0,
+            };
+            effects.push(Effect::Worker(ToWorker::Write(
+                Entry::empty(shard, fence),
+                receipt,
+            )));
         }
     }
 

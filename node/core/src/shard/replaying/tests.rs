@@ -176,8 +176,10 @@ impl Two {
                 }
                 pairs::Effect::Lost(from, ..) => self.tell(Input::Lost(from)),
                 pairs::Effect::Reopened(to) => self.tell(Input::Reopened(to)),
-                pairs::Effect::Refused(..) | pairs::Effect::Ended(_) => {
-                    panic!("there is no other owner, and no node stops")
+                pairs::Effect::Refused(..)
+                | pairs::Effect::Ended(_)
+                | pairs::Effect::RefusedApps(..) => {
+                    panic!("there is no other owner, no node stops, and memory does not end")
                 }
             }
         }
@@ -340,6 +342,7 @@ fn agreed(owner: &NodeRef, fence: u64) -> Agreed {
             ..AgreedReplicas::default()
         }],
         gone: Arc::default(),
+        format: proto::format::Format::One,
     }
 }
 

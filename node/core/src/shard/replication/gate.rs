@@ -133,6 +133,11 @@ impl Replication {
         Timestamp(now.0.saturating_sub(behind.as_millis() as u64))
     }
 
+    /// Whether decisions have waited for longer than usual.
+    pub fn is_stalled(&self, now: Timestamp) -> bool {
+        !self.unusual_wait(now).is_zero()
+    }
+
     fn unusual_wait(&self, now: Timestamp) -> Duration {
         self.waiting_time(now).saturating_sub(USUAL_WAIT)
     }
@@ -171,7 +176,11 @@ impl Replication {
         shard: ShardId,
         fence: Fence,
     ) -> Option<Proposal> {
-        if !self.wants_agreement() {
+        // A proposed standby may be promoted at once, so it needs all that was acknowledged without
+        // it. One that has stayed needs the present fence on its disk, to claim its copy.
+        let is_behind =
+            |peer: &Peer| peer.stage == Stage::Counting && peer.confirmed < peer.awaited_after;
+        if !self.wants_agreement() || self.peers.iter().any(is_behind) {
             return None;
         }
         let in_sync: Vec<NodeRef> = self.wanted().cloned().collect();

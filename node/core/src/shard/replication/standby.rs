@@ -19,6 +19,9 @@ pub struct Peer {
     pub(super) sent: u64,
     /// The number of the last record that the standby has confirmed.
     pub(super) confirmed: u64,
+    /// The number of the last record when decisions began to wait for this standby. Earlier ones
+    /// may be acknowledged already, so it is not in sync until it has confirmed them.
+    pub(super) awaited_after: u64,
     /// The records after `confirmed`, up to `sent`.
     pub(super) unconfirmed: VecDeque<Arc<Record>>,
     /// How many of them, at the back, are still to be sent.
@@ -36,7 +39,7 @@ pub(super) enum Stage {
         /// The number of the record that ends the shard's state.
         whole: Option<u64>,
     },
-    /// The standby has everything.
+    /// The standby has the shard, and decisions wait for it.
     Counting,
     /// The standby is no longer wanted. It counts until the shard's row has a
     /// higher version than this and does not list it as in sync.
@@ -66,6 +69,7 @@ impl Peer {
             fill,
             sent: 0,
             confirmed: 0,
+            awaited_after: 0,
             unconfirmed: VecDeque::new(),
             outgoing: 0,
             stage,

@@ -134,7 +134,7 @@ impl Busiest {
                     channels.extend(listed.map(|channel| BusyChannel::of(&name, channel)));
                     (info.period_ms, None)
                 }
-                Answer::Unavailable(why) => (0, Some(unlisted(&why))),
+                Answer::Unavailable(why) => (0, Some(why)),
                 _ => (0, Some("unexpected answer from the node".into())),
             };
             nodes.push(BusyNode {
@@ -151,16 +151,6 @@ impl Busiest {
         channels.truncate(BUSIEST_MAX);
         Self { channels, nodes }
     }
-}
-
-/// Why the channels of a node are missing. Nodes of earlier versions do not understand the
-/// question: they reject it, or do not answer at all.
-fn unlisted(why: &str) -> String {
-    let hint = "a node of an earlier version cannot list its channels";
-    if why.contains("unknown variant `busiest`") {
-        return hint.into();
-    }
-    format!("{why}; {hint}")
 }
 
 impl BusyChannel {

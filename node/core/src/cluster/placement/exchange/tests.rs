@@ -204,11 +204,6 @@ fn nothing_is_exchanged_while_a_node_does_not_report() {
     world.reports = |member| member.registration.name.as_str() != "c";
     world.run(Duration::from_secs(1_200), work);
     assert_eq!(world.decided, []);
-    let nothing = Unavailable::default();
-    let silent = world
-        .exchanges
-        .silent_owner(world.now, &world.cluster, &nothing);
-    assert_eq!(silent, Some("c".parse().unwrap()));
     world.reports = |_| true;
     world.run(Duration::from_secs(1_200), work);
     assert_ne!(world.decided, []);

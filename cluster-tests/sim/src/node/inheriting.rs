@@ -1,0 +1,98 @@
+//! Publications of a new owner that the earlier one has not announced.
+
+use std::sync::Arc;
+
+use node_core::shard::Shard;
+use node_core::shard::record::Record;
+use proto::message::{Missed, Since};
+use proto::position::{Offset, Position};
+use proto::publication::Publication;
+
+use super::memory::is_flood;
+use crate::trace::{Channel, Fact, Trace};
+use crate::workload::{self, order_of};
+
+/// The histories of a shard, the oldest publication first, with the position that each was given.
+#[derive(Debug)]
+pub(super) struct Inheritance(Vec<(Channel, Position, Arc<Publication>)>);
+
+/// Remembers the publications among records for a standby or the disk.
+pub(super) fn note_records(records: &[Arc<Record>], trace: &mut Trace) {
+    for record in records {
+        let (epoch, publication) = match &**record {
+            Record::Publish(performed) if !is_flood(&performed.key.app) => {
+                (performed.epoch, &performed.publication)
+            }
+            Record::Append {
+                epoch, publication, ..
+            } => (*epoch, publication),
+            _ => continue,
+        };
+        let offset = publication.offset;
+        trace
+            .recorded
+            .insert(Position { epoch, offset }, Arc::clone(publication));
+    }
+}
+
+impl Inheritance {
+    pub(super) fn of(shard: &Shard, trace: &Trace) -> Self {
+        let mut all = Vec::new();
+        for (channel, key) in (0..).zip(workload::channels()) {
+            let Some(state) = shard.describe(&key) else {
+                continue;
+            };
+            // The repair log may reach further back than the history.
+            let known = trace.head(state.position.epoch).0;
+            let starts = (known.0..=state.position.offset.0).map(Offset);
+            let past = starts.into_iter().find_map(|offset| {
+                match shard.since(
+                    &key,
+                    Since::Delivered(Position {
+                        offset,
+                        ..state.position
+                    }),
+                )? {
+                    (_, Missed::Publications(past)) => Some(past),
+                    (_, Missed::Gap(_)) => None,
+                }
+            });
+            let (mut past, mut position, from) =
+                (past.unwrap_or_default(), state.position, all.len());
+            // What has expired before any owner announced it is known only from the records.
+            while position.offset > trace.head(position.epoch).0
+                && let Some(publication) = past
+                    .pop()
+                    .or_else(|| trace.recorded.get(&position).cloned())
+            {
+                let epoch = publication.branch().unwrap_or(position.epoch);
+                all.push((channel, position, publication));
+                position = Position {
+                    epoch,
+                    offset: Offset(position.offset.0 - 1),
+                };
+            }
+            all[from..].reverse();
+        }
+        Self(all)
+    }
+
+    /// Records those that are new.
+    pub(super) fn record(self, node: u8, trace: &mut Trace) {
+        for (channel, position, publication) in self.0 {
+            let (head, fence) = trace.head(position.epoch);
+            if let Some(from) = publication.branch() {
+                trace.branch(Some(from), position, trace.head(from).1);
+            } else if position.offset > head && publication.change().is_none() {
+                let order = order_of(&publication);
+                trace.inherit(Fact::Published {
+                    node,
+                    fence,
+                    channel,
+                    position,
+                    order,
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Limits the memory of a server with a cgroup, and measures it.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use tokio::process::Command;
+
+use crate::process::{Running, command_of};
+
+/// A child of the test's own memory cgroup. It is removed when it is dropped.
+#[derive(Debug)]
+pub struct Cgroup {
+    directory: PathBuf,
+}
+
+impl Cgroup {
+    /// `None`: the machine does not let this test create one.
+    pub fn create(limit_mib: usize) -> Option<Self> {
+        let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
+        let files = config_core::memory::limit_files(&cgroups, &mounts);
+        let own = files.first()?;
+        let directory = own.with_file_name(format!("dunlin-test-{}", std::process::id()));
+        fs::create_dir(&directory).ok()?;
+        let cgroup = Self { directory };
+        let limit = cgroup.directory.join(own.file_name()?);
+        let mut limit = File::options().write(true).open(limit).ok()?;
+        let bytes = (limit_mib << 20).to_string();
+        limit.write_all(bytes.as_bytes()).ok()?;
+        Some(cgroup)
+    }
+
+    /// A command that runs the program and the arguments of another one in this cgroup.
+    pub fn within(&self, inner: &Command) -> Command {
+        let mut command = command_of("sh".as_ref(), ["-c", "echo $$ > \"$0\" && exec \"$@\""]);
+        command
+            .arg(self.directory.join("cgroup.procs"))
+            .arg(inner.as_std().get_program())
+            .args(inner.as_std().get_args());
+        command
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        // After a failure, the server has got SIGKILL, and may not have ended yet.
+        for _ in 0..200 {
+            if fs::remove_dir(&self.directory).is_ok() {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+}
+
+/// Checks that a process lives, and that its resident memory has never exceeded a limit. The
+/// kernel records the peak, so no short one is missed.
+pub fn check_peak(process: &Running, limit_mib: usize) -> Result<()> {
+    let status = fs::read_to_string(format!("/proc/{}/status", process.pid()))?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let peak = peak.with_context(|| format!("the process has died:\n{}", process.log()))?;
+    let peak_mib = peak.trim_end_matches("kB").trim().parse::<usize>()? / 1_024;
+    println!("peak of resident memory: {peak_mib} of {limit_mib} MiB");
+    ensure!(peak_mib <= limit_mib, "{peak_mib} MiB were resident");
+    Ok(())
+}

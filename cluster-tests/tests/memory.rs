@@ -1,0 +1,126 @@
+//! Servers with little memory under floods of valid requests, beside a small app.
+
+use anyhow::Result;
+use cluster_tests::client::{get, metric, metric_in};
+use cluster_tests::cluster::Cluster;
+use cluster_tests::eventually;
+use cluster_tests::flood::{self, Flood};
+use cluster_tests::memory::{Cgroup, check_peak};
+use cluster_tests::process::Dev;
+use cluster_tests::single::{Absent, Single};
+
+const BUDGET: [&str; 2] = ["--memory-budget", "32MiB"];
+const BUDGET_MIB: usize = 32;
+/// The most resident memory with this budget.
+const PEAK_MIB: usize = BUDGET_MIB * 3 / 2 + 100;
+const OF_FLOOD: &str = "app=\"flood\"";
+
+async fn start(place: &Single, config: &str) -> Result<Dev> {
+    let mut command = place.command(config)?;
+    command.args(["--app", flood::APP]).args(BUDGET);
+    Dev::start_command(command).await
+}
+
+#[tokio::test]
+async fn a_server_with_its_defaults_survives_a_flood_in_256_mib() -> Result<()> {
+    let (place, cgroup) = (Single::new()?, Cgroup::create(256));
+    let mut command = place.command("")?;
+    command.args(["--app", flood::APP]);
+    match &cgroup {
+        Some(cgroup) => command = cgroup.within(&command),
+        // The settings that follow from the limit. Only the peak is checked then.
+        None => drop(command.args(["--memory-budget=89478485", "--outbox-bytes-total-max=24M"])),
+    }
+    let mut server = Dev::start_command(command).await?;
+    if cgroup.is_some() {
+        let log = server.log();
+        assert!(log.contains("a third of the memory limit"), "{log}");
+        assert!(log.contains("memory_mib=96"), "{log}");
+    }
+    let is_third = async || {
+        let budget = metric(&server, "dunlin_memory_budget_bytes", &[]).await;
+        (budget.ok()? as usize == (256 << 20) / 3).then_some(())
+    };
+    eventually("a budget of a third", is_third).await;
+
+    let absent = Absent::from(&place.clients, "quiet").await?;
+    let mut flood = Flood::new(&place.clients);
+    let _readers = flood.slow_readers(200).await?;
+    flood.large(400).await?;
+    assert!(flood.accepted > 30, "{flood:?}");
+    assert!(flood.followed(150).await? > 0, "{flood:?}");
+    check_peak(&server, 256)?;
+    assert!(absent.resumes(&place.clients).await?);
+    assert!(server.terminate().await?.success());
+    Ok(())
+}
+
+#[tokio::test]
+async fn floods_of_all_kinds_stay_within_the_budget_and_spare_a_small_app() -> Result<()> {
+    let place = Single::new()?;
+    let server = start(&place, "").await?;
+    let absent = Absent::from(&place.clients, "quiet").await?;
+    let mut flood = Flood::new(&place.clients);
+    let _members = flood.members(2_000).await?;
+    flood.large(10 * BUDGET_MIB).await?;
+    let evicted = "dunlin_memory_evicted_bytes_total";
+    assert!(metric(&server, evicted, &[OF_FLOOD, "history"]).await? > 0.0);
+    assert!(flood.followed(2 * BUDGET_MIB).await? > 0, "{flood:?}");
+    flood.tiny(40_000).await?;
+
+    check_peak(&server, PEAK_MIB)?;
+    assert!(absent.resumes(&place.clients).await?);
+    let page = get(&server.admin, "/metrics").await?.body;
+    let refusals = |app| metric_in(&page, "dunlin_memory_refusals_total", &[app]).unwrap_or(0.0);
+    assert!(refusals(OF_FLOOD) > 0.0);
+    assert_eq!(refusals("app=\"app-id\""), 0.0);
+    assert!(metric_in(&page, "dunlin_memory_used_bytes", &[OF_FLOOD, "members"])? > 0.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_full_durable_server_starts_again_within_its_budget() -> Result<()> {
+    let place = Single::new()?;
+    let mut server = start(&place, "durable = true\n").await?;
+    let absent = Absent::from(&place.clients, "quiet").await?;
+    let mut flood = Flood::new(&place.clients);
+    flood.large(5 * BUDGET_MIB).await?;
+    check_peak(&server, PEAK_MIB)?;
+    server.kill().await?;
+
+    let server = start(&place, "durable = true\n").await?;
+    flood.large(5 * BUDGET_MIB).await?;
+    check_peak(&server, PEAK_MIB)?;
+    assert!(flood.accepted > 10 && flood.refused > 0, "{flood:?}");
+    assert!(absent.resumes(&place.clients).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn full_nodes_stay_within_their_budgets_through_a_failover() -> Result<()> {
+    let nodes = ["n1", "n2", "n3"];
+    let mut cluster = Cluster::empty(&nodes).await?;
+    for node in nodes {
+        cluster.add_node(node, &BUDGET).await?;
+    }
+    cluster.add_gateway("g1", &["--app", flood::APP]).await?;
+    cluster.ready().await;
+    cluster.protected().await;
+    let address = cluster.gateway("g1").clients.clone();
+    let channel = cluster.channels_of("n1", 1).await?.remove(0);
+    let absent = Absent::from(&address, &channel).await?;
+    let mut flood = Flood::new(&address);
+    flood.large(5 * BUDGET_MIB).await?;
+    check_peak(cluster.node("n1"), PEAK_MIB)?;
+
+    cluster.kill_node("n1").await?;
+    cluster.protected().await;
+    flood.large(5 * BUDGET_MIB).await?;
+    assert!(flood.followed(2 * BUDGET_MIB).await? > 0, "{flood:?}");
+    for node in ["n2", "n3"] {
+        check_peak(cluster.node(node), PEAK_MIB)?;
+    }
+    assert!(flood.accepted > 10, "{flood:?}");
+    assert!(absent.resumes(&address).await?);
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! `dunlin upgrade`: lists the format of each process, and raises that of the cluster.
+
+use admin_core::upgrade::Upgrade;
+use clap::Args;
+use dunlin_config::exit::{Exit, Failure};
+
+use super::inspect::{At, print};
+use super::table::Table;
+use crate::terminal::{json, note, printable};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Switch the cluster or server to the latest format. Earlier versions cannot run in it
+    /// afterwards. Needs the admin address of a node, and the scope cluster:admin.
+    #[arg(long)]
+    finish: bool,
+    /// Do not ask for a confirmation.
+    #[arg(long, requires = "finish")]
+    yes: bool,
+    #[command(flatten)]
+    at: At,
+}
+
+pub fn run(options: &Options) -> Result<(), Failure> {
+    let at = &options.at;
+    let mut text = at.read("/admin/upgrade")?;
+    let upgrade: Upgrade = at.understand(&text)?;
+    if options.finish && upgrade.is_pending() {
+        if let Some(why) = &upgrade.blocked {
+            return Err(Exit::Unavailable.because(format!(
+                "the upgrade cannot be finished: {why}. Start these processes with this version, or remove them"
+            )));
+        }
+        if !options.yes {
+            confirm(&upgrade)?;
+        }
+        text = at.change("/admin/upgrade/finish")?;
+    }
+    if at.json {
+        return print(&format!("{}\n", json(text.trim_end())));
+    }
+    print(&describe(&at.understand(&text)?))
+}
+
+fn confirm(upgrade: &Upgrade) -> Result<(), Failure> {
+    note(format_args!(
+        "this raises the format from {} to {}. There is no way back: earlier versions can then neither join the cluster nor open its data directories. Continue? [y/N]",
+        upgrade.format, upgrade.latest
+    ));
+    let mut answer = String::new();
+    let read = std::io::stdin().read_line(&mut answer);
+    read.map_err(|error| Exit::Io.because(format!("could not read the answer: {error}")))?;
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Ok(());
+    }
+    Err(Exit::Usage.because("nothing was changed; answer `yes`, or add --yes"))
+}
+
+fn describe(upgrade: &Upgrade) -> String {
+    let mut table = Table::new(&["NAME", "ROLE", "VERSION", "FORMAT"]);
+    for process in &upgrade.processes {
+        let version = process.version.clone().unwrap_or_default();
+        let format = process.format.map(|format| format.to_string());
+        table.row([
+            &process.name,
+            &process.role,
+            &version,
+            &format.unwrap_or_default(),
+        ]);
+    }
+    let finished = || format!("The format is {}. The upgrade is finished.", upgrade.format);
+    let mut text = format!(
+        "{table}\n{}\n",
+        upgrade.next_step().unwrap_or_else(finished)
+    );
+    if let Some(why) = &upgrade.blocked {
+        text += &format!("Not yet: {}.\n", printable(why));
+    }
+    text
+}

@@ -1,0 +1,72 @@
+//! Divides the memory of a gateway between its clients and its buffers.
+//!
+//! The shares add up to more than the whole, because clients share the frames in their outboxes,
+//! and because the buffers are not all full at once. With much memory, each buffer has a size
+//! beyond which it would only add delay.
+
+const KIB: usize = 1_024;
+const MIB: usize = 1_024 * KIB;
+
+/// Memory of an idle client, with its socket in the kernel.
+pub const CLIENT_BYTES: usize = 6 * KIB;
+/// Memory of an idle client of Mastodon, which has a token and two system channels.
+pub const MASTODON_CLIENT_BYTES: usize = 10 * KIB;
+/// Memory of an idle client with TLS, which has buffers and a pair of sockets.
+pub const TLS_CLIENT_BYTES: usize = 32 * KIB;
+
+/// The default limits of a gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Shares {
+    /// The memory that is divided. `None`: it is unknown.
+    pub memory: Option<usize>,
+    /// For all idle clients.
+    pub clients_bytes: usize,
+    /// Connections that are not clients.
+    pub requests: usize,
+    /// For the outboxes of all clients.
+    pub outbox_bytes: usize,
+    /// For the kernel's send buffer of one client, which counts in a cgroup too.
+    pub send_buffer_bytes: usize,
+    /// For the windows of all channels.
+    pub window_bytes: usize,
+    /// For bodies of requests, and again for publishes that wait for their owners.
+    pub in_flight_bytes: usize,
+    /// For each queue of publications: from the bus, and to Mastodon's database.
+    pub queue_bytes: usize,
+    /// Entries of each of Mastodon's caches.
+    pub cache_entries: usize,
+}
+
+impl Shares {
+    /// Divides this many bytes.
+    pub fn of(memory: Option<usize>) -> Self {
+        let bytes = memory.unwrap_or(usize::MAX);
+        Self {
+            memory,
+            clients_bytes: bytes / 8 * 3,
+            requests: (bytes / 8 / (32 * KIB)).clamp(64, 4_096),
+            outbox_bytes: (bytes / 4).min(256 * MIB),
+            send_buffer_bytes: (bytes / 4_096).clamp(16 * KIB, 64 * KIB),
+            window_bytes: (bytes / 16).min(64 * MIB),
+            in_flight_bytes: (bytes / 16).clamp(2 * MIB, 256 * MIB),
+            queue_bytes: (bytes / 8).clamp(2 * MIB, 64 * MIB),
+            cache_entries: (bytes / (16 * KIB)).clamp(1_000, 100_000),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_shrink_with_little_memory_and_stop_growing_with_much() {
+        let buffers = |memory| {
+            let shares = Shares::of(memory);
+            [shares.outbox_bytes, shares.window_bytes, shares.queue_bytes].map(|it| it / MIB)
+        };
+        assert_eq!(buffers(Some(96 * MIB)), [24, 6, 12]);
+        assert_eq!(buffers(Some(2_048 * MIB)), [256, 64, 64]);
+        assert_eq!(buffers(None), [256, 64, 64]);
+    }
+}

@@ -1,0 +1,177 @@
+//! Bytes of memory, by app and kind.
+
+use std::collections::BTreeMap;
+
+use proto::id::AppId;
+
+/// What memory is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Publications that no gateway can need for a repair, in channels that are not durable.
+    History,
+    /// The last positions of channels without state.
+    Tombstones,
+    /// Publications in the repair log, except those that no gateway follows.
+    Repair,
+    /// Publications that have left the repair log, in durable channels.
+    Durable,
+    /// Idempotency keys.
+    Keys,
+    /// The last events of cache channels.
+    Cache,
+    /// Members of presence channels.
+    Members,
+    /// Channels, with the gateways that follow them.
+    Channels,
+}
+
+impl Kind {
+    /// All kinds.
+    pub const ALL: [Self; 8] = [
+        Self::History,
+        Self::Tombstones,
+        Self::Repair,
+        Self::Durable,
+        Self::Keys,
+        Self::Cache,
+        Self::Members,
+        Self::Channels,
+    ];
+
+    /// Whether a node may drop it.
+    pub const fn is_evictable(self) -> bool {
+        matches!(self, Self::History | Self::Tombstones)
+    }
+
+    /// The name in metrics and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::History => "history",
+            Self::Tombstones => "tombstones",
+            Self::Repair => "repair",
+            Self::Durable => "durable",
+            Self::Keys => "keys",
+            Self::Cache => "cache",
+            Self::Members => "members",
+            Self::Channels => "channels",
+        }
+    }
+}
+
+/// The memory of one app.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Account {
+    bytes: [usize; Kind::ALL.len()],
+    /// The number of channels with bytes of [`Kind::History`].
+    pub(crate) histories: usize,
+}
+
+impl Account {
+    /// An account with bytes of one kind.
+    pub fn of(kind: Kind, bytes: usize) -> Self {
+        Self::default().with(kind, bytes)
+    }
+
+    /// Sets the bytes of a kind.
+    #[must_use]
+    pub fn with(mut self, kind: Kind, bytes: usize) -> Self {
+        self.bytes[kind as usize] = bytes;
+        self
+    }
+
+    /// The bytes of a kind.
+    pub fn get(&self, kind: Kind) -> usize {
+        self.bytes[kind as usize]
+    }
+
+    /// The bytes of all kinds.
+    pub fn total(&self) -> usize {
+        self.bytes.iter().sum()
+    }
+
+    /// The bytes that the node may drop. Clients that needed them get a gap.
+    pub fn evictable(&self) -> usize {
+        self.get(Kind::History) + self.get(Kind::Tombstones)
+    }
+
+    /// The bytes that the node has to keep.
+    pub fn pinned(&self) -> usize {
+        self.total() - self.evictable()
+    }
+
+    fn change(&mut self, before: &Self, after: &Self) {
+        for (at, bytes) in self.bytes.iter_mut().enumerate() {
+            *bytes = *bytes + after.bytes[at] - before.bytes[at];
+        }
+        self.histories = self.histories + after.histories - before.histories;
+    }
+}
+
+/// The accounts of all apps that use memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Usage {
+    by_app: BTreeMap<AppId, Account>,
+    /// Tombstones, and keys whose app is unknown.
+    without_app: Account,
+    total: usize,
+}
+
+impl Usage {
+    /// A part of an app's memory was `before`, and is `after` now.
+    pub fn change(&mut self, app: Option<&AppId>, before: &Account, after: &Account) {
+        if before == after {
+            return;
+        }
+        self.total = self.total + after.total() - before.total();
+        let Some(app) = app else {
+            return self.without_app.change(before, after);
+        };
+        let account = match self.by_app.get_mut(app) {
+            Some(account) => account,
+            None => self.by_app.entry(app.clone()).or_default(),
+        };
+        account.change(before, after);
+        if *after == Account::default() && *account == Account::default() {
+            self.by_app.remove(app);
+        }
+    }
+
+    /// Adds to the memory of an app.
+    pub fn add(&mut self, app: Option<&AppId>, account: &Account) {
+        self.change(app, &Account::default(), account);
+    }
+
+    /// Adds all accounts of another usage.
+    pub fn merge(&mut self, other: &Self) {
+        for (app, account) in other.accounts() {
+            self.add(app, account);
+        }
+    }
+
+    /// The account of an app.
+    pub fn of(&self, app: Option<&AppId>) -> Account {
+        match app {
+            Some(app) => self.by_app.get(app).copied().unwrap_or_default(),
+            None => self.without_app,
+        }
+    }
+
+    /// All accounts, beginning with the one that belongs to no app.
+    pub fn accounts(&self) -> impl Iterator<Item = (Option<&AppId>, &Account)> {
+        let apps = self
+            .by_app
+            .iter()
+            .map(|(app, account)| (Some(app), account));
+        [(None, &self.without_app)].into_iter().chain(apps)
+    }
+
+    /// The bytes of all accounts.
+    pub fn total(&self) -> usize {
+        self.total
+    }
+
+    /// The bytes of all accounts that cannot be evicted.
+    pub fn pinned(&self) -> usize {
+        self.accounts().map(|(_, account)| account.pinned()).sum()
+    }
+}

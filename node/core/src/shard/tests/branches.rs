@@ -1,0 +1,86 @@
+use proto::format::Format;
+
+use super::*;
+
+/// A shard that has read two publications from disk, and the position of the last one.
+fn restarted(format: Format) -> (Shard, Position) {
+    let mut shard = shard();
+    shard.namespaces = Arc::new(Namespaces::default().durable_by_default(true));
+    ask(&mut shard, 0, gateway(1), publish("c", 1));
+    let last = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 2)));
+    shard.close_epochs(format);
+    (shard, last)
+}
+
+/// The offsets after a cursor, or the position after the gap.
+fn resume(shard: &Shard, cursor: Position, offset: u64) -> Result<Vec<u64>, Position> {
+    let cursor = Position {
+        offset: Offset(offset),
+        ..cursor
+    };
+    match shard.since(&key("c"), Since::Delivered(cursor)).unwrap().1 {
+        Missed::Publications(all) => {
+            Ok(all.iter().map(|publication| publication.offset.0).collect())
+        }
+        Missed::Gap(gap) => Err(gap.latest),
+    }
+}
+
+#[test]
+fn an_epoch_from_disk_is_valid_only_below_its_branch() {
+    let (mut shard, old) = restarted(Format::Two);
+    let new = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 3)));
+    assert_ne!(new.epoch, old.epoch);
+    assert_eq!(resume(&shard, old, 1), Ok(vec![2, 3, 4]));
+    assert_eq!(resume(&shard, old, 2), Ok(vec![3, 4]));
+    assert_eq!(
+        resume(&shard, old, 3),
+        Err(Position {
+            offset: Offset(2),
+            ..new
+        })
+    );
+    let next = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 4)));
+    assert_eq!(
+        next,
+        Position {
+            offset: Offset(5),
+            ..new
+        }
+    );
+}
+
+#[test]
+fn a_copy_of_the_shard_knows_the_closed_epochs() {
+    let (owner, old) = restarted(Format::Two);
+    let mut standby = shard();
+    for record in owner.checkpoint(Timestamp(0)) {
+        standby.replay(Timestamp(0), record);
+    }
+    standby.mint_from(77);
+    let new = accepted(&ask(&mut standby, 0, gateway(1), publish("c", 3)));
+    assert_ne!(new.epoch, old.epoch);
+}
+
+#[test]
+fn format_1_continues_the_epoch() {
+    let (mut shard, old) = restarted(Format::One);
+    let new = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 3)));
+    assert_eq!(
+        new,
+        Position {
+            offset: Offset(3),
+            ..old
+        }
+    );
+}
+
+#[test]
+fn after_a_known_loss_every_client_gets_a_gap() {
+    for (format, continues_after) in [(Format::One, 0), (Format::Two, 2)] {
+        let (mut shard, old) = restarted(format);
+        shard.replace_epochs(Timestamp(0), format, 77);
+        let latest = resume(&shard, old, 1).unwrap_err();
+        assert_eq!(latest.offset, Offset(continues_after));
+    }
+}

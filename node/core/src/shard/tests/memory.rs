@@ -1,0 +1,107 @@
+use super::*;
+use crate::budget::{Budget, Kind, Refused};
+
+fn usage(shard: &Shard) -> Usage {
+    let (mut counted, mut found) = (Usage::default(), Usage::default());
+    shard.measure(&mut counted);
+    shard.recount_memory(&mut found);
+    assert_eq!(counted, found);
+    assert_eq!(counted.total(), shard.memory());
+    counted
+}
+
+fn tick(shard: &mut Shard, at: u64) {
+    shard.handle(Timestamp(at), Input::Tick, &mut Vec::new());
+}
+
+/// Evicts until a tiny budget is satisfied.
+fn evict_all(shard: &mut Shard, at: u64) {
+    let mut budget = Budget::new(Some(10));
+    for _ in 0..10 {
+        let mut pressure = budget.report(0, usage(shard));
+        shard.evict_as_owner(Timestamp(at), &mut pressure.eviction);
+    }
+}
+
+fn refuse_all(shard: &mut Shard) {
+    let refusals = Refusals {
+        own: Refused::All,
+        ..Refusals::default()
+    };
+    shard.handle(
+        Timestamp(0),
+        Input::Refusals(Arc::new(refusals)),
+        &mut Vec::new(),
+    );
+}
+
+#[test]
+fn the_counters_return_to_zero() {
+    let mut shard = shard();
+    ask(&mut shard, 0, gateway(1), join("c", 1, None));
+    ask(&mut shard, 0, gateway(1), publish("c", 1));
+    ask(&mut shard, 0, gateway(1), publish("cache-c", 2));
+    keyed(&mut shard, 0, 1, 3, 1, 0);
+    let account = usage(&shard).of(Some(&key("c").app));
+    for kind in [
+        Kind::History,
+        Kind::Repair,
+        Kind::Keys,
+        Kind::Cache,
+        Kind::Channels,
+    ] {
+        assert!(account.get(kind) > 0, "{kind:?}");
+    }
+    ask(&mut shard, 0, gateway(1), leave("c", 2));
+    for hours in [1, 2, 30] {
+        tick(&mut shard, hours * 3_600_000);
+    }
+    assert_eq!(usage(&shard), Usage::default());
+}
+
+#[test]
+fn the_repair_log_is_evicted_only_where_no_gateway_follows() {
+    let mut shard = shard();
+    let start = joined(ask(&mut shard, 0, gateway(1), join("followed", 1, None))).position;
+    ask(&mut shard, 0, gateway(1), publish("followed", 1));
+    ask(&mut shard, 0, gateway(1), publish("unfollowed", 2));
+    evict_all(&mut shard, 1);
+    let missed = |shard: &Shard| {
+        shard
+            .since(&key("followed"), Since::Delivered(start))
+            .unwrap()
+            .1
+    };
+    assert!(matches!(missed(&shard), Missed::Publications(all) if all.len() == 1));
+    assert_eq!((shard.channels(), shard.repair.count()), (1, 1));
+
+    tick(&mut shard, 11_000);
+    evict_all(&mut shard, 11_000);
+    assert!(matches!(missed(&shard), Missed::Gap(gap) if gap.reason == GapReason::Expired));
+}
+
+#[test]
+fn a_full_node_refuses_only_what_is_new() {
+    let mut shard = shard();
+    let position = accepted(&ask(&mut shard, 0, gateway(1), publish("old", 1)));
+    refuse_all(&mut shard);
+    let counted = Decision::Count(Count::MemoryRefused(key("c").app));
+    for request in [publish("old", 2), join("new", 1, None)] {
+        assert_eq!(ask(&mut shard, 0, gateway(1), request)[0], counted);
+    }
+    assert_eq!(
+        accepted(&ask(&mut shard, 0, gateway(1), publish("old", 1))),
+        position
+    );
+    assert_eq!(
+        joined(ask(&mut shard, 0, gateway(1), join("old", 2, None))).position,
+        position
+    );
+    joined(ask(
+        &mut shard,
+        0,
+        gateway(1),
+        join("restated", 3, Some(position)),
+    ));
+    assert_eq!(shard.channels(), 2);
+}

@@ -1,0 +1,166 @@
+//! Quorum rounds that wait for no disk. They confirm the leader before it grants leases, and
+//! replace its heartbeats while it writes.
+//!
+//! The leader sends each voter a [keep-alive](super::network::keep_alive). The voter answers at
+//! once if its last vote is for this leader, also while its Raft task waits for the disk. If a
+//! majority does, no other leader was elected before the round began. A node of the previous
+//! release passes the keep-alive to its Raft task, which gives the same answer.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::{StoredMembership, Vote};
+use proto::time::Timestamp;
+use proto_bus::ticks;
+use tokio::time::sleep;
+
+use super::network::KEEP_ALIVE_PACE;
+use super::{Consensus, Peer};
+use crate::core::cluster::RaftId;
+
+/// How often elections are allowed or held back.
+const TICK: Duration = Duration::from_millis(50);
+/// Time after which another round begins beside one that has not succeeded.
+const REPEAT: Duration = Duration::from_millis(200);
+/// If a majority has answered no append for this long, the leader sends keep-alives, in ms.
+const UNANSWERED_MS: u64 = 300;
+
+/// The nodes that receive the keep-alives of a round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Receivers {
+    Voters,
+    Members,
+}
+
+impl Consensus {
+    /// The read index: a majority has confirmed after this call that this node leads, and this
+    /// node has applied the log up to this index, including all that earlier leaders decided.
+    /// `None`: this node does not lead. Without a majority it does not return.
+    pub(crate) async fn read_index(&self) -> Option<u64> {
+        let vote = self.leading_vote()?;
+        let mut metrics = self.raft.metrics();
+        let has_own_entry = metrics.wait_for(|metrics| {
+            let applied = metrics.last_applied;
+            metrics.vote > vote || applied.is_some_and(|log| log.leader_id == vote.leader_id)
+        });
+        let index = has_own_entry.await.ok()?.last_applied?.index;
+        let mut rounds = FuturesUnordered::new();
+        while self.leading_vote() == Some(vote) {
+            rounds.push(self.round(vote, Receivers::Voters));
+            tokio::select! {
+                Some(true) = rounds.next() => return Some(index),
+                () = sleep(REPEAT) => {}
+            }
+        }
+        None
+    }
+
+    /// Holds elections back, and sends keep-alives as the leader, while disks are slow. It has to
+    /// run as long as Raft does.
+    pub(crate) async fn supervise(&self) -> Infallible {
+        let mut tick = ticks::every(TICK);
+        let mut rounds = FuturesUnordered::new();
+        let (mut sent_at, mut hung) = (Timestamp(0), false);
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                Some(_) = rounds.next() => continue,
+            }
+            let now = Timestamp::now();
+            let (disk, may_elect) = {
+                let activity = self.activity.lock();
+                let may_elect = activity.elections.may_start(now, &activity.disk);
+                (activity.disk, may_elect)
+            };
+            self.raft.runtime_config().elect(may_elect);
+            let hangs = disk.hangs(now);
+            if hangs != std::mem::replace(&mut hung, hangs) {
+                log_hang(hangs, self.sync_time());
+            }
+            let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
+            let is_needed = disk.is_writing() || acked.is_none_or(|ago| ago >= UNANSWERED_MS);
+            if is_needed
+                && now.since(sent_at) >= KEEP_ALIVE_PACE
+                && let Some(vote) = self.leading_vote()
+            {
+                sent_at = now;
+                rounds.push(self.round(vote, Receivers::Members));
+            }
+        }
+    }
+
+    fn leading_vote(&self) -> Option<Vote<RaftId>> {
+        self.activity.lock().leading_vote(Timestamp::now())
+    }
+
+    /// Whether a majority confirms this vote.
+    async fn round(&self, vote: Vote<RaftId>, receivers: Receivers) -> bool {
+        let began = Timestamp::now();
+        // At most one change behind the log, so its majorities overlap those of the present voters.
+        let members = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let voters: BTreeSet<RaftId> = members.voter_ids().collect();
+        let mut answers = FuturesUnordered::new();
+        for (&id, peer) in members.nodes() {
+            if id != self.me && (receivers == Receivers::Members || voters.contains(&id)) {
+                let target = self.network.target(id, peer);
+                // A task, so that the call is completed after a majority has answered.
+                answers.push(tokio::spawn(async move {
+                    target.confirms(vote).await.then_some(id)
+                }));
+            }
+        }
+        let mut confirmed = BTreeSet::from([self.me]);
+        while !is_quorum(&members, &confirmed) {
+            let Some(answer) = answers.next().await else {
+                return false;
+            };
+            confirmed.extend(answer.ok().flatten());
+        }
+        let mut activity = self.activity.lock();
+        let still_leads = activity.vote == vote;
+        if still_leads {
+            activity.confirmed_at = activity.confirmed_at.max(Some(began));
+        }
+        still_leads
+    }
+}
+
+fn log_hang(hangs: bool, took: Duration) {
+    if hangs {
+        tracing::warn!(
+            ?took,
+            "a write to the data directory has not finished; until it does, this node cannot lead or follow new decisions"
+        );
+    } else {
+        tracing::info!(?took, "the write to the data directory has finished");
+    }
+}
+
+/// Whether these nodes are a majority of the voters: during a change, of the old and the new ones.
+fn is_quorum(members: &StoredMembership<RaftId, Peer>, nodes: &BTreeSet<RaftId>) -> bool {
+    let sets = members.membership().get_joint_config();
+    let is_majority =
+        |voters: &BTreeSet<RaftId>| 2 * voters.intersection(nodes).count() > voters.len();
+    !sets.is_empty() && sets.iter().all(is_majority)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::Membership;
+
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_voters_needs_both_majorities() {
+        let sets = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])];
+        let members = StoredMembership::new(None, Membership::new(sets, BTreeSet::from([6])));
+        assert!(is_quorum(&members, &[1, 3, 4].into()));
+        assert!(!is_quorum(&members, &[1, 2, 3, 6].into()));
+        assert!(!is_quorum(&members, &[3, 4, 5].into()));
+        assert!(!is_quorum(&StoredMembership::default(), &[1].into()));
+    }
+}
