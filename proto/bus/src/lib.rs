@@ -7,7 +7,7 @@
 //! process. A [`Switcher`] takes a process to another server when the bus is split.
 //!
 //! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
-//! watched [`files`] and timers ([`ticks`]). No core depends on it.
+//! [`outgoing`] TLS, watched [`files`] and timers ([`ticks`]). No core depends on it.
 #![warn(missing_docs)]
 
 use std::sync::Arc;
@@ -33,6 +33,11 @@ mod memory;
     reason = "shell: owns the connection to NATS"
 )]
 mod nats;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: reads certificates again after a time"
+)]
+pub mod outgoing;
 pub mod pem;
 mod queue;
 mod switching;
