@@ -144,6 +144,7 @@ pub async fn start_node(bus: &BusHandle, shutdown: watch::Receiver<bool>) -> Res
     };
     let config = node::Config {
         feed: None,
+        proxies: node::Proxies::default(),
         memory_budget: None,
         cluster: "test".parse()?,
         node: me.clone(),

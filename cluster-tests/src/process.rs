@@ -75,7 +75,8 @@ pub fn command_of<S: AsRef<OsStr>>(
 ) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("DUNLIN_") || name == "RUST_LOG" {
+        let text = name.to_string_lossy().to_uppercase();
+        if text.starts_with("DUNLIN_") || text == "RUST_LOG" || text.ends_with("_PROXY") {
             command.env_remove(name);
         }
     }

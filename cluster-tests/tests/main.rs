@@ -44,6 +44,7 @@ mod monitoring;
 mod moving;
 mod one_server;
 mod operations;
+mod outgoing;
 mod parsers;
 mod prerequisites;
 mod publishing;

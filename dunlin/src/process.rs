@@ -46,6 +46,9 @@ where
             None => tracing::warn!(%name, "ignoring an unknown environment variable"),
         }
     }
+    for warning in dunlin_config::outgoing::install_trust(Some(config)) {
+        tracing::warn!("{warning}");
+    }
     open_files::raise_limit();
     crate::private_files::set_umask();
     // The scheduler for one thread is cheaper. It also runs tasks in the order of their wake-ups,

@@ -99,6 +99,7 @@ pub use saved::Saved;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 pub use view::View;
+pub use webhooks::Proxies;
 
 use crate::beats::{Beats, Progress};
 use crate::core::cluster::gateways::Silence;
@@ -122,6 +123,8 @@ pub struct Config {
     pub workers: usize,
     /// Most bytes of the state of all shards. `None`: there is no budget.
     pub memory_budget: Option<usize>,
+    /// The proxies for webhooks.
+    pub proxies: Proxies,
     /// The Redis of a Mastodon instance.
     pub feed: Option<feed::Config>,
 }
@@ -352,6 +355,7 @@ async fn start_tasks(
         assignment: duty.clone(),
         workers: pairs.clone(),
         memory_budget: config.memory_budget,
+        proxies: config.proxies.clone(),
         metrics: Arc::clone(&metrics),
     };
     tasks.spawn(without_failure(webhooks.run(shutdown.clone())));

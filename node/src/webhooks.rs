@@ -1,5 +1,8 @@
 //! Shell: drives the [`Dispatcher`], and sends its requests.
 
+mod answer;
+mod connector;
+mod proxy;
 mod sender;
 
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use crate::core::serving::shards;
 use crate::core::webhooks::dispatcher::{Dispatcher, Effect, Input};
 use crate::metrics::Metrics;
 use crate::replicator::ShardAssignment;
+pub use proxy::Proxies;
 use sender::Sender;
 
 /// The shortest time between two rounds. A round for each event would cost more than the events.
@@ -43,6 +47,7 @@ pub(crate) struct Webhooks {
     pub(crate) assignment: watch::Receiver<ShardAssignment>,
     pub(crate) workers: Vec<mpsc::UnboundedSender<shards::Input>>,
     pub(crate) memory_budget: Option<usize>,
+    pub(crate) proxies: Proxies,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -50,7 +55,8 @@ impl Webhooks {
     /// Runs until shutdown.
     pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
         let mut dispatcher = Dispatcher::within(self.memory_budget);
-        let sender = Arc::new(Sender::default());
+        self.proxies.log();
+        let sender = Arc::new(Sender::new(self.proxies.clone()));
         let (mut requests, mut mail, mut effects) = (JoinSet::new(), Vec::new(), Vec::new());
         let mut measured_at = Timestamp(0);
         loop {
@@ -123,7 +129,11 @@ impl Webhooks {
                         metrics
                             .jobs
                             .count(&request, began, Timestamp::now(), result.is_ok());
-                        Mail::Input(Input::Ended(request, result))
+                        Mail::Input(match result {
+                            Ok(()) => Input::Ended(request, Ok(())),
+                            Err((response, None)) => Input::Ended(request, Err(response)),
+                            Err((response, Some(wait))) => Input::Deferred(request, response, wait),
+                        })
                     });
                 }
             }

@@ -95,6 +95,7 @@ impl Running {
         let metrics = Metrics::register(&Registry::new(), bus.name()).expect("fresh");
         let config = Config {
             feed: None,
+            proxies: node::Proxies::default(),
             memory_budget: None,
             cluster: "test".parse().expect("valid"),
             node: self.registered().await,

@@ -142,6 +142,7 @@ impl Mesh {
         let metrics = Arc::new(Metrics::register(&registry, bus.name()).expect("fresh"));
         let config = Config {
             feed: None,
+            proxies: node::Proxies::default(),
             memory_budget: None,
             cluster: "test".parse().expect("valid"),
             node: node_ref("n", 5),
@@ -466,6 +467,7 @@ async fn a_view_that_never_changes_ends_nothing() {
     let view = View::fixed((*map(1, me.clone(), me.clone())).clone(), member.clone());
     let config = Config {
         feed: None,
+        proxies: node::Proxies::default(),
         memory_budget: None,
         cluster: "test".parse().expect("valid"),
         node: me,

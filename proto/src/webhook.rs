@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::app::{Secret, plain_text};
 use crate::id::AppId;
 
+pub mod masking;
+
 /// The event by which a gateway reports an empty cache channel to its owner. The owner does not
 /// publish it.
 pub const CACHE_MISS: &str = "dunlin:cache_miss";
@@ -146,8 +148,36 @@ pub enum JobAction {
 pub struct Response {
     /// `None`: the endpoint has not answered.
     pub status: Option<u16>,
-    /// The first KiB of the body, or why there is no answer.
+    /// The first KiB of the body, where a redirect leads, or why there is no answer.
     pub text: String,
+}
+
+impl Response {
+    const REDIRECT: &str = "a redirect, which is not followed, to ";
+
+    /// A redirect to a location whose secrets are masked.
+    pub fn redirect(status: u16, location: &str) -> Self {
+        Self {
+            status: Some(status),
+            text: format!("{}{location}", Self::REDIRECT),
+        }
+    }
+
+    /// Whether the text comes from the endpoint, and so may repeat the request.
+    pub fn has_body(&self) -> bool {
+        let is_explained =
+            |status| (300..400).contains(&status) && self.text.starts_with(Self::REDIRECT);
+        self.status.is_some_and(|status| !is_explained(status))
+    }
+
+    /// One line without the body.
+    pub fn brief(&self) -> String {
+        match self.status {
+            Some(status) if self.has_body() => format!("status {status}"),
+            Some(status) => format!("status {status}: {}", self.text),
+            None => self.text.clone(),
+        }
+    }
 }
 
 /// The jobs of a node, or of all nodes.

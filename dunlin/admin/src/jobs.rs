@@ -70,7 +70,7 @@ async fn list(
             .chain(endpoints.iter_mut().map(|it| &mut it.response));
         responses
             .flatten()
-            .filter(|it| it.status.is_some())
+            .filter(|response| response.has_body())
             .for_each(|it| it.text.clear());
     }
     Ok(Json(found))

@@ -54,6 +54,7 @@ mod memory;
 pub mod metric_names;
 pub mod node_name;
 pub mod open_files;
+pub mod outgoing;
 pub mod reference;
 pub mod reload;
 mod single;

@@ -23,6 +23,7 @@ pub struct Instance {
     pub redis: Address,
     pub listen: SocketAddr,
     pub log_level: &'static str,
+    pub(super) trust: proto_bus::outgoing::Trust,
 }
 
 struct Variables(BTreeMap<String, String>);
@@ -60,6 +61,7 @@ impl Variables {
             });
         let addresses = (host, self.number("PORT")?.unwrap_or(4_000)).to_socket_addrs();
         Ok(Instance {
+            trust: super::outgoing::trust(&self.0),
             listen: addresses
                 .ok()
                 .and_then(Iterator::min)

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::header::{HeaderName, HeaderValue};
 use node::core::webhooks::endpoints::pattern;
 use proto::app::Secret;
-use proto::webhook::{Endpoint, Hidden, Kind};
+use proto::webhook::{Endpoint, Hidden, Kind, masking};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use url::{Position, Url};
@@ -32,7 +32,7 @@ pub(crate) struct WebhookConfig {
     #[serde(deserialize_with = "written::text")]
     #[schemars(with = "String")]
     url: SecretUrl,
-    /// Name in metrics and lists of jobs; by default the host and path of `url`. Waiting jobs belong to the name.
+    /// Name in metrics and lists of jobs; by default the host and path of `url`, with what looks like a secret masked. Waiting jobs belong to the name.
     #[serde(deserialize_with = "written::text", default)]
     name: String,
     /// The events to send.
@@ -48,7 +48,7 @@ pub(crate) struct WebhookConfig {
     /// Only channels whose name contains a match of this regular expression.
     #[serde(deserialize_with = "written::text", default)]
     channel_pattern: String,
-    /// Maximum events in a request, 1 to 1000.
+    /// Maximum events in a request, 1 to 1000. Set 1 for a receiver that reads only the first event.
     #[serde(deserialize_with = "written::count", default = "number::<20>")]
     batch_events_max: u32,
     /// Milliseconds for which an event waits for others, 0 to 10000.
@@ -66,7 +66,7 @@ pub(crate) struct WebhookConfig {
     headers: BTreeMap<String, Masked>,
 }
 
-/// A URL that is printed without its credentials and its query.
+/// A URL that is printed without its credentials, its query, and secrets in an HTTP path.
 #[derive(Clone, PartialEq)]
 pub struct SecretUrl(pub Url);
 
@@ -88,12 +88,15 @@ impl std::fmt::Debug for SecretUrl {
             ""
         };
         let query = if self.0.query().is_some() { "?***" } else { "" };
-        write!(
-            f,
-            "{}://{user}{}{query}",
+        let (scheme, host) = (
             self.0.scheme(),
-            &self.0[Position::BeforeHost..Position::AfterPath]
-        )
+            &self.0[Position::BeforeHost..Position::AfterPort],
+        );
+        let path = match scheme {
+            "http" | "https" => masking::path(self.0.path()),
+            _ => self.0.path().to_owned(),
+        };
+        write!(f, "{scheme}://{user}{host}{path}{query}")
     }
 }
 

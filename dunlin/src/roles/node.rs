@@ -77,6 +77,7 @@ impl Prepared {
             namespaces: self.namespaces,
             workers: self.workers,
             memory_budget: self.memory_budget,
+            proxies: dunlin_config::outgoing::proxies(),
         };
         let view = self.tenants.view.clone();
         let node = node::start(config, view, saved, self.relay.bus, self.metrics, shutdown);

@@ -1,7 +1,7 @@
 //! The HTTP client of the tools: one connection to one server.
 
 mod address;
-mod tls;
+pub(crate) mod tls;
 
 use std::net::SocketAddr;
 use std::time::Duration;

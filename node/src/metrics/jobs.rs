@@ -111,7 +111,7 @@ impl JobMetrics {
         ended: Timestamp,
         is_accepted: bool,
     ) {
-        let labels = [request.target.app.as_str(), &request.target.endpoint.name];
+        let labels = [request.target.app.as_str(), &request.target.name];
         let counter = if is_accepted {
             &self.processed
         } else {
@@ -156,9 +156,7 @@ impl JobMetrics {
             }
             match (&info.response, failed.unwrap_or_default()) {
                 (Some(response), false) => {
-                    let why = response
-                        .status
-                        .map_or_else(|| response.text.clone(), |it| format!("status {it}"));
+                    let why = response.brief();
                     tracing::warn!(%app, %endpoint, %why, "a webhook has failed; see `dunlin jobs list`");
                 }
                 (None, true) => tracing::info!(%app, %endpoint, "webhooks no longer fail"),

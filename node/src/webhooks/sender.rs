@@ -1,21 +1,25 @@
-//! The HTTP client for webhooks. It keeps connections open, trusts the certificate authorities of
-//! the machine, and follows no redirects.
+//! The HTTP client for webhooks. It keeps connections open, and follows no redirects.
 
 use std::error::Error;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::header::{CONTENT_TYPE, HeaderValue, USER_AGENT};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
+
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
+
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use proto::time::UnixTime;
 use proto::webhook::Response;
+use proto_bus::outgoing::explain;
 use tokio::time::{Instant, timeout_at};
 
+use super::answer;
+use super::connector::Connector;
+use super::proxy::Proxies;
 use crate::core::webhooks::dispatcher::Request;
 use crate::core::webhooks::payload;
 
@@ -24,27 +28,49 @@ const ANSWER_BYTES: usize = 1_024;
 /// Shorter than the 5 s after which Node.js and Apache close an idle connection.
 const IDLE: Duration = Duration::from_secs(4);
 
-type Http = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+/// Any answer but 2xx, or why there was none; and how long the endpoint asks to wait.
+type Failure = (Response, Option<Duration>);
 
-/// Creates its client for the first request.
-#[derive(Default)]
-pub(super) struct Sender(OnceLock<Http>);
+pub(super) struct Sender {
+    client: Client<Connector, Full<Bytes>>,
+    proxies: Arc<Proxies>,
+}
 
 impl Sender {
-    /// The error is any answer but 2xx, or why there was none.
-    pub(super) async fn send(&self, request: &Request) -> Result<(), Response> {
-        let seconds = request.target.endpoint.timeout_s;
+    pub(super) fn new(proxies: Proxies) -> Self {
+        let proxies = Arc::new(proxies);
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE)
+            // Pusher's SDK for PHP finds `X-Pusher-Key` only in this spelling.
+            .http1_title_case_headers(true)
+            .build(Connector::new(Arc::clone(&proxies)));
+        Self { client, proxies }
+    }
+
+    pub(super) async fn send(&self, request: &Request) -> Result<(), Failure> {
+        let endpoint = &request.target.endpoint;
+        let seconds = endpoint.timeout_s;
         let deadline = Instant::now() + Duration::from_secs(seconds.into());
-        let sending = self
-            .0
-            .get_or_init(client)
-            .request(signed(request).map_err(|error| unanswered(&error))?);
-        let late = |_| Response {
-            status: None,
-            text: format!("no answer within {seconds} s"),
+        let mut signed = signed(request).map_err(|error| unanswered(cause(&error)))?;
+        let proxy = self.proxies.to(signed.uri()).map_err(unanswered)?;
+        // In a tunnel, the endpoint would get the credentials.
+        let forwarder = proxy.filter(|_| signed.uri().scheme_str() == Some("http"));
+        if let Some(credentials) = forwarder.and_then(|proxy| proxy.credentials.clone()) {
+            signed
+                .headers_mut()
+                .insert(PROXY_AUTHORIZATION, credentials);
+        }
+        let failed = |why: String| match proxy {
+            Some(proxy) => unanswered(format!("through {proxy}: {why}")),
+            None => unanswered(why),
         };
-        let answer = timeout_at(deadline, sending).await.map_err(late)?;
-        let (head, mut body) = answer.map_err(|error| unanswered(&error))?.into_parts();
+        let answer = timeout_at(deadline, self.client.request(signed)).await;
+        let answer = answer.map_err(|_| failed(format!("no answer within {seconds} s")))?;
+        let (head, mut body) = answer.map_err(|error| failed(cause(&error)))?.into_parts();
+        if forwarder.is_some() && head.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
+            return Err(failed(answer::of_proxy(head.status)));
+        }
         let mut text = Vec::new();
         while text.len() < ANSWER_BYTES
             && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
@@ -60,10 +86,12 @@ impl Sender {
         if head.status.is_success() {
             return Ok(());
         }
-        Err(Response {
-            status: Some(head.status.as_u16()),
-            text: String::from_utf8_lossy(&text).into(),
-        })
+        let text = String::from_utf8_lossy(&text);
+        let response = answer::of_endpoint(endpoint.url.0.expose(), &head, &text);
+        Err((
+            response,
+            answer::retry_after(&head.headers, UnixTime::now()),
+        ))
     }
 }
 
@@ -92,39 +120,17 @@ fn signed(
     Ok(request)
 }
 
-/// The innermost error names the cause.
-fn unanswered(mut error: &dyn Error) -> Response {
+fn unanswered(text: String) -> Failure {
+    (Response { status: None, text }, None)
+}
+
+/// Unless TLS has failed, the innermost error names the cause.
+fn cause(mut error: &(dyn Error + 'static)) -> String {
+    if let Some(explained) = explain(error) {
+        return explained;
+    }
     while let Some(cause) = error.source() {
         error = cause;
     }
-    Response {
-        status: None,
-        text: error.to_string(),
-    }
-}
-
-fn client() -> Http {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(
-        rustls::crypto::ring::default_provider(),
-    ))
-    .with_safe_default_protocol_versions()
-    .expect("ring supports them")
-    .with_root_certificates(roots)
-    .with_no_client_auth();
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls)
-        .https_or_http()
-        .enable_http1()
-        .wrap_connector(tcp);
-    Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE)
-        // Pusher's SDK for PHP finds `X-Pusher-Key` only in this spelling.
-        .http1_title_case_headers(true)
-        .build(connector)
+    error.to_string()
 }

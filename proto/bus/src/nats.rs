@@ -65,7 +65,6 @@ mod pump;
 mod report;
 mod search;
 mod servers;
-mod tls;
 
 /// Most commands that wait for the connection; almost all are messages. A delivery loop may
 /// publish this many before the connection task runs.

@@ -22,10 +22,12 @@ mod authorities;
 mod client_certificate;
 mod failure;
 mod refusal;
+#[cfg(test)]
+mod tests;
 mod verifier;
 
 pub use authorities::Trust;
-pub use failure::explain;
+pub use failure::{explain, explain_printed};
 pub use tokio_rustls::client::TlsStream;
 
 use client_certificate::Resolver;

@@ -11,7 +11,7 @@ use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
-use rustls::sign::CertifiedKey;
+
 use x509_parser::parse_x509_certificate;
 
 use proto::text::{NotText, decode};
@@ -224,9 +224,12 @@ impl Identity {
                 problem = Error::BadKey;
                 continue;
             };
+            // `CertifiedKey::keys_match` cannot read X.509 version 1.
             let belongs = |certificate: &CertificateDer<'static>| {
-                let pair = CertifiedKey::new(vec![certificate.clone()], signing.clone());
-                pair.keys_match().is_ok()
+                let pair = parse_x509_certificate(certificate)
+                    .ok()
+                    .zip(signing.public_key());
+                pair.is_some_and(|((_, parsed), key)| parsed.public_key().raw == key.as_ref())
             };
             if let Some(own) = certificates.iter().position(belongs) {
                 let chain = in_order(certificates, own);

@@ -37,6 +37,9 @@ impl BusOptions {
     pub(super) fn config(&self) -> Result<Option<dunlin_config::Bus>, Failure> {
         let bus = self.bus.clone().transpose();
         let bus = bus.map_err(|invalid| Exit::Usage.because(format!("--bus: {invalid}")))?;
+        if bus.is_some() {
+            crate::client::tls::install_trust();
+        }
         Ok(bus.map(|servers| dunlin_config::Bus {
             cluster: self.cluster.clone(),
             bus: servers,

@@ -117,12 +117,7 @@ impl Filter {
 }
 
 fn brief(response: Option<&Response>) -> String {
-    response
-        .map(|it| {
-            it.status
-                .map_or_else(|| it.text.clone(), |status| format!("status {status}"))
-        })
-        .unwrap_or_default()
+    response.map(Response::brief).unwrap_or_default()
 }
 
 fn tables(

@@ -28,6 +28,8 @@ pub enum Input {
     Stopped(ShardId),
     /// A request has ended.
     Ended(Request, Result<(), Response>),
+    /// A request has failed, and the endpoint asks for no other during this time.
+    Deferred(Request, Response, Duration),
 }
 
 /// What is to be done.
@@ -138,6 +140,12 @@ impl Dispatcher {
                 .queues
                 .values_mut()
                 .for_each(|queue| queue.forget(shard)),
+            Input::Deferred(request, response, wait) => {
+                if let Some(queue) = self.queues.get_mut(&request.target.id) {
+                    queue.defer(now, wait);
+                    queue.ended(now, &request, Err(response), effects);
+                }
+            }
             Input::Ended(request, result) => {
                 if let Some(queue) = self.queues.get_mut(&request.target.id) {
                     queue.ended(now, &request, result, effects);

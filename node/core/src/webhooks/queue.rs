@@ -37,6 +37,8 @@ const FAILURES: u32 = 5;
 /// How often an endpoint may refuse a job, while it accepts others, until the job is given up.
 const REFUSALS: u32 = 6;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The longest pause that an endpoint can ask for.
+const DEFERRAL_MAX: Duration = Duration::from_secs(600);
 /// Time without any answer after which the endpoint is marked as unreachable.
 const UNREACHABLE: Duration = Duration::from_secs(60);
 /// Most bytes of jobs that wait: about 300,000 changes of channels.
@@ -65,6 +67,8 @@ pub(super) struct Queue {
     /// Which secret signs. During a rotation, a refusal makes the queue try the other one.
     secret: usize,
     trouble: Option<Trouble>,
+    /// The endpoint has asked for no request before this time.
+    deferred_until: Timestamp,
 }
 
 #[derive(Debug)]
@@ -125,6 +129,7 @@ impl Queue {
             accepted: 0,
             secret: 0,
             trouble: None,
+            deferred_until: Timestamp(0),
         }
     }
 
@@ -179,8 +184,17 @@ impl Queue {
         }
     }
 
+    /// Pauses all lanes, as the endpoint has asked.
+    pub(super) fn defer(&mut self, now: Timestamp, wait: Duration) {
+        self.deferred_until = self.deferred_until.max(now + wait.min(DEFERRAL_MAX));
+    }
+
     /// When the next request may begin.
     pub(super) fn due(&self) -> Option<Timestamp> {
+        Some(self.due_by_own_rules()?.max(self.deferred_until))
+    }
+
+    fn due_by_own_rules(&self) -> Option<Timestamp> {
         let ((first, shard), endpoint) = (self.ready.first()?, &self.target.as_ref()?.endpoint);
         if let Some(trouble) = self.trouble.as_ref().filter(|it| it.failures >= FAILURES) {
             return self

@@ -35,7 +35,7 @@ fn client(event: &str, data: &str, user: Option<&str>) -> What {
 fn catalog(names: &[&str]) -> Catalog {
     let endpoint = |name: &&str| Endpoint {
         name: (*name).into(),
-        url: "u".into(),
+        url: format!("https://{name}").as_str().into(),
         headers: BTreeMap::new(),
         events: vec![Kind::SubscriptionCount],
         channel_prefix: String::new(),
@@ -294,6 +294,62 @@ fn an_endpoint_that_is_away_for_ten_minutes_gets_everything_and_delays_no_other(
         assert!(own.eq((shard..2_000).step_by(100)));
     }
     assert!(!rig.operate(JobAction::List, None).endpoints[0].unreachable);
+}
+
+#[test]
+fn an_endpoint_gets_no_request_while_it_asks_to_wait_up_to_a_limit() {
+    for (asked, is_retried, waited) in [(60, false, 60), (u64::MAX, false, 600), (60, true, 11)] {
+        let mut rig = Rig::default().with(&["e"]);
+        rig.offer(0, 0);
+        rig.now = 50;
+        rig.dispatcher.send(Timestamp(rig.now), &mut rig.effects);
+        let Some(Effect::Send(request)) = rig.effects.pop() else {
+            panic!("no request");
+        };
+        let busy = Response {
+            status: Some(429),
+            text: String::new(),
+        };
+        rig.handle(Input::Deferred(
+            request,
+            busy,
+            std::time::Duration::from_secs(asked),
+        ));
+        rig.offer(1, 1);
+        rig.run(waited - 1, |_, _| Some(200));
+        assert_eq!(rig.requests, 0);
+        if is_retried {
+            rig.operate(JobAction::Retry, None);
+        }
+        rig.run(1, |_, _| Some(200));
+        assert_eq!(rig.received["e"].len(), 2);
+    }
+}
+
+#[test]
+fn names_with_secrets_are_masked_and_keep_their_stored_jobs() {
+    let names = ["h/hooks", "h/in/S3CRET-1", "h/in/S3CRET-2"];
+    let mut rig = Rig::default().with(&names);
+    let targets: Vec<_> = rig.endpoints.all().cloned().collect();
+    assert_eq!(targets[0].name, "h/hooks");
+    assert_ne!(targets[1].name, targets[2].name);
+    rig.offer(0, 0);
+    for (target, name) in targets.iter().zip(names).skip(1) {
+        let stored = xxhash_rust::xxh3::xxh3_64(format!("a {name}").as_bytes());
+        assert_eq!(target.id, stored);
+        assert!(target.name.starts_with("h/in/***"), "{}", target.name);
+        for endpoint in [name, &target.name] {
+            let filter = JobFilter {
+                endpoint: Some(endpoint.into()),
+                ..JobFilter::default()
+            };
+            let jobs =
+                rig.dispatcher
+                    .operate(Timestamp(0), JobAction::List, &filter, &mut rig.effects);
+            assert_eq!(jobs.found, 1);
+            assert!(!format!("{jobs:?}").contains("S3CRET"));
+        }
+    }
 }
 
 #[test]

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use async_nats::ConnectOptions;
 
-use super::{servers, tls};
+use super::servers;
+use crate::outgoing::{self, Authorities, ClientCertificate, Tls, Verification};
 
 /// Why the options cannot be used. An unreachable server is not an error.
 #[derive(Debug, thiserror::Error)]
@@ -35,29 +36,9 @@ pub enum ConnectError {
         "{0} is not a NATS credentials file: it must hold a user JWT and a user's NKEY seed, as `nsc generate creds` writes them, or a user's NKEY seed alone, as `nk -gen user` does"
     )]
     NotCredentials(PathBuf),
-    /// The CA file has another format.
-    #[error("{path} holds no root certificates ({reason}): it must hold them in PEM format")]
-    NotCertificates {
-        /// Its path.
-        path: PathBuf,
-        /// What the file contains instead.
-        reason: String,
-    },
-    /// There is no CA file, and the system has no certificate authorities.
-    #[error(
-        "this system trusts no certificate authority: set a CA file for the bus, or install the package ca-certificates"
-    )]
-    NoAuthorities,
-    /// The client certificate cannot be used.
-    #[error("{path} cannot be used as the {what}: {reason}")]
-    NotCertificate {
-        /// The purpose of the file.
-        what: &'static str,
-        /// Its path.
-        path: PathBuf,
-        /// The cause.
-        reason: String,
-    },
+    /// The CA file or the client certificate cannot be used.
+    #[error("TLS to the bus: {0}")]
+    Tls(#[from] outgoing::Error),
 }
 
 /// How a process authenticates, to choose the right advice in the log.
@@ -83,21 +64,24 @@ pub(super) struct Access {
     pub(super) certificate: bool,
 }
 
-/// Adds the certificates. The library reads the files again for every connection, so that
-/// they can be renewed. For files that it cannot read, we do the same.
+/// Adds the certificates. A CA file replaces all authorities of the process.
 pub(super) fn trusting(
     client: ConnectOptions,
     ca: Option<PathBuf>,
     certificate: Option<(PathBuf, PathBuf)>,
 ) -> Result<ConnectOptions, ConnectError> {
-    let roots = ca.as_deref().map(tls::roots_of).transpose()?;
-    match (ca, certificate) {
-        (None, None) => Ok(client),
-        (Some(ca), None) if roots.is_some_and(|roots| roots.is_plain) => {
-            Ok(client.add_root_certificates(ca))
-        }
-        (ca, certificate) => Ok(client.tls_client_config(tls::config(ca, certificate)?)),
+    let authorities = ca.clone().map_or(Authorities::Process, Authorities::Only);
+    let files = certificate.map(|(certificate, key)| ClientCertificate { certificate, key });
+    let alone = ca.filter(|_| files.is_none());
+    let tls = Tls::new(Verification::Full(authorities), files)?;
+    // When it is given a configuration, the library reads the authorities of the system and
+    // fails if one file is unreadable. A CA file must work on such a machine too.
+    if let Some(ca) = alone
+        && !rustls_native_certs::load_native_certs().errors.is_empty()
+    {
+        return Ok(client.add_root_certificates(ca));
     }
+    Ok(client.tls_client_config(tls.config().as_ref().clone()))
 }
 
 pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, ConnectError> {

@@ -4,6 +4,7 @@
 
 use super::access::{Access, Who};
 use super::greeting::Greeting;
+use crate::outgoing::explain_printed;
 
 /// The same cause always has the same text, so that it is logged only once.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,7 +67,7 @@ pub(super) fn cause(greeting: &Greeting, failure: Option<&str>, access: Access) 
 
 /// Whether the certificate of the server caused the failure.
 fn is_of_server(failure: &str) -> bool {
-    failure.contains("invalid peer certificate")
+    failure.contains("the server's certificate") || failure.contains("invalid peer certificate")
 }
 
 /// Explains the error that the library reports for a server that can be reached.
@@ -79,18 +80,19 @@ fn reported(failure: &str, access: Access) -> Option<Cause> {
         return None;
     }
     if is_of_server(failure) {
-        return mistake(server_certificate(&said, &lower, access));
+        return mistake(server_certificate(&said, access));
     }
-    if has(&["fatal alert"]) {
+    if has(&["fatal alert"]) && has(&["certificate", "unknownca"]) {
         return mistake(if access.certificate {
             format!(
                 "the server refuses the client certificate ({said}): bus_cert must be signed for client authentication by the authority in the server's ca_file, and must not have expired"
             )
-        } else if has(&["certificate"]) {
-            "the server requires a client certificate (verify): set bus_cert and bus_key (--bus-cert, --bus-key)".to_owned()
         } else {
-            format!("TLS fails: {said}")
+            "the server requires a client certificate (verify): set bus_cert and bus_key (--bus-cert, --bus-key)".to_owned()
         });
+    }
+    if let Some(explained) = explain_printed(&said) {
+        return mistake(explained);
     }
     if has(&["authorization violation", "signing nonce", "authentication"]) {
         return mistake(format!(
@@ -104,30 +106,15 @@ fn reported(failure: &str, access: Access) -> Option<Cause> {
     absence(said)
 }
 
-fn server_certificate(said: &str, lower: &str, access: Access) -> String {
-    // Some errors contain the time.
-    let (_, reason) = said.split_once("certificate: ").unwrap_or(("", said));
-    // A bad signature comes from another authority with the same name.
-    let advice = if lower.contains("unknownissuer") || lower.contains("badsignature") {
-        if access.ca {
-            "is not signed by an authority in the file bus_ca: use the CA file that belongs to it"
-        } else {
-            "is signed by an authority that this system does not trust: set its CA file with bus_ca (--bus-ca)"
+fn server_certificate(said: &str, access: Access) -> String {
+    match explain_printed(said) {
+        Some(text) if !access.ca && text.contains("SSL_CERT_FILE") => {
+            format!("{text}. A CA file only for the bus is set with bus_ca (--bus-ca)")
         }
-    } else if lower.contains("valid for name") || lower.contains("notvalidforname") {
-        return format!(
-            "TLS fails, because the server's certificate is for other names: connect with a name in the certificate, or add this one to its subjectAltName ({reason})"
-        );
-    } else if lower.contains("causedasendentity") {
-        "is a CA certificate: use it to sign a certificate for the server, and configure that one in nats-server"
-    } else if lower.contains("not valid yet") || lower.contains("notvalidyet") {
-        "is not valid yet: check the clock of this machine"
-    } else if lower.contains("expired") {
-        "has expired: renew it, or check the clock of this machine"
-    } else {
-        return format!("TLS fails, because the server's certificate cannot be used: {reason}");
-    };
-    format!("TLS fails, because the server's certificate {advice}")
+        Some(text) => text,
+        // The library has verified it; `trusting` says when.
+        None => "TLS fails, because the server's certificate is not signed by an authority in the file bus_ca, is for other names, or has expired: examine it with `openssl verify -CAfile`".to_owned(),
+    }
 }
 
 fn refused_identity(who: Who) -> &'static str {
@@ -179,39 +166,18 @@ mod tests {
 
     #[test]
     fn certificates_of_servers_are_explained() {
-        let failure = |why: &str| format!("IO error: invalid peer certificate: {why}");
+        let unknown = "TLS fails, because the server's certificate is unknown: set SSL_CERT_FILE";
+        let failure = format!("IO error: other error: {unknown}");
         let with_ca = Access { ca: true, ..PLAIN };
-        for (why, access, words) in [
-            ("UnknownIssuer", PLAIN, "--bus-ca"),
-            (
-                "UnknownIssuer",
-                with_ca,
-                "not signed by an authority in the file",
-            ),
-            (
-                "certificate not valid for name \"a\"",
-                PLAIN,
-                "subjectAltName",
-            ),
-            (
-                "Other(OtherError(CaUsedAsEndEntity))",
-                PLAIN,
-                "is a CA certificate",
-            ),
-            (
-                "certificate expired: verification time 1",
-                PLAIN,
-                "has expired",
-            ),
-            ("certificate not valid yet", PLAIN, "the clock"),
-            ("BadSignature", PLAIN, "--bus-ca"),
-            ("BadEncoding", PLAIN, "BadEncoding"),
+        assert_eq!(text(&GREETS, &failure, with_ca), unknown);
+        assert!(text(&GREETS, &failure, PLAIN).ends_with("(--bus-ca)"));
+        for (failure, words) in [
+            ("invalid peer certificate: UnknownIssuer", "the file bus_ca"),
+            ("received fatal alert: ProtocolVersion", "enable TLS 1.2"),
+            ("received fatal alert: CertificateRequired", "--bus-cert"),
         ] {
-            let text = text(&GREETS, &failure(why), access);
-            assert!(
-                text.contains(words) && text.starts_with("TLS fails"),
-                "{text}"
-            );
+            let text = text(&GREETS, failure, with_ca);
+            assert!(text.contains(words), "{text}");
         }
     }
 

@@ -54,7 +54,10 @@ async fn files_that_are_something_else_are_refused_and_not_shown() {
         let ca = file("ca", pem);
         wrong.ca = Some(ca.clone());
         let error = refused(wrong).await;
-        assert!(error.contains("no root certificates"), "{pem}: {error}");
+        assert!(
+            error.contains("cannot be used as the CA file"),
+            "{pem}: {error}"
+        );
         let _ = std::fs::remove_file(ca);
     }
     let _ = std::fs::remove_file(creds);

@@ -38,6 +38,23 @@ pub fn explain(error: &(dyn StdError + 'static)) -> Option<String> {
     }
 }
 
+/// [`explain`] for a library that passes on only the text of an error.
+pub fn explain_printed(printed: &str) -> Option<String> {
+    if let Some((_, cause)) = printed.split_once(&Explained(String::new()).to_string()) {
+        return Some(Explained(cause.to_owned()).to_string());
+    }
+    let cause = match printed.split_once("received fatal alert: ") {
+        Some((_, rest)) => {
+            let name = rest.split(|letter: char| !letter.is_alphanumeric()).next();
+            let mut alerts = (0..=u8::MAX).map(Alert::from);
+            of_alert(alerts.find(|alert| Some(format!("{alert:?}").as_str()) == name)?)
+        }
+        None if printed.contains("peer is incompatible") => nothing_in_common(),
+        None => return None,
+    };
+    Some(Explained(cause).to_string())
+}
+
 pub(super) fn of_handshake(error: &io::Error) -> io::Error {
     let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::Other(other)) => match other.0.downcast_ref::<Explained>() {
@@ -67,9 +84,7 @@ fn cause(error: &Error) -> String {
                 .to_owned()
         }
         Error::AlertReceived(alert) => of_alert(*alert),
-        Error::PeerIncompatible(_) => {
-            format!("the server has no version or cipher in common with this process: {VERSIONS}")
-        }
+        Error::PeerIncompatible(_) => nothing_in_common(),
         Error::InvalidCertificate(_) | Error::NoCertificatesPresented => {
             "the server sends no certificate that can be read: give it a new one".to_owned()
         }
@@ -77,6 +92,10 @@ fn cause(error: &Error) -> String {
             "the server breaks the protocol ({error}): check for a proxy or firewall that changes the traffic"
         ),
     }
+}
+
+fn nothing_in_common() -> String {
+    format!("the server has no version or cipher in common with this process: {VERSIONS}")
 }
 
 fn of_alert(alert: Alert) -> String {

@@ -57,7 +57,7 @@ impl Case<'_> {
             Problem::InvalidPurpose | Problem::InvalidPurposeContext { .. } => {
                 "is not meant for servers: issue it with extendedKeyUsage=serverAuth".to_owned()
             }
-            _ if is_self_signed => self.untrusted("is self-signed", "that certificate"),
+            _ if is_self_signed => self.untrusted("it seems to be self-signed", "that certificate"),
             // A bad signature comes from another authority with the same name.
             Problem::UnknownIssuer | Problem::BadSignature => self.unknown_issuer(certificate),
             _ if certificate.version() != X509Version::V3 => format!(
@@ -111,7 +111,7 @@ impl Case<'_> {
 
     fn unknown_issuer(&self, certificate: &X509Certificate<'_>) -> String {
         let issuer = printable(&certificate.issuer().to_string());
-        let what = format!("is signed by an unknown authority ({issuer})");
+        let what = format!("its issuer is {issuer}");
         let text = self.untrusted(&what, "the certificate of that authority");
         if !self.intermediates.is_empty() {
             return text;
@@ -122,7 +122,8 @@ impl Case<'_> {
     }
 
     fn untrusted(&self, what: &str, needed: &str) -> String {
-        let mut text = format!("{what}, and not trusted: {}", self.how_to_trust(needed));
+        let advice = self.how_to_trust(needed);
+        let mut text = format!("is not signed by a trusted authority ({what}): {advice}");
         for problem in self.sources.iter().filter_map(|source| source.problem()) {
             text += &format!(". Note that {problem}");
         }

@@ -31,9 +31,13 @@ impl Queue {
         target: Option<Arc<Target>>,
         effects: &mut Vec<Effect>,
     ) {
+        let urls = [&self.target, &target].map(|target| Some(&target.as_ref()?.endpoint.url));
+        if urls[0] != urls[1] {
+            self.deferred_until = now;
+        }
         self.target = target;
         if let Some(target) = &self.target {
-            return self.name.clone_from(&target.endpoint.name);
+            return self.name.clone_from(&target.name);
         }
         self.trouble = None;
         for shard in self.lanes.keys().copied().collect::<Vec<_>>() {
@@ -133,6 +137,9 @@ impl Queue {
         if let Some(trouble) = self.trouble.as_mut().filter(|_| !jobs.is_empty()) {
             trouble.next_probe = now;
         }
+        if !jobs.is_empty() {
+            self.deferred_until = now;
+        }
         let mut revived = self.take_failed(|it| jobs.contains(&(it.shard, it.job.number)));
         for offer in &mut revived {
             let job = &mut offer.job;
@@ -156,8 +163,11 @@ impl Queue {
     }
 
     fn find(&self, filter: &JobFilter) -> Vec<Found<'_>> {
+        // The name without masking is accepted too.
+        let unmasked = self.target.as_ref().map(|target| &target.endpoint.name);
+        let is_other = |name: &String| *name != self.name && Some(name) != unmasked;
         if filter.app.as_ref().is_some_and(|it| *it != self.app)
-            || filter.endpoint.as_ref().is_some_and(|it| *it != self.name)
+            || filter.endpoint.as_ref().is_some_and(is_other)
         {
             return Vec::new();
         }
