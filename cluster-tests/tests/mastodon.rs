@@ -1,6 +1,7 @@
 //! Mastodon's streaming API with real Redis and PostgreSQL.
 
 mod failures;
+pub(crate) mod losses;
 mod places;
 
 use anyhow::Result;

@@ -4,6 +4,7 @@
 mod database;
 mod filtering;
 mod metrics;
+mod rechecking;
 mod tokens;
 
 use std::fmt;
@@ -27,6 +28,7 @@ use crate::worker::Mailbox;
 use database::Database;
 use filtering::Filtering;
 pub use metrics::Metrics;
+use rechecking::Rechecking;
 use tokens::Tokens;
 
 /// How long the owner of a list is cached. It never changes.
@@ -52,6 +54,7 @@ pub struct Mastodon {
     pub(crate) socket: Option<PathBuf>,
     pub(crate) app: Arc<App>,
     pub(crate) tokens: Tokens,
+    pub(crate) rechecking: Rechecking,
     pub(crate) metrics: Metrics,
     database: Database,
     filtering: Filtering,
@@ -75,7 +78,8 @@ impl Mastodon {
             exporter: OnceLock::new(),
             socket: config.socket,
             app: Arc::new(App::new(proto::mastodon::app(), "", "")),
-            tokens: Tokens::start(database.clone(), shares.cache_entries),
+            tokens: Tokens::start(database.clone()),
+            rechecking: Rechecking::start(database.clone(), metrics.clone()),
             filtering: Filtering::start(database.clone(), shares.queue_bytes, metrics.clone()),
             lists: cache(LIST_AGE),
             settings: cache(SETTINGS_AGE),
@@ -125,12 +129,12 @@ impl Mastodon {
         if proto::mastodon::is_shared(&broadcast.key.channel)
             && matches!(broadcast.content, Content::Publication(_))
         {
-            self.filtering
-                .push(Arc::clone(broadcast), workers.collect());
-            return true;
+            return self.filtering.push(broadcast, workers.collect());
         }
         match broadcast.mastodon() {
-            Message::Kill => self.tokens.forget(),
+            Message::Lost if proto::mastodon::is_system(&broadcast.key.channel) => {
+                self.rechecking.doubt()
+            }
             Message::FiltersChanged(account) => self
                 .filtering
                 .send(filtering::Mail::FiltersChanged(*account)),

@@ -122,6 +122,10 @@ impl Mesh {
         let mut tick = ticks::every(TICK);
         let mut mail = Vec::with_capacity(ROUND);
         let mut effects = Vec::new();
+        let mut map_version = self.edge.map_version();
+        if let Some(instance) = &self.config.mastodon {
+            instance.rechecking.reach(workers.clone());
+        }
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             // Not biased: otherwise a busy source would delay all sources after it.
@@ -147,6 +151,9 @@ impl Mesh {
                 }
             }
             self.perform(&mut effects, &workers).await?;
+            if std::mem::replace(&mut map_version, self.edge.map_version()) != map_version {
+                self.doubt_tokens();
+            }
         }
     }
 
@@ -272,6 +279,7 @@ impl Mesh {
                         tracing::warn!(%node, "the node is silent: no batch and no beat for 2 s");
                     } else {
                         tracing::info!(%node, "the node sends again");
+                        self.doubt_tokens();
                     }
                 }
                 Effect::Stranger { from, cluster, log } => {
@@ -297,6 +305,13 @@ impl Mesh {
             self.send(&node, requests);
         }
         Ok(())
+    }
+
+    /// An owner is new or was out of reach, so a `kill` of Mastodon may have been lost.
+    fn doubt_tokens(&self) {
+        if let Some(instance) = &self.config.mastodon {
+            instance.rechecking.doubt();
+        }
     }
 
     /// Frees the room of a publish, and returns its caller.

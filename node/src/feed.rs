@@ -43,7 +43,7 @@ pub(crate) type Mailbox = mpsc::UnboundedSender<Input>;
 /// The task waits for workers, so they must not wait for it.
 #[expect(
     clippy::disallowed_methods,
-    reason = "bound: the changes of demand while the task waits for room at a worker"
+    reason = "bound: the changes of demand, and one round of dropped messages, while the task waits for room at a worker"
 )]
 pub(crate) fn mailbox() -> (Mailbox, mpsc::UnboundedReceiver<Input>) {
     mpsc::unbounded_channel()
@@ -225,6 +225,7 @@ impl Driver {
                 receivers
                     .into_iter()
                     .for_each(|it| self.handle(Input::Claimed(it)));
+                self.handle(Input::Worked);
             }
             Err(error) => self.reconnect(&error.to_string()),
         }

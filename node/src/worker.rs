@@ -540,6 +540,7 @@ impl Worker {
             ToWorker::Write(entry, receipt) => self.for_disk.extend([(entry, receipt)]),
             ToWorker::Offer(offer) => self.dispatch(dispatcher::Input::Offer(offer)),
             ToWorker::Demand(demand) => self.tell_feed(feed::Input::Demand(demand)),
+            ToWorker::Dropped(fed) => self.tell_feed(feed::Input::Dropped(fed)),
             ToWorker::Started(shard) => {
                 self.tell_feed(feed::Input::Started(shard));
                 self.by_shard.insert(shard, self.metrics.shard(shard));

@@ -2,6 +2,7 @@
 //! reserved app.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 
@@ -11,6 +12,10 @@ use crate::id::AppId;
 const APP: &str = "_mastodon";
 /// Private, in case an operator gives that id to an app.
 const PREFIX: &str = "private-";
+
+/// How long a subscription may take to begin, at a gateway and again at Redis. The events of a
+/// longer time count as lost.
+pub const BEGINS_WITHIN: Duration = Duration::from_secs(3);
 
 /// The reserved app.
 pub fn app() -> AppId {

@@ -675,6 +675,7 @@ impl Node {
             ToWorker::Forget(_)
             | ToWorker::Write(..)
             | ToWorker::Offer(_)
+            | ToWorker::Dropped(_)
             | ToWorker::Demand(_) => return,
         };
         trace.add(Fact::Serves {

@@ -208,7 +208,9 @@ impl Worker {
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
                 Effect::TooSlow(..) => {}
-                Effect::LookUp(_) | Effect::Stream(..) => unreachable!("no client speaks Mastodon"),
+                Effect::LookUp(_) | Effect::Stream(..) | Effect::Recheck(_) | Effect::Reload => {
+                    unreachable!("no client speaks Mastodon")
+                }
                 Effect::Publish(..) => unreachable!("backends publish here, not clients"),
             }
         }

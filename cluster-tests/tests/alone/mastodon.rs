@@ -1,6 +1,8 @@
 //! Mastodon's streaming API under load: in a cluster whose shards move, and with `dunlin bench`.
 #![expect(clippy::disallowed_methods, reason = "shell: measures real processes")]
 
+mod losses;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -92,7 +94,7 @@ async fn during(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_loses_nothing_and_a_kill_only_what_nobody_heard() -> Result<()> {
+async fn a_move_loses_nothing_and_a_failure_nothing_silently() -> Result<()> {
     let (it, nodes) = (Instance::start().await?, ["n1", "n2", "n3"]);
     let mut cluster = Cluster::empty(&nodes).await?;
     let add = async |cluster: &mut Cluster, node: &str| {
@@ -150,10 +152,9 @@ async fn a_move_loses_nothing_and_a_kill_only_what_nobody_heard() -> Result<()> 
         Ok(())
     };
     assert_eq!(during(&it, &mut clients, restarts).await?, (0, 0));
-    let (lost, unheard) = during(&it, &mut clients, cluster.kill_node("n2")).await?;
-    // Redis also counts a listener that is dying, or has not replicated the message yet.
-    assert!(unheard > 0 && lost <= unheard + 10 * TAGS);
-    Ok(())
+    drop(clients);
+    losses::tokens_are_revoked_while_nats_is_away(&it, &mut cluster).await?;
+    losses::a_node_is_killed(&it, &mut cluster).await
 }
 
 /// `SOAK=1` adds the loads of docs/performance.md, and prints their reports.

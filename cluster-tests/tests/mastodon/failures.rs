@@ -37,10 +37,9 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
         passes(&it.redis, "1", &[STATUS], &mut home).await?,
         "update"
     );
-    assert_eq!(
-        passes(&it.redis, "public", &[STATUS, DELETE], &mut public).await?,
-        "delete"
-    );
+    for message in [STATUS, DELETE] {
+        it.redis.ask(&["PUBLISH", "timeline:public", message])?;
+    }
     assert_eq!(
         get(
             &server.clients,
@@ -50,17 +49,13 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
         .status,
         500
     );
-    assert_eq!(
-        metric(&server, "dunlin_mastodon_withheld_total", &["database"]).await?,
-        1.0
-    );
+
     headline(&server, "Queries to PostgreSQL fail.").await;
     it.database.restart().await?;
+    for event in ["update", "delete"] {
+        assert_eq!(public.frame().await?["event"], event);
+    }
     headline(&server, "Nothing needs attention.").await;
-    assert_eq!(
-        passes(&it.redis, "public", &[STATUS], &mut public).await?,
-        "update"
-    );
 
     it.redis.kill();
     let mut late = follow(&server, 3, "user").await?;
@@ -69,14 +64,13 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
     headline(&server, "A node has no connection to Redis.").await;
     assert_eq!(get(&server.clients, "/ready").await?.status, 200);
     it.redis.restart().await?;
+    assert_eq!([home.closed().await?, late.closed().await?], [1001; 2]);
+    let mut home = follow(&server, 1, "user").await?;
     assert_eq!(
         passes(&it.redis, "1", &[STATUS], &mut home).await?,
         "update"
     );
-    assert_eq!(
-        passes(&it.redis, "3", &[STATUS], &mut late).await?,
-        "update"
-    );
+
     let log = server.log();
     assert!(
         log.contains("no connection to Redis")

@@ -129,6 +129,8 @@ async fn the_master_of_the_sentinels_is_followed() -> Result<()> {
         sentinel.ask(&["SENTINEL", "FAILOVER", "main"]).ok()
     })
     .await;
+    assert_eq!(client.closed().await?, 1001);
+    let mut client = follow(&server, 1, "user").await?;
     assert_eq!(
         passes(&replica, "1", &[DELETE], &mut client).await?,
         "delete"

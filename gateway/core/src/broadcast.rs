@@ -289,6 +289,7 @@ impl Broadcast {
         self.mastodon.get_or_init(|| {
             Box::new(match &self.content {
                 Content::Publication(it) => Message::of(&self.key.channel, it),
+                Content::Gap(_) => Message::Lost,
                 _ => Message::Nothing,
             })
         })

@@ -50,6 +50,7 @@ use super::wheel::Wheel;
 use super::workers::WorkerId;
 use crate::protocol::mastodon::session::Change;
 use crate::protocol::mastodon::stream::Answer;
+use crate::protocol::mastodon::{TokenId, recheck};
 use crate::protocol::session;
 
 mod apps;
@@ -62,6 +63,7 @@ mod delivery;
 mod mastodon;
 mod presence;
 mod receiving;
+mod reloading;
 mod resuming;
 mod watching;
 mod writing;
@@ -71,6 +73,7 @@ use client::Client;
 pub use client::{NewClient, Opening, Transport};
 pub use delivery::Counts;
 pub use mastodon::Lookup;
+use reloading::Reloading;
 
 /// What a worker receives from the edge. The order matters within one channel.
 #[derive(Debug, Clone)]
@@ -83,6 +86,8 @@ pub enum Input {
     NotPublished(Publisher, ErrorCode),
     /// Mastodon's database has answered.
     LookedUp(Lookup, Answer),
+    /// These tokens of Mastodon are no longer valid. They are sorted.
+    Revoked(Arc<[TokenId]>),
 }
 
 /// What the driver does for a worker.
@@ -97,6 +102,10 @@ pub enum Effect {
     LookUp(Lookup),
     /// A stream of Mastodon has begun or ended.
     Stream(Transport, Change),
+    /// Pass this on to the check of Mastodon's tokens.
+    Recheck(recheck::Input),
+    /// Count: a client of Mastodon has lost events.
+    Reload,
     /// Log that this client was disconnected for reading too slowly, with some of its channels.
     TooSlow(ConnectionIndex, Vec<ChannelKey>),
     /// Update metrics.
@@ -211,6 +220,7 @@ pub struct Worker<S> {
     dirty: Vec<usize>,
     /// Set while the gateway disconnects its clients.
     leaving: Option<Leaving>,
+    reloading: Reloading,
     /// A second, and the empty cache channels that were reported in it.
     misses: (u64, BTreeSet<ChannelKey>),
     /// Follows that the edge does not know yet. Bounded by the channels.
@@ -259,6 +269,7 @@ impl<S: io::Write> Worker<S> {
             budget: Budget::new(config.budget_bytes),
             dirty: Vec::new(),
             leaving: None,
+            reloading: Reloading::among(1),
             misses: Default::default(),
             pending_follows: BTreeMap::new(),
             memberships: VecDeque::new(),
@@ -280,6 +291,7 @@ impl<S: io::Write> Worker<S> {
             Input::Broadcast(broadcast) => self.broadcast(broadcast),
             Input::Step(key, step) => self.step(&key, step),
             Input::LookedUp(lookup, answer) => self.looked_up(lookup, answer),
+            Input::Revoked(tokens) => self.revoke(&tokens),
             Input::NotPublished(publisher, code) => self.not_published(&publisher, code),
         }
         effects.append(&mut self.effects);

@@ -2,7 +2,7 @@
 //! parameters needs a transaction there, so only tokens are parameters. Other values are numbers,
 //! or are written in hexadecimal.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::protocol::mastodon::audience::Relation;
 use crate::protocol::mastodon::keywords::Filter;
 use crate::protocol::mastodon::status::Status;
 use crate::protocol::mastodon::stream::{Answer, Hidden, Question};
-use crate::protocol::mastodon::{AccountId, Refusal};
+use crate::protocol::mastodon::{AccountId, Refusal, TokenId};
 
 /// Longest wait for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -27,12 +27,14 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const TOKENS: &str = "
     SELECT json_build_array(t.token, json_build_object(
         'id', t.id, 'account', u.account_id, 'scopes', t.scopes, 'languages', u.chosen_languages,
-        'views_feeds', coalesce(r.permissions, 0) & (1 << 20) <> 0))::text
+        'views_feeds', coalesce(r.permissions, 0) & (1 << 20) <> 0))::text";
+/// The tokens `t` with which a client may connect, and stay connected.
+const VALID: &str = "
     FROM oauth_access_tokens t
     JOIN users u ON u.id = t.resource_owner_id AND u.disabled IS FALSE
     JOIN accounts a ON a.id = u.account_id AND a.suspended_at IS NULL
     LEFT JOIN user_roles r ON r.id = u.role_id
-    WHERE t.token = ANY($1) AND t.revoked_at IS NULL";
+    WHERE t.revoked_at IS NULL";
 
 #[derive(Clone)]
 pub(super) struct Database {
@@ -45,6 +47,8 @@ pub(super) struct Database {
 enum Query<'a> {
     Tokens(&'a [&'a str]),
     Text(String),
+    /// A text that metrics count apart.
+    Recheck(String),
 }
 
 fn any(ids: impl IntoIterator<Item = impl std::borrow::Borrow<i64>>) -> String {
@@ -75,6 +79,21 @@ impl Database {
             .rows(Query::Tokens(tokens))
             .await?
             .into_iter()
+            .collect())
+    }
+
+    /// Those of the tokens that are no longer valid, in the same order.
+    pub(super) async fn revoked(&self, tokens: &[TokenId]) -> Result<Vec<TokenId>, Refusal> {
+        let query = format!("SELECT t.id::text {VALID} AND t.id = {}", any(tokens));
+        let valid: HashSet<TokenId> = self
+            .rows(Query::Recheck(query))
+            .await?
+            .into_iter()
+            .collect();
+        Ok(tokens
+            .iter()
+            .copied()
+            .filter(|token| !valid.contains(token))
             .collect())
     }
 
@@ -168,14 +187,17 @@ impl Database {
     }
 
     async fn rows<T: DeserializeOwned>(&self, query: Query<'_>) -> Result<Vec<T>, Refusal> {
+        let queries = match query {
+            Query::Recheck(_) => &self.metrics.rechecks,
+            _ => &self.metrics.queries,
+        };
         let parse =
             |row: &PgRow| serde_json::from_str(row.try_get(0)?).map_err(sqlx::Error::decode);
         let result: sqlx::Result<Vec<T>> = self
             .fetch(query)
             .await
             .and_then(|rows| rows.iter().map(parse).collect());
-        self.metrics
-            .queries
+        queries
             .with_label_values(&[if result.is_ok() { "ok" } else { "failed" }])
             .inc();
         match (
@@ -212,18 +234,20 @@ impl Database {
 
 async fn run(connection: &mut PgConnection, query: Query<'_>) -> sqlx::Result<Vec<PgRow>> {
     match query {
-        Query::Text(text) => {
+        Query::Text(text) | Query::Recheck(text) => {
             sqlx::raw_sql(AssertSqlSafe(text))
                 .fetch_all(connection)
                 .await
         }
         Query::Tokens(tokens) => {
             let mut transaction = connection.begin().await?;
-            let rows = sqlx::query(TOKENS)
-                .bind(tokens)
-                .persistent(false)
-                .fetch_all(&mut *transaction)
-                .await?;
+            let rows = sqlx::query(AssertSqlSafe(format!(
+                "{TOKENS} {VALID} AND t.token = ANY($1)"
+            )))
+            .bind(tokens)
+            .persistent(false)
+            .fetch_all(&mut *transaction)
+            .await?;
             transaction.commit().await.map(|()| rows)
         }
     }

@@ -1,6 +1,10 @@
 //! Drives the [`Audience`]. All publications of shared channels pass one queue, so a delete cannot
 //! overtake its status. Statuses that arrive during a query share the next one.
+//!
+//! While the database does not answer, the queue waits. What exceeds its time or its bytes is lost,
+//! and the readers of that channel reload.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +12,7 @@ use proto::pace::Pace;
 use proto::publication::Publication;
 use proto::time::{Timestamp, UnixTime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Metrics;
 use super::database::Database;
@@ -23,6 +27,10 @@ use crate::worker::Mailbox;
 
 /// Most mail of one round.
 const ROUND: usize = 256;
+/// The age from which a status is in no further query.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// The pause after a query that has failed.
+const RETRY: Duration = Duration::from_millis(500);
 /// How long filters are kept. The news of a change is lost while Redis is away.
 const FILTER_AGE: Duration = Duration::from_secs(300);
 
@@ -51,11 +59,10 @@ struct Task {
     audience: Audience,
     database: Database,
     metrics: Metrics,
-    failed_at: Timestamp,
 }
 
 impl Filtering {
-    /// `bytes_max` may wait for the database. Further publications are withheld.
+    /// `bytes_max` may wait for the database.
     pub(super) fn start(database: Database, bytes_max: usize, metrics: Metrics) -> Self {
         #[expect(
             clippy::disallowed_methods,
@@ -66,7 +73,6 @@ impl Filtering {
             audience: Audience::default(),
             database,
             metrics: metrics.clone(),
-            failed_at: Timestamp(0),
         };
         tokio::spawn(task.run(mail));
         Self {
@@ -81,21 +87,34 @@ impl Filtering {
         let _ = self.mailbox.send(mail);
     }
 
-    pub(super) fn push(&self, broadcast: Arc<Broadcast>, workers: Vec<Mailbox>) {
+    /// `false`: there is no room, and the broadcast announces its own loss instead.
+    pub(super) fn push(&self, broadcast: &Arc<Broadcast>, workers: Vec<Mailbox>) -> bool {
         let Content::Publication(publication) = &broadcast.content else {
-            return;
+            return false;
         };
-        let publication = Arc::clone(publication);
         let bytes = publication.bytes() + size_of::<Broadcast>();
-        match Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) {
-            Ok(_room) => self.send(Mail::Publication(Waiting {
-                broadcast,
-                publication,
-                workers,
-                since: Timestamp::now(),
-                _room,
-            })),
-            Err(_) => self.metrics.withhold("overflow"),
+        let Ok(_room) = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) else {
+            self.metrics.withhold("overflow");
+            broadcast.set_mastodon(Message::Lost);
+            return false;
+        };
+        self.send(Mail::Publication(Waiting {
+            broadcast: Arc::clone(broadcast),
+            publication: Arc::clone(publication),
+            workers,
+            since: Timestamp::now(),
+            _room,
+        }));
+        true
+    }
+}
+
+impl Waiting {
+    async fn pass(self) {
+        for worker in &self.workers {
+            worker
+                .send(Input::Broadcast(Arc::clone(&self.broadcast)))
+                .await;
         }
     }
 }
@@ -108,12 +127,12 @@ impl Task {
             if refresh.allows(Timestamp::now()) {
                 self.audience.forget_filters(None);
             }
-            let mut round = Vec::new();
+            let mut round = VecDeque::new();
             for mail in mail.drain(..) {
                 match mail {
                     Mail::Change(change) => self.audience.change(change),
                     Mail::FiltersChanged(account) => self.audience.forget_filters(Some(account)),
-                    Mail::Publication(waiting) => round.push((self.status(&waiting), waiting)),
+                    Mail::Publication(waiting) => round.push_back((self.status(&waiting), waiting)),
                 }
             }
             self.deliver(round).await;
@@ -127,46 +146,47 @@ impl Task {
         ) {
             return None;
         }
-        match Status::parse(&waiting.publication.data) {
-            None => self.metrics.withhold("malformed"),
-            // Otherwise the queue would grow by a timeout in each round.
-            Some(_) if waiting.since < self.failed_at => self.metrics.withhold("database"),
-            status => return status,
+        let status = Status::parse(&waiting.publication.data);
+        if status.is_none() {
+            self.metrics.withhold("malformed");
         }
-        None
+        status
     }
 
-    async fn deliver(&mut self, round: Vec<(Option<Status>, Waiting)>) {
-        let relations = self
-            .ask(&round)
-            .await
-            .inspect_err(|_| self.failed_at = Timestamp::now());
-        for (
-            status,
-            Waiting {
-                broadcast,
-                publication,
-                workers,
-                ..
-            },
-        ) in round
-        {
-            match (status, &relations) {
-                (Some(status), Ok(relations)) => {
-                    broadcast.set_mastodon(self.audience.filter(
-                        UnixTime::now(),
-                        &broadcast.key.channel,
-                        (&publication, status),
-                        relations,
-                    ));
-                    tokio::task::yield_now().await;
+    async fn deliver(&mut self, mut round: VecDeque<(Option<Status>, Waiting)>) {
+        let relations = loop {
+            let now = Timestamp::now();
+            let needs_no_query = |(status, waiting): &mut (Option<Status>, Waiting)| {
+                status.is_none() || now.since(waiting.since) >= WAIT_MAX
+            };
+            while let Some((status, waiting)) = round.pop_front_if(needs_no_query) {
+                if status.is_some() {
+                    self.metrics.withhold("database");
+                    waiting.broadcast.set_mastodon(Message::Lost);
                 }
-                (Some(_), Err(_)) => self.metrics.withhold("database"),
-                (None, _) => {}
+                waiting.pass().await;
             }
-            for worker in workers {
-                worker.send(Input::Broadcast(Arc::clone(&broadcast))).await;
+            match self.ask(round.make_contiguous()).await {
+                Ok(relations) => break relations,
+                Err(_) => sleep(RETRY).await,
             }
+        };
+        for (status, waiting) in round {
+            if let Some(status) = status {
+                let Waiting {
+                    broadcast,
+                    publication,
+                    ..
+                } = &waiting;
+                broadcast.set_mastodon(self.audience.filter(
+                    UnixTime::now(),
+                    &broadcast.key.channel,
+                    (publication, status),
+                    &relations,
+                ));
+                tokio::task::yield_now().await;
+            }
+            waiting.pass().await;
         }
     }
 

@@ -18,6 +18,10 @@ pub struct Metrics {
     sent: [IntCounter; 2],
     withheld: IntCounterVec,
     pub(super) queries: IntCounterVec,
+    pub(super) rechecks: IntCounterVec,
+    pub(super) recheck_age: IntGauge,
+    pub(super) revoked: IntCounter,
+    pub(crate) reloads: IntCounter,
     pub(super) connections: IntGauge,
     pub(super) idle: IntGauge,
     pub(super) waiting: IntGauge,
@@ -28,6 +32,7 @@ impl Metrics {
     /// The registry has them already.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
+        let counter = |name: &str, help: &str| add(registry, IntCounter::new(name, help)?);
         let gauges = |name: &str, help: &str, labels: &[&str]| {
             add(registry, IntGaugeVec::new(Opts::new(name, help), labels)?)
         };
@@ -69,9 +74,27 @@ impl Metrics {
             )?,
             queries: counters(
                 "dunlin_mastodon_queries_total",
-                "Queries to PostgreSQL.",
+                "Queries to PostgreSQL, except rechecks.",
                 "result",
                 &["ok", "failed"],
+            )?,
+            rechecks: counters(
+                "dunlin_mastodon_rechecks_total",
+                "Queries to PostgreSQL that check the tokens of open connections again.",
+                "result",
+                &["ok", "failed"],
+            )?,
+            recheck_age: gauge(
+                "dunlin_mastodon_recheck_age_seconds",
+                "Time since the tokens of all open connections were checked. Below 60 while PostgreSQL answers.",
+            )?,
+            revoked: counter(
+                "dunlin_mastodon_revoked_total",
+                "Tokens whose connections were ended by a recheck, and not by a message of Mastodon.",
+            )?,
+            reloads: counter(
+                "dunlin_mastodon_reloads_total",
+                "Clients that have lost events, and are disconnected so that they reload.",
             )?,
             connections: gauge("pg_pool_total_connections", "Connections to PostgreSQL.")?,
             idle: gauge(

@@ -79,6 +79,8 @@ impl Metrics {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         match reason {
+            // A channel of Mastodon gets a new epoch when it has lost events.
+            GapReason::NewEpoch if proto::mastodon::is_app(&key.app) => gaps.expired += 1,
             GapReason::NewEpoch => gaps.reset += 1,
             GapReason::Expired | GapReason::Ahead | GapReason::Forgotten => gaps.expired += 1,
         }

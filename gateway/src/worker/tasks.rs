@@ -86,7 +86,7 @@ impl Worker {
         };
         Self {
             state: Mutex::new(State {
-                core: worker::Worker::new(id, of_core, Timestamp::now()),
+                core: worker::Worker::new(id, of_core, Timestamp::now()).among(workers),
                 effects: Vec::new(),
                 sweeps: HashMap::new(),
                 reported: Gauges::default(),
@@ -139,6 +139,16 @@ impl Worker {
                 Effect::Stream(transport, change) => {
                     if let Some(instance) = &self.config.mastodon {
                         instance.change(transport, change);
+                    }
+                }
+                Effect::Recheck(input) => {
+                    if let Some(instance) = &self.config.mastodon {
+                        instance.rechecking.handle(input);
+                    }
+                }
+                Effect::Reload => {
+                    if let Some(instance) = &self.config.mastodon {
+                        instance.metrics.reloads.inc();
                     }
                 }
                 Effect::LookUp(lookup) => {

@@ -11,9 +11,10 @@
 //! ```
 //!
 //! Every node answers a claim, and Redis reports how many have received it. So no time is spent
-//! waiting for a dead owner.
+//! waiting for a dead owner. What no answer covers is a gap: see `gaps`.
 
 pub mod envelope;
+mod gaps;
 #[cfg(test)]
 mod tests;
 
@@ -23,11 +24,14 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::mastodon::{is_system, redis_name};
+use proto::position::Offset;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use envelope::Message;
+pub use gaps::Cause;
+use gaps::{Gaps, Hearing};
 
 /// How long an old owner waits for a claim. A new owner makes claims for twice as long.
 const HOLD: Duration = Duration::from_secs(5);
@@ -44,6 +48,12 @@ pub struct Demand {
     pub shard: ShardId,
     pub key: ChannelKey,
     pub is_followed: bool,
+    /// The last offset of the channel.
+    pub head: Offset,
+    /// The offset of a gateway that begins to follow, and whose clients expect all later events.
+    pub resumes: Option<Offset>,
+    /// Whether the previous owner has handed over all that it has published.
+    pub is_released: bool,
 }
 
 /// A message for a shard.
@@ -51,7 +61,8 @@ pub struct Demand {
 pub struct Fed {
     pub shard: ShardId,
     pub key: ChannelKey,
-    pub message: Message,
+    /// `None`: messages may have been lost before the next one.
+    pub message: Option<Message>,
 }
 
 /// What nodes send each other through Redis.
@@ -83,9 +94,13 @@ pub enum Input {
     Message(String, Message),
     /// Messages that came too late for their shards. Must precede all later inputs.
     Returned(Vec<Fed>),
+    /// Its shard had no room for it.
+    Dropped(Fed),
     Notice(Notice),
     /// This many nodes have received the last claim.
     Claimed(usize),
+    /// Redis has performed the last work.
+    Worked,
     /// There is a new connection to Redis, without subscriptions.
     Connected,
     Tick,
@@ -118,6 +133,7 @@ pub struct Feed {
     work: Work,
     refreshed_at: Option<Timestamp>,
     held_bytes: usize,
+    gaps: Gaps,
     /// Messages for which there was no room, until the driver counts them.
     pub dropped: u64,
 }
@@ -129,6 +145,17 @@ struct Channel {
     /// While the channel is claimed: how many held messages have arrived before the claim.
     before_claim: Option<usize>,
     held: Vec<Message>,
+    hearing: Hearing,
+}
+
+impl Channel {
+    fn fed(&self, message: Option<Message>) -> Fed {
+        Fed {
+            shard: self.shard,
+            key: self.key.clone(),
+            message,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -163,9 +190,18 @@ impl Feed {
                 } in returned
                 {
                     self.stop(now, shard);
-                    self.receive(&redis_name(&key).unwrap_or_default(), message, fed);
+                    let name = redis_name(&key).unwrap_or_default();
+                    match message {
+                        Some(message) => self.receive(&name, message, fed),
+                        None => self.owe_gap(&name, Cause::Overflow),
+                    }
                 }
             }
+            Input::Dropped(Fed { key, message, .. }) => {
+                self.dropped += u64::from(message.is_some());
+                self.owe_gap(&redis_name(&key).unwrap_or_default(), Cause::Overflow);
+            }
+            Input::Worked => self.confirm_subscriptions(now, fed),
             Input::Notice(notice) => self.notice(notice, fed),
             Input::Claimed(receivers) => {
                 self.claims
@@ -173,6 +209,7 @@ impl Feed {
                     .and_modify(|it| it.receivers = receivers);
             }
             Input::Connected => {
+                self.lose_subscriptions(now);
                 self.changed = self.channels.keys().cloned().collect();
                 self.refresh(now);
             }
@@ -191,6 +228,7 @@ impl Feed {
         (work.subscribe, work.unsubscribe) = take(&mut self.changed)
             .into_iter()
             .partition(|it| self.channels.contains_key(it));
+        self.gaps.subscribing.clone_from(&work.subscribe);
         let claimed = work
             .subscribe
             .iter()
@@ -224,24 +262,19 @@ impl Feed {
         !self.leaving.is_empty()
     }
 
-    fn demand(
-        &mut self,
-        now: Timestamp,
-        Demand {
-            shard,
-            key,
-            is_followed,
-        }: Demand,
-        fed: &mut Vec<Fed>,
-    ) {
-        let Some(name) = redis_name(&key) else { return };
-        if !is_followed {
+    fn demand(&mut self, now: Timestamp, demand: Demand, fed: &mut Vec<Fed>) {
+        let Demand { shard, ref key, .. } = demand;
+        let Some(name) = redis_name(key) else { return };
+        if !demand.is_followed {
             return drop(self.remove(&name));
         }
         self.work
             .keys
             .extend((!is_system(&key.channel)).then(|| name.clone()));
         if self.leaving.remove(&name).is_some() {
+            self.channels
+                .entry(name.clone())
+                .and_modify(|channel| channel.hearing.come_back(&demand));
             self.release(&name, None, fed);
         } else if self.of_shards.insert((shard, name.clone())) {
             let is_new = self
@@ -250,13 +283,15 @@ impl Feed {
                 .is_some_and(|at| now.since(*at) < 2 * HOLD);
             let channel = Channel {
                 shard,
-                key,
+                key: key.clone(),
                 before_claim: is_new.then_some(0),
                 held: Vec::new(),
+                hearing: Hearing::new(now, &demand),
             };
             self.channels.insert(name.clone(), channel);
-            self.changed.insert(name);
+            self.changed.insert(name.clone());
         }
+        self.resume(&name, demand.resumes);
     }
 
     fn stop(&mut self, now: Timestamp, shard: ShardId) {
@@ -273,16 +308,14 @@ impl Feed {
             return;
         };
         if channel.before_claim.is_none() && !self.leaving.contains_key(name) {
-            fed.push(Fed {
-                shard: channel.shard,
-                key: channel.key.clone(),
-                message,
-            });
+            self.gaps.announce_before_message(name, channel, fed);
+            fed.push(channel.fed(Some(message)));
         } else if self.held_bytes < HELD_BYTES_MAX {
             self.held_bytes += message.bytes();
             channel.held.push(message);
         } else {
             self.dropped += 1;
+            self.owe_gap(name, Cause::Overflow);
         }
     }
 
@@ -306,10 +339,13 @@ impl Feed {
                 mut channels,
             } => {
                 channels.retain(|name| self.leaving.contains_key(name));
-                let held = channels
-                    .into_iter()
-                    .map(|name| (name.clone(), self.remove(&name)))
-                    .collect();
+                let mut held = Vec::new();
+                for name in channels {
+                    // The next owner announces a gap in channels that no answer contains.
+                    let is_whole = !self.gaps.is_owed(&name);
+                    let messages = self.remove(&name);
+                    held.extend(is_whole.then_some((name, messages)));
+                }
                 self.work.notices.push(Notice::Answer {
                     to: from,
                     number,
@@ -322,6 +358,7 @@ impl Feed {
                 };
                 claim.answers += 1;
                 for (name, earlier) in held {
+                    self.take_over(&name);
                     self.release(&name, Some(earlier), fed);
                 }
             }
@@ -340,6 +377,7 @@ impl Feed {
         }
         held.into_iter()
             .for_each(|message| self.receive(name, message, fed));
+        self.announce(name, fed);
     }
 
     /// Returns what the channel held.
@@ -349,6 +387,7 @@ impl Feed {
         };
         self.leaving.remove(&name);
         self.work.keys.remove(&name);
+        self.gaps.forget(&name);
         self.changed.insert(name.clone());
         self.of_shards.remove(&(channel.shard, name));
         self.held_bytes -= channel.held.iter().map(Message::bytes).sum::<usize>();

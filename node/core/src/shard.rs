@@ -176,6 +176,8 @@ pub struct Shard {
     hooks: hooks::Hooks,
     /// They depend on no standby, so the gate does not hold them.
     demands: Vec<Demand>,
+    /// Whether the previous owner has handed over all that it has published.
+    is_released: bool,
     /// The last positions of channels that have no state any more.
     tombstones: Tombstones,
     repair: Recent<ChannelKey>,
@@ -249,6 +251,7 @@ impl Shard {
             counting: Counting::default(),
             hooks: hooks::Hooks::default(),
             demands: Vec::new(),
+            is_released: false,
             tombstones: Tombstones::default(),
             repair: Recent::new(REPAIR_BYTES_MAX, REPAIR_AGE),
             gateways: HashMap::new(),

@@ -2,7 +2,7 @@
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-use crate::core::feed::Feed;
+use crate::core::feed::{Cause, Feed};
 use crate::metrics::add;
 
 /// The metrics of the connection to Redis.
@@ -11,6 +11,7 @@ pub struct Metrics {
     pub(super) received: IntCounter,
     pub(super) dropped: IntCounterVec,
     pub(super) connects: IntCounter,
+    gaps: IntCounterVec,
     connected: IntGauge,
     subscriptions: IntGauge,
 }
@@ -21,16 +22,25 @@ impl Metrics {
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let dropped = Opts::new(
             "dunlin_redis_dropped_total",
-            "Messages from Redis that were not published, by reason: malformed, too_large, or overflow during a move.",
+            "Messages from Redis that were not published, by reason: malformed, too_large, or overflow during a move or in a shard that holds too much.",
         );
         let dropped = add(registry, IntCounterVec::new(dropped, &["reason"])?)?;
         for reason in ["malformed", "too_large", "overflow"] {
             dropped.with_label_values(&[reason]);
         }
+        let gaps = Opts::new(
+            "dunlin_redis_gaps_total",
+            "Times that a channel may have lost messages from Redis, so that its clients must reload, by reason: a new connection, a new owner, a late subscription, or overflow.",
+        );
+        let gaps = add(registry, IntCounterVec::new(gaps, &["reason"])?)?;
+        for cause in Cause::ALL {
+            gaps.with_label_values(&[cause.as_str()]);
+        }
         let counter = |name: &str, help: &str| add(registry, IntCounter::new(name, help)?);
         let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
         Ok(Self {
             dropped,
+            gaps,
             received: counter(
                 "redis_messages_received_total",
                 "Messages that this node has received from Redis.",
@@ -62,6 +72,9 @@ impl Metrics {
         } else {
             0
         });
+        for (cause, count) in feed.take_gaps() {
+            self.gaps.with_label_values(&[cause.as_str()]).inc_by(count);
+        }
         if feed.dropped > 0 {
             self.dropped
                 .with_label_values(&["overflow"])

@@ -12,6 +12,7 @@
 pub mod audience;
 pub mod keywords;
 pub mod message;
+pub mod recheck;
 pub mod request;
 pub mod session;
 pub mod status;
@@ -25,11 +26,13 @@ use serde::Deserialize;
 /// The id of an account.
 pub type AccountId = i64;
 
+/// The id of an access token.
+pub type TokenId = i64;
+
 /// The user of an access token.
 #[derive(Debug, Deserialize)]
 pub struct Viewer {
-    /// The id of the token.
-    pub id: i64,
+    pub id: TokenId,
     pub account: AccountId,
     /// Separated by spaces.
     pub scopes: Box<str>,

@@ -152,6 +152,7 @@ impl<S: std::io::Write> Worker<S> {
         position: Position,
         acknowledged: Acknowledged,
     ) {
+        self.attach_reader(client, channel);
         let Some(it) = self.clients.get_mut(client) else {
             return;
         };

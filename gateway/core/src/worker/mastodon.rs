@@ -11,11 +11,12 @@ use super::channels::index;
 use super::client::{Offered, Wire};
 use super::closing::CLIENT_GONE;
 use super::{Count, Counts, Effect, Worker};
-use crate::broadcast::{Broadcast, Content};
+use crate::broadcast::Broadcast;
 use crate::hub::ConnectionIndex;
 use crate::protocol::mastodon::message::{Format, Message};
 use crate::protocol::mastodon::session::{self, Opening, Session};
 use crate::protocol::mastodon::stream::{Answer, Question};
+use crate::protocol::mastodon::{TokenId, recheck};
 use crate::protocol::session::Effect as Decided;
 use crate::protocol::{Close, CloseCode, Recover};
 
@@ -29,6 +30,10 @@ pub(super) const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Reader {
     pub(super) session: Session,
     pub(super) heartbeat_at: Timestamp,
+    /// Since when its subscriptions have been waiting, if there are any that wait.
+    pub(super) waits_since: Timestamp,
+    /// It has lost events, and waits for its turn to be disconnected.
+    pub(super) must_reload: bool,
 }
 
 /// A question for the database, and the client that waits for it.
@@ -46,9 +51,13 @@ impl<S: io::Write> Worker<S> {
             &mut self.clients[client],
             Session::open(opening, &mut effects),
         );
+        self.effects
+            .push(Effect::Recheck(recheck::Input::Opened(session.token())));
         it.reader = Some(Box::new(Reader {
             session,
             heartbeat_at: self.now + HEARTBEAT,
+            waits_since: self.now,
+            must_reload: false,
         }));
         if let Wire::EventStream(stream) = &mut it.wire {
             stream.unattached = effects
@@ -85,9 +94,24 @@ impl<S: io::Write> Worker<S> {
 
     pub(super) fn close_reader(&mut self, client: usize) {
         if let Some(reader) = self.clients.get_mut(client).and_then(|it| it.reader.take()) {
+            self.effects.push(Effect::Recheck(recheck::Input::Closed(
+                reader.session.token(),
+            )));
             let mut effects = Vec::new();
             reader.session.close(&mut effects);
             self.perform_for_reader(client, effects);
+        }
+    }
+
+    /// Ends the connections of these tokens, which are sorted.
+    pub(super) fn revoke(&mut self, tokens: &[TokenId]) {
+        let is_revoked = |reader: &Reader| tokens.binary_search(&reader.session.token()).is_ok();
+        let revoked = self
+            .clients
+            .iter()
+            .filter(|(_, found)| found.reader.as_deref().is_some_and(is_revoked));
+        for client in revoked.map(|(client, _)| client).collect::<Vec<_>>() {
+            self.refuse(client, revocation());
         }
     }
 
@@ -101,6 +125,9 @@ impl<S: io::Write> Worker<S> {
             reader.heartbeat_at = (reader.heartbeat_at + HEARTBEAT).max(self.now);
             let comment = reader.session.format.encode(":thump\n\n");
             self.put(client, comment);
+            if self.hub.is_pending(index(client)) {
+                self.reload_if_late(client);
+            }
         }
     }
 
@@ -115,17 +142,22 @@ impl<S: io::Write> Worker<S> {
         let Some(reader) = it.reader.take() else {
             return;
         };
-        let (mut end, mut is_gone) = (None, false);
+        let (mut is_killed, mut after_loss, mut is_gone) = (false, None, false);
         let sent = &mut counts.sent[usize::from(reader.session.format != Format::WebSocket)];
-        for broadcast in broadcasts {
-            end = ending(broadcast);
-            if end.is_some() {
-                break;
+        for (at, broadcast) in broadcasts.iter().enumerate() {
+            let message = broadcast.mastodon();
+            match message {
+                Message::Kill => {
+                    is_killed = true;
+                    break;
+                }
+                Message::Lost if !reader.must_reload => {
+                    after_loss = Some(&broadcasts[at + 1..]);
+                    break;
+                }
+                _ => {}
             }
-            for frame in reader
-                .session
-                .frames(&broadcast.key.channel, broadcast.mastodon())
-            {
+            for frame in reader.session.frames(&broadcast.key.channel, message) {
                 is_gone |= matches!(it.offer(&frame, direct), Offered::Gone);
                 it.written_at = self.now;
                 counts.delivered += u64::from(!is_gone);
@@ -138,8 +170,12 @@ impl<S: io::Write> Worker<S> {
         if is_gone {
             counts.gone += 1;
             self.forget(client, CLIENT_GONE);
-        } else if let Some(close) = end {
-            self.refuse(client, close);
+        } else if is_killed {
+            self.refuse(client, revocation());
+        } else if let Some(rest) = after_loss {
+            self.reload(client);
+            self.send_to_reload();
+            self.deliver_to_reader(client, rest, direct, counts);
         } else if !it.outbox.is_empty() {
             self.mark_dirty(client);
         }
@@ -152,6 +188,7 @@ impl<S: io::Write> Worker<S> {
             match effect {
                 session::Effect::Send(text) => self.put(client, Format::WebSocket.encode(&text)),
                 session::Effect::Subscribe(channel) => {
+                    self.await_channel(client);
                     self.perform(client, Decided::Subscribe(channel, Recover::No))
                 }
                 session::Effect::Unsubscribe(channel) => {
@@ -170,15 +207,9 @@ impl<S: io::Write> Worker<S> {
     }
 }
 
-/// The protocol cannot announce a gap, but clients reload their timelines when they reconnect.
-fn ending(broadcast: &Broadcast) -> Option<Close> {
-    let (code, message) = match (&broadcast.content, broadcast.mastodon()) {
-        (Content::Gap(_), _) => (CloseCode::GoingAway, "events were lost; connect again"),
-        (_, Message::Kill) => (CloseCode::Terminated, "the token is no longer valid"),
-        _ => return None,
-    };
-    Some(Close {
-        code,
-        message: message.into(),
-    })
+fn revocation() -> Close {
+    Close {
+        code: CloseCode::Terminated,
+        message: "the token is no longer valid".into(),
+    }
 }

@@ -20,6 +20,7 @@ const LOGGED_CHANNELS: usize = 8;
 impl<S: io::Write> Worker<S> {
     /// Writes all that has been queued.
     pub fn flush(&mut self, effects: &mut Vec<Effect>) {
+        self.send_to_reload();
         while let Some(client) = self.dirty.pop() {
             self.flush_one(client);
         }

@@ -52,6 +52,15 @@ impl Message {
         .ok_or("too_large")
     }
 
+    /// A message of which clients receive nothing.
+    pub(crate) fn blank() -> Self {
+        Self {
+            event: Arc::default(),
+            payload: Arc::default(),
+            received_at: UnixTime(0),
+        }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         64 + self.event.len() + self.payload.len()
     }

@@ -3,6 +3,8 @@ use proto::time::UnixTime;
 
 use super::*;
 
+mod gaps;
+
 const NAME: &str = "timeline:1";
 const NOW: Timestamp = Timestamp(0);
 const SHARD: ShardId = ShardId(0);
@@ -18,15 +20,32 @@ fn message(number: u32) -> Input {
     )
 }
 
-fn demand(timeline: &str) -> Input {
+/// A gateway begins to follow a channel that is at offset 7.
+fn followed(timeline: &str) -> Demand {
     let key = ChannelKey {
         app: mastodon::app(),
         channel: mastodon::channel(timeline).unwrap(),
     };
-    Input::Demand(Demand {
+    Demand {
         shard: SHARD,
         key,
         is_followed: true,
+        head: Offset(7),
+        resumes: None,
+        is_released: true,
+    }
+}
+
+fn demand(timeline: &str) -> Input {
+    Input::Demand(followed(timeline))
+}
+
+/// A gateway continues after an offset.
+fn resume(offset: u64, is_released: bool) -> Input {
+    Input::Demand(Demand {
+        resumes: Some(Offset(offset)),
+        is_released,
+        ..followed("1")
     })
 }
 
@@ -38,14 +57,17 @@ fn run(feed: &mut Feed, inputs: impl IntoIterator<Item = Input>) -> Vec<Fed> {
     fed
 }
 
+/// The payloads, with `_` for a gap.
 fn numbers(fed: Vec<Fed>) -> String {
-    fed.iter().map(|it| &*it.message.payload).collect()
+    fed.iter()
+        .map(|fed| fed.message.as_ref().map_or("_", |message| &message.payload))
+        .collect()
 }
 
 /// A new owner that has received 3, its claim, and 4.
-fn claiming() -> (Feed, Notice) {
+fn claiming(demand: Input) -> (Feed, Notice) {
     let mut new = Feed::new(2);
-    run(&mut new, [Input::Started(SHARD), demand("1")]);
+    run(&mut new, [Input::Started(SHARD), demand]);
     let claim = new.work(NOW).notices.remove(0);
     assert_eq!(
         run(
@@ -59,7 +81,7 @@ fn claiming() -> (Feed, Notice) {
 
 #[test]
 fn a_move_loses_and_repeats_nothing() {
-    let (mut old, (mut new, claim)) = (Feed::new(1), claiming());
+    let (mut old, (mut new, claim)) = (Feed::new(1), claiming(resume(7, true)));
     let late = Input::Returned(run(&mut old, [demand("1"), message(1)]));
     let inputs = [
         late,
@@ -74,7 +96,10 @@ fn a_move_loses_and_repeats_nothing() {
     assert_eq!(work.unsubscribe, [NAME]);
     let answer = Input::Notice(work.notices.remove(0));
     assert_eq!(
-        numbers(run(&mut new, [Input::Claimed(2), answer, message(5)])),
+        numbers(run(
+            &mut new,
+            [Input::Claimed(2), Input::Worked, answer, message(5)]
+        )),
         "12345"
     );
     assert_eq!((old.held_bytes, new.held_bytes), (0, 0));
@@ -82,8 +107,11 @@ fn a_move_loses_and_repeats_nothing() {
 
 #[test]
 fn a_dead_owner_is_not_awaited_and_a_silent_one_not_for_long() {
-    assert_eq!(numbers(run(&mut claiming().0, [Input::Claimed(1)])), "34");
-    let (mut new, _) = claiming();
+    assert_eq!(
+        numbers(run(&mut claiming(demand("1")).0, [Input::Claimed(1)])),
+        "34"
+    );
+    let (mut new, _) = claiming(demand("1"));
     let mut fed = run(&mut new, [Input::Claimed(2)]);
     assert_eq!(fed, []);
     new.handle(NOW + PATIENCE, Input::Tick, &mut fed);

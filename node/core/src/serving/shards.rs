@@ -333,6 +333,8 @@ impl Shards {
                     .is_some_and(|it| it.replication().held() < HELD_MAX)
                 {
                     self.one(now, fed.shard, shard::Input::Feed(fed), effects);
+                } else {
+                    effects.push(Effect::Worker(ToWorker::Dropped(fed)));
                 }
             }
             Input::Refuse(refused) => self.refuse(now, None, refused, effects),
@@ -594,6 +596,7 @@ impl Shards {
         let Succession {
             tenure,
             shard,
+            is_released,
             is_on_disk,
             ..
         } = succession;
@@ -606,11 +609,12 @@ impl Shards {
         if is_over || self.served.get(&id).is_some_and(|s| is_known(s.fence())) {
             return;
         }
-        let shard = shard.unwrap_or_else(|| {
+        let mut shard = shard.unwrap_or_else(|| {
             let mut shard = Shard::new(tenure.clone(), Arc::clone(&self.namespaces));
             shard.succeed(now, tenure, None);
             shard
         });
+        shard.set_released(is_released);
         if self.served.insert(id, shard).is_none() {
             effects.push(Effect::Worker(ToWorker::Started(id)));
         }

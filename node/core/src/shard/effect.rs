@@ -20,7 +20,7 @@ use proto::shard::{Fence, ShardId};
 use super::interest::Recipients;
 use super::record::Changes;
 use crate::disk;
-use crate::feed::Demand;
+use crate::feed::{Demand, Fed};
 use crate::webhooks::Offer;
 
 /// What a shard wants to be done, in this order.
@@ -143,6 +143,8 @@ pub enum ToReplicator {
 pub enum ToWorker {
     /// Begin or end to listen to a channel of Redis.
     Demand(Demand),
+    /// The shard holds too much to take this message from Redis.
+    Dropped(Fed),
     /// Give a job to the dispatcher of webhooks.
     Offer(Offer),
     /// Append an entry to the log, and return the receipt when it is on disk.

@@ -189,7 +189,11 @@ impl Shard {
         let fence = self.tenure.fence;
         // A join implies at least one subscriber.
         let count = join.count.max(1);
-        match self.set_interest(now, from, &join.key, count, join.version, decisions) {
+        let change = self.set_interest(now, from, &join.key, count, join.version, decisions);
+        if matches!(change, Ok(Change::Began)) {
+            self.demand_since(&join.key, join.since);
+        }
+        match change {
             Ok(Change::Stale) => return None,
             Ok(_) if join.is_counted => {
                 self.count_for(now, &join.key, &from.id);

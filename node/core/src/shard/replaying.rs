@@ -327,7 +327,7 @@ impl Shard {
             .forget(|first| first.is_alone && is_lost(&first.position));
     }
 
-    fn drop_channels(&mut self, keys: &[ChannelKey]) {
+    pub(super) fn drop_channels(&mut self, keys: &[ChannelKey]) {
         let mut dropped = HashSet::new();
         for key in keys {
             if self.remove_channel(key) {

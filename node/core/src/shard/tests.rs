@@ -1,4 +1,5 @@
 mod branches;
+mod feeding;
 mod memory;
 
 use super::effect::Count;

@@ -44,6 +44,8 @@ pub enum Message {
     Nothing,
     /// The token or the account is no longer valid.
     Kill,
+    /// Events were lost, so the subscribers must reload.
+    Lost,
     /// The custom filters of an account have changed.
     FiltersChanged(AccountId),
     /// An event for all subscribers.

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::message::{Format, Message};
 use super::request::Parameters;
 use super::stream::{Answer, Question, Stream, check_scope};
-use super::{AccountId, Refusal, Viewer};
+use super::{AccountId, Refusal, TokenId, Viewer};
 use crate::protocol::{Close, CloseCode};
 
 /// How metrics name the two channels on which each connection can be ended.
@@ -132,6 +132,11 @@ impl Session {
             let allowed = answer.map(|hidden| stream.allow(hidden));
             self.subscribe(allowed.map(|()| stream), usize::MAX, effects);
         }
+    }
+
+    /// The token of the connection.
+    pub fn token(&self) -> TokenId {
+        self.viewer.id
     }
 
     /// The connection has ended.

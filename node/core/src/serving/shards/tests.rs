@@ -726,3 +726,27 @@ fn owners_do_not_wait_for_a_gateway_without_members() {
     told(&mut shards, vacant(2, &[]));
     assert_eq!(complete(&shards), [0, 1, 3]);
 }
+
+#[test]
+fn a_shard_that_holds_too_much_reports_each_message_of_redis_that_it_drops() {
+    let (me, mut shards) = (node("a", 1), shards(ALL));
+    told(&mut shards, agreed(&map(1, [(&me, 1); 4])));
+    let expired = Leases {
+        node: Timestamp(0),
+        ..Leases::unlimited()
+    };
+    told(&mut shards, Input::Leases(Arc::new(expired)));
+    let message = crate::feed::envelope::Message::parse(br#"{"event":"e"}"#, UnixTime(0)).ok();
+    let fed = Fed {
+        shard: ShardId(0),
+        key: key(),
+        message,
+    };
+    for _ in 0..HELD_MAX {
+        assert_eq!(serving(&told(&mut shards, Input::Feed(fed.clone()))), []);
+    }
+    assert_eq!(
+        serving(&told(&mut shards, Input::Feed(fed.clone()))),
+        [ToWorker::Dropped(fed)]
+    );
+}

@@ -1,0 +1,124 @@
+//! Drives the [`Recheck`], and ends the connections of tokens that are no longer valid.
+//!
+//! While the database is away, connections stay open: they could not connect again. A `kill` still
+//! ends them, and so does a gap in which one may have been lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::time::Timestamp;
+use tokio::sync::mpsc;
+
+use super::Metrics;
+use super::database::Database;
+use crate::core::worker;
+use crate::protocol::mastodon::recheck::{Input, Recheck, TOGETHER};
+use crate::protocol::mastodon::{Refusal, TokenId};
+use crate::worker::Mailbox;
+
+/// How often the task looks for a round that is due.
+const TICK: Duration = Duration::from_millis(500);
+
+enum Mail {
+    Input(Input),
+    Workers(Vec<Mailbox>),
+}
+
+/// The way to the task, which ends with it.
+pub(crate) struct Rechecking {
+    mailbox: mpsc::UnboundedSender<Mail>,
+}
+
+struct Task {
+    recheck: Recheck,
+    workers: Vec<Mailbox>,
+    database: Database,
+    metrics: Metrics,
+    is_failing: bool,
+}
+
+impl Rechecking {
+    pub(super) fn start(database: Database, metrics: Metrics) -> Self {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "bound: the connections that begin and end, and the gaps, during one round"
+        )]
+        let (mailbox, mail) = mpsc::unbounded_channel();
+        let task = Task {
+            recheck: Recheck::new(Timestamp::now()),
+            workers: Vec::new(),
+            database,
+            metrics,
+            is_failing: false,
+        };
+        tokio::spawn(task.run(mail));
+        Self { mailbox }
+    }
+
+    /// Sets the workers that have the connections.
+    pub(crate) fn reach(&self, workers: Vec<Mailbox>) {
+        self.send(Mail::Workers(workers));
+    }
+
+    pub(crate) fn handle(&self, input: Input) {
+        self.send(Mail::Input(input));
+    }
+
+    /// Any `kill` may have been lost.
+    pub(crate) fn doubt(&self) {
+        self.handle(Input::Doubt);
+    }
+
+    fn send(&self, mail: Mail) {
+        // The task has ended if the gateway stops.
+        let _ = self.mailbox.send(mail);
+    }
+}
+
+impl Task {
+    async fn run(mut self, mut mailbox: mpsc::UnboundedReceiver<Mail>) {
+        let mut tick = proto_bus::ticks::every(TICK);
+        while !mailbox.is_closed() {
+            tick.tick().await;
+            while let Ok(mail) = mailbox.try_recv() {
+                match mail {
+                    Mail::Input(input) => self.recheck.handle(input),
+                    Mail::Workers(workers) => self.workers = workers,
+                }
+            }
+            if let Some(round) = self.recheck.begin(Timestamp::now()) {
+                let is_answered = self.check(&round.tokens).await.is_ok();
+                self.recheck.end(Timestamp::now(), &round, is_answered);
+                self.report(is_answered);
+            }
+            let age = self.recheck.age(Timestamp::now());
+            self.metrics.recheck_age.set(age.as_secs() as i64);
+        }
+    }
+
+    async fn check(&self, tokens: &[TokenId]) -> Result<(), Refusal> {
+        for tokens in tokens.chunks(TOGETHER) {
+            let revoked: Arc<[TokenId]> = self.database.revoked(tokens).await?.into();
+            self.metrics.revoked.inc_by(revoked.len() as u64);
+            for mailbox in self.workers.iter().filter(|_| !revoked.is_empty()) {
+                mailbox
+                    .send(worker::Input::Revoked(Arc::clone(&revoked)))
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, is_answered: bool) {
+        match (
+            std::mem::replace(&mut self.is_failing, !is_answered),
+            is_answered,
+        ) {
+            (false, false) => tracing::warn!(
+                "the tokens of open connections cannot be checked; they stay open, unless Mastodon ends them or they lose events"
+            ),
+            (true, true) => tracing::info!("the tokens of open connections are checked again"),
+            _ => {}
+        }
+    }
+}

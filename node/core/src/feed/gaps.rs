@@ -1,0 +1,196 @@
+//! When a channel may have lost messages of Redis. Its shard then begins a new epoch, which gateways
+//! see as a gap, so that they make their clients reload.
+//!
+//! A gap is *owed* until the node listens to the channel again. A client that reloaded earlier
+//! would miss the messages after its reload.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use proto::mastodon::BEGINS_WITHIN;
+use proto::position::Offset;
+use proto::time::Timestamp;
+
+use super::{Channel, Demand, Fed, Feed};
+
+/// Why a channel has a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The connection to Redis was lost.
+    Connection,
+    /// A gateway followed the channel before this node listened, and no owner has handed it over.
+    Owner,
+    /// Redis has confirmed the subscription too late.
+    Late,
+    /// There was no room for a message.
+    Overflow,
+}
+
+impl Cause {
+    pub const ALL: [Self; 4] = [Self::Connection, Self::Owner, Self::Late, Self::Overflow];
+
+    /// As metrics name it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Connection => "connection",
+            Self::Owner => "owner",
+            Self::Late => "late",
+            Self::Overflow => "overflow",
+        }
+    }
+}
+
+/// The gaps of all channels.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    owed: BTreeMap<String, Cause>,
+    /// The subscriptions of the work that Redis performs.
+    pub(super) subscribing: Vec<String>,
+    /// Until the driver counts them.
+    announced: BTreeMap<Cause, u64>,
+}
+
+/// Which messages of a channel this node has received.
+#[derive(Debug)]
+pub(super) struct Hearing {
+    /// Since when the subscription waits for Redis.
+    asked_at: Option<Timestamp>,
+    /// The offset at which the node began to listen. `None`: it has what came before, too, or a gap
+    /// has been announced since.
+    began_at: Option<Offset>,
+    is_released: bool,
+}
+
+impl Hearing {
+    pub(super) fn new(now: Timestamp, demand: &Demand) -> Self {
+        Self {
+            asked_at: Some(now),
+            began_at: Some(demand.head),
+            is_released: demand.is_released,
+        }
+    }
+
+    /// The shard is back at this node, which has not stopped listening.
+    pub(super) fn come_back(&mut self, demand: &Demand) {
+        self.is_released = demand.is_released;
+        self.began_at = (!demand.is_released).then_some(demand.head);
+    }
+}
+
+impl Gaps {
+    pub(super) fn is_owed(&self, name: &str) -> bool {
+        self.owed.contains_key(name)
+    }
+
+    pub(super) fn forget(&mut self, name: &str) {
+        self.owed.remove(name);
+    }
+
+    /// A message shows that the node listens again. A full shard would drop the gap with each
+    /// message, so that gap waits for the next work.
+    pub(super) fn announce_before_message(
+        &mut self,
+        name: &str,
+        channel: &mut Channel,
+        fed: &mut Vec<Fed>,
+    ) {
+        if self
+            .owed
+            .get(name)
+            .is_some_and(|cause| *cause != Cause::Overflow)
+        {
+            self.announce(name, channel, fed);
+        }
+    }
+
+    fn announce(&mut self, name: &str, channel: &mut Channel, fed: &mut Vec<Fed>) {
+        if let Some(cause) = self.owed.remove(name) {
+            *self.announced.entry(cause).or_default() += 1;
+            channel.hearing.began_at = None;
+            fed.push(channel.fed(None));
+        }
+    }
+}
+
+impl Feed {
+    /// The numbers of gaps since the last call.
+    pub fn take_gaps(&mut self) -> BTreeMap<Cause, u64> {
+        take(&mut self.gaps.announced)
+    }
+
+    pub(super) fn owe_gap(&mut self, name: &str, cause: Cause) {
+        // An answer can still cancel the gap of a new owner, but no other.
+        let is_open = self
+            .gaps
+            .owed
+            .get(name)
+            .is_none_or(|owed| *owed == Cause::Owner);
+        if is_open && self.channels.contains_key(name) {
+            self.gaps.owed.insert(name.into(), cause);
+        }
+    }
+
+    /// A gateway may continue from an offset.
+    pub(super) fn resume(&mut self, name: &str, offset: Option<Offset>) {
+        let began_at = self
+            .channels
+            .get(name)
+            .and_then(|channel| channel.hearing.began_at);
+        if offset
+            .zip(began_at)
+            .is_some_and(|(offset, began_at)| offset <= began_at)
+        {
+            self.owe_gap(name, Cause::Owner);
+        }
+    }
+
+    /// The previous owner has sent what arrived before the claim.
+    pub(super) fn take_over(&mut self, name: &str) {
+        if let Some(channel) = self.channels.get_mut(name)
+            && channel.before_claim.is_some()
+            && channel.hearing.is_released
+        {
+            channel.hearing.began_at = None;
+            if self.gaps.owed.get(name) == Some(&Cause::Owner) {
+                self.gaps.forget(name);
+            }
+        }
+    }
+
+    /// A connection to Redis has begun or ended.
+    pub(super) fn lose_subscriptions(&mut self, now: Timestamp) {
+        self.gaps.subscribing.clear();
+        // The first connection replaces none.
+        if self.refreshed_at.is_some() {
+            for (name, channel) in &mut self.channels {
+                channel.hearing.asked_at = Some(now);
+                self.gaps.owed.insert(name.clone(), Cause::Connection);
+            }
+        }
+    }
+
+    /// Redis has performed the last work.
+    pub(super) fn confirm_subscriptions(&mut self, now: Timestamp, fed: &mut Vec<Fed>) {
+        for name in take(&mut self.gaps.subscribing) {
+            let channel = self.channels.get_mut(&name);
+            let asked_at = channel.and_then(|channel| channel.hearing.asked_at.take());
+            if asked_at.is_some_and(|at| now.since(at) >= BEGINS_WITHIN) {
+                self.owe_gap(&name, Cause::Late);
+            }
+        }
+        for name in self.gaps.owed.keys().cloned().collect::<Vec<_>>() {
+            self.announce(&name, fed);
+        }
+    }
+
+    /// Announces the gap that a channel owes, if this node serves the channel and listens.
+    pub(super) fn announce(&mut self, name: &str, fed: &mut Vec<Fed>) {
+        if let Some(channel) = self.channels.get_mut(name)
+            && channel.hearing.asked_at.is_none()
+            && channel.before_claim.is_none()
+            && !self.leaving.contains_key(name)
+        {
+            self.gaps.announce(name, channel, fed);
+        }
+    }
+}
