@@ -46,6 +46,7 @@ mod one_server;
 mod operations;
 mod outgoing;
 mod parsers;
+mod permissions;
 mod prerequisites;
 mod publishing;
 mod recovery;

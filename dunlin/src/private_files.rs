@@ -31,6 +31,7 @@ pub(crate) fn restrict(data: &Path) {
             Ok(false) => {}
             Ok(true) => tracing::info!(path = %path.display(), "removed the access of other users"),
             Err(error) => {
+                let error = proto_bus::permissions::explain(&path, error);
                 tracing::warn!(path = %path.display(), %error, "all users have access, and the mode could not be changed; use chmod go=");
             }
         }

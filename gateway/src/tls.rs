@@ -1,6 +1,5 @@
 //! Shell: TLS for clients and backends. The certificate is reloaded when its files change.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -62,7 +61,7 @@ pub enum Error {
 impl Files {
     fn read(&self) -> Result<CertifiedKey, Error> {
         let contents = |file: &PathBuf| {
-            let bytes = fs::read(file).map_err(|why| why.to_string())?;
+            let bytes = proto_bus::permissions::read(file).map_err(|why| why.to_string())?;
             Contents::read(&bytes).map_err(|why| why.to_string())
         };
         let unreadable = |what, file: &PathBuf, why: String| Error::Unreadable {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use proto::id::{ClusterUuid, NodeId};
 use proto::time::UnixTime;
+use proto_bus::permissions::explain;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -70,6 +71,7 @@ pub(crate) fn write(
     let written = write_to(&partial, by, nonce, shards)
         .and_then(|bytes| directory::rename(&partial, &file(data)).map(|()| bytes));
     written.map_err(|error| {
+        let error = explain(&partial, error);
         // An incomplete file is never read, and the next checkpoint replaces it.
         let _ = std::fs::remove_file(&partial);
         format!("could not write {}: {error}", partial.display())
@@ -145,7 +147,10 @@ pub(crate) fn read(data: &Path, by: &Writer) -> Result<Option<Checkpoint>, Strin
     let file = match File::open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("could not read {}: {error}", path.display())),
+        Err(error) => {
+            let error = explain(&path, error);
+            return Err(format!("could not read {}: {error}", path.display()));
+        }
     };
     let said = |why: String| format!("{} cannot be used: {why}", path.display());
     let left = file.metadata().map_err(|error| said(error.to_string()))?;
@@ -161,6 +166,7 @@ pub(crate) fn remove(data: &Path) {
     let path = file(data);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            let error = explain(&path, error);
             // It is also marked as used in the store.
             tracing::warn!(file = %path.display(), %error, "could not remove a used checkpoint");
         }

@@ -54,6 +54,7 @@ impl DiskProbe {
             && state.1.allows(now)
         {
             drop(state);
+            let error = proto_bus::permissions::explain(&self.file, error);
             tracing::warn!(%error, file = %self.file.display(), "could not probe the disk after a slow sync, so it still counts as slow");
         }
     }

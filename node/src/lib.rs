@@ -457,7 +457,9 @@ fn start_log(
             .recovered
             .iter_mut()
             .for_each(|it| it.is_on_disk = false);
-        segments.discard()?;
+        segments
+            .discard()
+            .map_err(|error| proto_bus::permissions::explain(segments.folder(), error))?;
     }
     Log::start(
         segments,

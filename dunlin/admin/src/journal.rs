@@ -14,6 +14,7 @@ use proto::id::NodeId;
 use proto::id::NodeRef;
 use proto::subject::Address;
 use proto::time::UnixTime;
+use proto_bus::permissions;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -29,7 +30,7 @@ const SPREAD_US: u64 = 250_000;
 /// Reads the journal of a node. The node works without it, so a problem is only logged.
 pub fn load(data: &Path) -> Journal {
     let path = data.join(FILE);
-    let bytes = std::fs::read(&path).unwrap_or_else(|error| {
+    let bytes = permissions::read(&path).unwrap_or_else(|error| {
         if error.kind() != ErrorKind::NotFound {
             tracing::warn!(file = %path.display(), %error, "could not read earlier events");
         }
@@ -58,7 +59,10 @@ pub async fn store(
             return;
         }
         let (text, path) = (journal.borrow_and_update().encode(), data.join(FILE));
-        let written = spawn_blocking(move || replace(&path, &text)).await;
+        let written = spawn_blocking(move || {
+            replace(&path, &text).map_err(|error| permissions::explain(&path, error))
+        })
+        .await;
         let error = written.ok().and_then(Result::err);
         if let Some(error) = error.as_ref().filter(|_| !has_failed) {
             tracing::warn!(%error, "could not store the events for the dashboard");

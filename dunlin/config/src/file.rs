@@ -219,7 +219,7 @@ type Contradiction = (String, String);
 
 /// Reads a text file in any Unicode encoding.
 pub fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let bytes = proto_bus::permissions::read(path).map_err(|error| error.to_string())?;
     let text = proto::text::decode(&bytes).map_err(|error| error.to_string())?;
     Ok(text.into_owned())
 }

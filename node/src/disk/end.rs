@@ -45,6 +45,7 @@ impl EndFile {
         if let Err(error) = self.overwrite(mark)
             && !std::mem::replace(&mut self.has_warned, true)
         {
+            let error = proto_bus::permissions::explain(&self.path, error);
             let file = self.path.display();
             tracing::warn!(%file, %error, "could not write the file, so the next start may not notice a lost end of the log");
         }

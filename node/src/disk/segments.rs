@@ -77,7 +77,7 @@ impl Segments {
         };
         let failed = |file: &Path, error: io::Error| Error::Log {
             file: file.display().to_string(),
-            problem: error.to_string(),
+            problem: proto_bus::permissions::explain(file, error).to_string(),
         };
         let numbers = log.numbers().map_err(|error| failed(&log.folder, error))?;
         let end_path = log.end_file.path.clone();
@@ -339,7 +339,7 @@ impl Segments {
         self.closed.values().sum::<u64>() + self.last.as_ref().map_or(0, |last| last.length)
     }
 
-    pub(super) fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 

@@ -96,7 +96,9 @@ impl Writer {
     ) -> io::Result<Option<io::Error>> {
         let mut attempts = 1;
         loop {
-            match act(self) {
+            match act(self)
+                .map_err(|error| proto_bus::permissions::explain(self.segments.folder(), error))
+            {
                 Ok(()) => return Ok(None),
                 Err(error) if room::is_shortage(&error) => return Ok(Some(error)),
                 Err(error) if attempts == ATTEMPTS => return Err(error),

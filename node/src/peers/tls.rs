@@ -134,7 +134,7 @@ fn file_problem(file: &Path, error: &dyn std::fmt::Display) -> Error {
 }
 
 fn contents(file: &Path) -> Result<Contents, Error> {
-    let bytes = std::fs::read(file).map_err(|error| file_problem(file, &error))?;
+    let bytes = proto_bus::permissions::read(file).map_err(|error| file_problem(file, &error))?;
     Contents::read(&bytes).map_err(|error| file_problem(file, &error))
 }
 

@@ -105,11 +105,11 @@ impl Store {
     pub(crate) fn open(directory: &Path) -> Result<Self, Error> {
         let path = directory.join(FILE);
         let file = path.display().to_string();
-        let io = |error: &dyn std::fmt::Display| Error::Io {
+        let io = |error: std::io::Error| Error::Io {
             file: file.clone(),
-            problem: error.to_string(),
+            problem: proto_bus::permissions::explain(&path, error).to_string(),
         };
-        directory::create(directory).map_err(|error| io(&error))?;
+        directory::create(directory).map_err(io)?;
         match fs::metadata(&path) {
             Ok(found) if found.len() == 0 => {
                 return Err(Error::Damaged {
@@ -119,16 +119,16 @@ impl Store {
             }
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                create(directory, &path).map_err(|problem| io(&problem))?;
+                create(directory, &path).map_err(io)?;
             }
-            Err(error) => return Err(io(&error)),
+            Err(error) => return Err(io(error)),
         }
-        let lock = lock(directory).map_err(|error| io(&error))?;
+        let lock = lock(directory).map_err(io)?;
         let Some(lock) = lock else {
             return Err(Error::InUse(directory.display().to_string()));
         };
         // First in a copy in memory, because opening a file may change it.
-        let bytes = fs::read(&path).map_err(|error| io(&error))?;
+        let bytes = fs::read(&path).map_err(io)?;
         let damaged = |problem: String| Error::Damaged {
             file: file.clone(),
             problem,
@@ -150,7 +150,7 @@ impl Store {
         })?;
         let database = Database::open(&path).map_err(|error| match error {
             DatabaseError::DatabaseAlreadyOpen => Error::InUse(directory.display().to_string()),
-            error => io(&error),
+            error => io(system_error(error.into())),
         })?;
         Ok(Self {
             database: Arc::new(database),
@@ -425,11 +425,10 @@ fn quietly<T, E: std::fmt::Display>(read: impl FnOnce() -> Result<T, E>) -> Resu
 
 /// Creates the file under a temporary name, so that a file with the final name is always
 /// complete.
-fn create(directory: &Path, path: &Path) -> Result<(), String> {
+fn create(directory: &Path, path: &Path) -> std::io::Result<()> {
     let fresh: PathBuf = directory.join("dunlin.redb.new");
-    let text = |error: &dyn std::fmt::Display| error.to_string();
     match fs::remove_file(&fresh) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(text(&error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let make = || -> Result<(), redb::Error> {
@@ -442,8 +441,16 @@ fn create(directory: &Path, path: &Path) -> Result<(), String> {
         transaction.commit()?;
         Ok(())
     };
-    make().map_err(|error| text(&error))?;
-    directory::rename(&fresh, path).map_err(|error| text(&error))
+    make().map_err(system_error)?;
+    directory::rename(&fresh, path)
+}
+
+/// The error of the system in one of the library, with its kind.
+fn system_error(error: redb::Error) -> std::io::Error {
+    match error {
+        redb::Error::Io(error) => error,
+        other => std::io::Error::other(other.to_string()),
+    }
 }
 
 /// Encodes a value after its checksum.

@@ -39,6 +39,7 @@ mod nats;
 )]
 pub mod outgoing;
 pub mod pem;
+pub mod permissions;
 mod queue;
 mod switching;
 pub mod ticks;

@@ -25,7 +25,7 @@ pub(super) fn run(files: &[PathBuf]) -> Result<(), Failure> {
 
 fn read(path: &Path) -> Result<Runs, Failure> {
     let shown = path.display();
-    let text = std::fs::read_to_string(path)
+    let text = dunlin_config::file::read_text(path)
         .map_err(|error| Exit::Io.because(format!("could not read {shown}: {error}")))?;
     parse(&text).map_err(|problem| Exit::Data.because(format!("{shown}: {problem}")))
 }

@@ -128,7 +128,7 @@ impl Files {
         write_new(&beside(&self.key), pair.key.expose(), 0o600)?;
         write_new(&beside(&self.certificate), &pair.certificate, 0o644)?;
         for file in [&self.key, &self.certificate] {
-            std::fs::rename(beside(file), file).map_err(|error| could_not_write(file, &error))?;
+            std::fs::rename(beside(file), file).map_err(|error| could_not_write(file, error))?;
         }
         Ok(())
     }
@@ -140,7 +140,8 @@ fn beside(file: &Path) -> PathBuf {
     name.into()
 }
 
-fn could_not_write(file: &Path, error: &std::io::Error) -> Failure {
+fn could_not_write(file: &Path, error: std::io::Error) -> Failure {
+    let error = proto_bus::permissions::explain(file, error);
     Exit::Io.because(format!("could not write {}: {error}", file.display()))
 }
 
@@ -156,7 +157,7 @@ fn write_new(file: &Path, text: &str, mode: u32) -> Result<(), Failure> {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     };
-    write().map_err(|error| could_not_write(file, &error))
+    write().map_err(|error| could_not_write(file, error))
 }
 
 fn init(dir: &Path, valid_days: u32) -> Result<(), Failure> {
@@ -164,7 +165,7 @@ fn init(dir: &Path, valid_days: u32) -> Result<(), Failure> {
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(|error| could_not_write(dir, &error))?;
+        .map_err(|error| could_not_write(dir, error))?;
     let files = Files::of(dir, "ca");
     files.refuse_existing(
         "with a new authority, new nodes could not connect to the existing ones; use another directory for another cluster",

@@ -122,9 +122,12 @@ fn append(file: &PathBuf, line: &str) -> anyhow::Result<()> {
     open.create(true).append(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut open, 0o600);
-    let mut open = open.open(file).with_context(context)?;
+    let explain = |error| proto_bus::permissions::explain(file, error);
+    let mut open = open.open(file).map_err(explain).with_context(context)?;
     // The last line may have no line end.
-    let text = std::fs::read_to_string(file).with_context(context)?;
+    let text = std::fs::read_to_string(file)
+        .map_err(explain)
+        .with_context(context)?;
     let end = if text.is_empty() || text.ends_with('\n') {
         ""
     } else {

@@ -85,7 +85,7 @@ pub(super) fn trusting(
 }
 
 pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, ConnectError> {
-    std::fs::read(path).map_err(|source| ConnectError::File {
+    crate::permissions::read(path).map_err(|source| ConnectError::File {
         what,
         path: path.to_owned(),
         source,
