@@ -240,6 +240,8 @@ metrics:
   dashboards: false
   # Time between two scrapes.
   interval: 30s
+  # Whether nodes export sums instead of 15,000 series for single shards.
+  sumShards: false
   # Labels by which Prometheus finds PodMonitors and PrometheusRules, such as `release: prometheus`.
   labels: {}
   # Labels by which Grafana finds dashboards.

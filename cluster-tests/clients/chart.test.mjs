@@ -290,6 +290,7 @@ test("Dunlin accepts the configuration of all examples", { skip: withoutServers 
       const { words, variables } = await machine.container(find(all, kind, role).spec.template, `${role}-0`);
       const { stdout, stderr } = await promisify(execFile)(dunlin, ["config", ...words], { env: variables });
       assert.equal(stderr, "", `${name}: no warnings`);
+      if (role === "node") assert.match(stdout, new RegExp(`metrics_sum_shards = ${name === "ha.yaml"}`), name);
       if (name === "ingress.yaml") assert.match(stdout, /"cursor-\*/);
       if (name === "ingress.yaml" && role === "gateway") assert.match(stdout, /messages_per_s = 50\b[^]*https:\/\/shop\.example\.com/);
     }

@@ -28,6 +28,9 @@ test("metrics have Mastodon's names, and return to 0", async (t) => {
   await publish(reader.id, "delete", "1");
   await are([...gauges, 'messages_sent_total{type="eventsource"}', "redis_messages_received_total", "redis_subscriptions"], "1,1,2,1,1,4");
   for (const name of ["pg_pool_total_connections", "pg_pool_idle_connections", "pg_pool_waiting_queries", "nodejs_eventloop_lag_p99_seconds", "process_open_fds"]) assert.ok((await metric(name)) >= 0, name);
+  const series = (await request("/metrics")).body.split("\n").filter((line) => /^\w/.test(line));
+  assert.deepEqual(series.filter((line) => line.includes('shard="')), []);
+  assert.ok(series.length < 600, `${series.length} series`);
   stream.response.destroy();
   await are(gauges, "0,0,0");
 });
@@ -69,6 +72,12 @@ test("tokens come from the header, the query or the subprotocol, in this order",
   await refused(`${API}/user?access_token=${(await user({ token: "scopes = NULL" })).token}`, 500, UNEXPECTED);
 });
 
+test("another method for a stream gets the page of Express", async () => {
+  const { status, headers, body } = await request(`${API}/user?access_token=${(await user()).token}`, { method: "PUT" });
+  has({ status, ...headers }, { status: 404, "content-security-policy": "default-src 'none'", "x-content-type-options": "nosniff" });
+  assert.match(body, /^<!DOCTYPE html>\n[^]*\n<pre>Cannot PUT \/api\/v1\/streaming\/user<\/pre>\n<\/body>\n<\/html>\n$/);
+});
+
 test("scopes and parameters are checked on both transports", async (t) => {
   await sql("INSERT INTO lists VALUES (1, 1)");
   for (const [scopes, stream, query, code, error] of [
@@ -93,7 +102,7 @@ test("the handshake", async () => {
   };
   has(await shake({ "sec-websocket-protocol": "a, b", "sec-websocket-version": "8" }), { status: 101, "sec-websocket-protocol": "a", "access-control-allow-origin": undefined });
   has(await shake({ authorization: "x" }), { status: 401, "x-error-message": "Invalid access token", "content-type": "text/plain", connection: "close", body: "" });
-  has(await shake({}, "POST"), { status: 405, body: "Invalid HTTP method" });
+  has(await shake({}, "POST"), { status: 405, body: "Invalid HTTP method", "x-request-id": undefined });
   has(await shake({ upgrade: "h2c" }), { status: 400, body: "Invalid Upgrade header" });
   has(await shake({ "sec-websocket-key": "x" }), { status: 400, body: "Missing or invalid Sec-WebSocket-Key header" });
   has(await shake({ "sec-websocket-version": "7" }), { status: 400, "sec-websocket-version": "13, 8", "content-type": "text/html" });
@@ -184,6 +193,33 @@ test("languages, blocks, mutes and blocked domains, in order", async (t) => {
   for (const payload of ["text", {}, ...posts.map((it, n) => status(`${n}`, it))]) all.publish("timeline:hashtag:who", JSON.stringify({ event: "status.update", payload }));
   await all.publish("timeline:hashtag:who", '{"event":"delete","payload":"9"}').exec();
   for (const [n, expected] of ["0 1 2 3 4 5 6 7 8 9 -9", "4 7 8 -9", "7 -9", "-9"].entries()) assert.equal(ids(await clients[n].rest("hashtag:who")), expected);
+});
+
+test("local-only statuses reach the same streams as in glitch-soc", async (t) => {
+  for (const [query, timeline, expected] of [
+    ["public", "public", "1"], ["public&allow_local_only=false", "public", "1"], ["public&allow_local_only=1", "public", "1 2 3"], ["public:allow_local_only", "public", "1 2 3"],
+    ["public:media", "public:media", "1"], ["public:media&allow_local_only=true", "public:media", "1 2 3"], ["public:allow_local_only:media", "public:media", "1 2 3"],
+    ["public:remote&allow_local_only=1", "public:remote", "1"], ["public:remote:media", "public:remote:media", "1"],
+    ["public:local", "public:local", "1 2 3"], ["hashtag&tag=home", "hashtag:home", "1 2 3"],
+  ]) {
+    const client = await (await socket(t, await user(), `stream=${query}`)).receives(timeline);
+    for (const [event, id, local_only] of [["update", "1", false], ["update", "2", true], ["status.update", "3", true]]) await publish(timeline, event, status(id, { local_only }));
+    const frames = await client.rest(timeline);
+    assert.deepEqual([ids(frames), JSON.parse(frames[0]).stream[0]], [expected, query.split("&")[0]], query);
+  }
+});
+
+test("a reader that pauses receives a burst of 3 MB", async (t) => {
+  const reader = await user();
+  const [paused, reading] = [await socket(t, reader, "stream=user"), await socket(t, reader, "stream=user")];
+  for (const client of [paused, reading]) await client.receives(reader.id);
+  paused.ws.pause();
+  for (let round = 0; round < 10; round++) {
+    for (let n = 0; n < 6; n++) await publish(reader.id, "delete", "x".repeat(50_000));
+    assert.equal((await reading.rest(reader.id)).length, 6);
+  }
+  paused.ws.resume();
+  assert.equal((await paused.rest(reader.id)).length, 60);
 });
 
 test("disabled feeds", async (t) => {

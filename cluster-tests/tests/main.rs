@@ -55,6 +55,7 @@ mod server_process;
 mod status;
 mod stored_apps;
 mod sub_resumes;
+mod summed_shards;
 mod tidy;
 mod tls;
 mod tools;

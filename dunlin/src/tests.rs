@@ -22,6 +22,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("mastodon", "yes"),
         ("metrics-listen", "127.0.0.1:1"),
         ("metrics-names", "soketi"),
+        ("metrics-sum-shards", "yes"),
         ("bus-tls-first", "1"),
         ("outbox-bytes-max", "64k"),
         ("memory-budget", "64MiB"),

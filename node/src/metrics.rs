@@ -7,6 +7,7 @@ mod jobs;
 mod memory;
 mod shards;
 mod summary;
+mod sums;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -370,6 +371,11 @@ impl Metrics {
         }
         let took = self.handoffs.with_label_values(&[reason]);
         took.observe(after.as_secs_f64());
+    }
+
+    /// Exports the sum of all shards instead of each one. To be called before any shard is served.
+    pub fn sum_shards(&self) {
+        self.shards.sum();
     }
 
     /// The handles of a shard that this node begins to serve.

@@ -2,5 +2,5 @@
 image: { repository: registry.example.com/dunlin, tag: "1", pullSecrets: [registry] }
 node: { priorityClassName: important, tolerations: [{ key: dedicated, value: dunlin }], persistence: { size: 20Gi, storageClass: fast } }
 gateway: { podAnnotations: { example.com/team: realtime }, nodeSelector: { pool: edge } }
-metrics: { labels: { release: prometheus } }
+metrics: { sumShards: true, labels: { release: prometheus } }
 networkPolicy: { clientsFrom: [{ namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: ingress } } }] }

@@ -8,6 +8,9 @@ use cluster_tests::process::Dev;
 use cluster_tests::verify::times;
 use cluster_tests::{eventually, lasts};
 use redis::AsyncCommands;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::{DELETE, Instance, STATUS, follow, listened, passes};
 
@@ -79,8 +82,18 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
         "{log}"
     );
 
+    let mut stream = TcpStream::connect(&server.clients).await?;
+    let request = "GET /api/v1/streaming/user?access_token=bench-4 HTTP/1.1\r\nhost: x\r\n\r\n";
+    stream.write_all(request.as_bytes()).await?;
+    timeout(cluster_tests::PATIENCE, stream.peek(&mut [0])).await??;
     assert!(server.terminate().await?.success());
     assert_eq!(home.closed().await?, 1001);
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    assert!(
+        response.ends_with(":)\n\r\n"),
+        "no last chunk: {response:?}"
+    );
     Ok(())
 }
 

@@ -205,7 +205,7 @@ impl Admin {
             let (exporter, ready) = (Arc::clone(&self.exporter), Arc::clone(&self.ready));
             mastodon
                 .exporter
-                .get_or_init(|| Box::new(move || exporter.text(ready().is_ok())));
+                .get_or_init(|| Box::new(move || exporter.text_without_shards(ready().is_ok())));
         }
         if let Some(address) = clients.metrics_listen {
             let listener = TcpListener::bind(address).await.map_err(|error| {

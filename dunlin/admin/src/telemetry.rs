@@ -15,7 +15,7 @@ use dunlin_config::metric_names::Names;
 use dunlin_config::values::LogFormat;
 use prometheus::core::Collector;
 use prometheus::process_collector::ProcessCollector;
-use prometheus::proto::MetricFamily;
+use prometheus::proto::{Metric, MetricFamily};
 use prometheus::{
     Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     Registry, TextEncoder,
@@ -232,9 +232,22 @@ impl Exporter {
 
     /// The body of `/metrics`. `ready`: the present answer of `/readyz`.
     pub fn text(&self, ready: bool) -> String {
+        self.text_of(ready, |_| true)
+    }
+
+    /// The same without the series of shards, for scrape jobs that were made for a small page.
+    pub fn text_without_shards(&self, ready: bool) -> String {
+        self.text_of(ready, |family| {
+            let mut labels = family.get_metric().iter().flat_map(Metric::get_label);
+            labels.all(|label| label.name() != "shard")
+        })
+    }
+
+    fn text_of(&self, ready: bool, is_shown: fn(&MetricFamily) -> bool) -> String {
         let began = Instant::now();
         self.ready.set(i64::from(ready));
         let mut families = self.families();
+        families.retain(is_shown);
         if let Some((names, port)) = self.aliases.get() {
             for names in names {
                 families.extend(aliases::families(*names, &families, port));

@@ -43,6 +43,12 @@ pub(crate) struct ServerKeys {
     #[serde(deserialize_with = "written::log_format")]
     #[schemars(with = "Option<String>")]
     pub log: Option<LogFormat>,
+    /// Export one sum over the shards of this process instead of 15 series for each shard [default: false].
+    ///
+    /// A cluster then has about 15,000 series fewer. The sums have the label `shard="all"`. A gateway has no shards, so this does not change its metrics.
+    #[arg(long, env = "DUNLIN_METRICS_SUM_SHARDS", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub metrics_sum_shards: Option<bool>,
     /// Number of workers, up to 64; 0 means one per core [default: 0].
     ///
     /// In a gateway, a worker is a thread that serves connections. In a node, it is a task that serves a part of the shards. Everything else in the process shares at most as many threads, or two.
@@ -116,7 +122,7 @@ pub(crate) struct ClientKeys {
     pub(crate) http_idle_timeout_s: Option<u64>,
     /// Maximum bytes queued for one client, at least 65536 [default: 1048576].
     ///
-    /// A client that exceeds the limit is disconnected. Member lists and publications that a client missed and receives on resuming do not count.
+    /// A client that exceeds the limit is disconnected. Member lists and publications that a client missed and receives on resuming do not count. With `mastodon`, the default is a quarter of `outbox_bytes_total_max`, from 1 to 16 MiB.
     #[arg(long, env = "DUNLIN_OUTBOX_BYTES_MAX", value_name = "BYTES", value_parser = values::by(values::bytes::<usize>))]
     #[serde(deserialize_with = "written::bytes")]
     pub(crate) outbox_bytes_max: Option<usize>,

@@ -75,6 +75,7 @@ pub struct Server {
     pub admin_token_file: Option<PathBuf>,
     #[schemars(with = "String")]
     pub log: LogFormat,
+    pub metrics_sum_shards: bool,
     pub mastodon: bool,
     #[serde(skip)]
     pub instance: Option<mastodon::Instance>,
@@ -221,12 +222,16 @@ impl Server {
             admin,
             admin_token_file: file.server.admin_token_file.clone(),
             log: file.server.log.unwrap_or_default(),
+            metrics_sum_shards: file.server.metrics_sum_shards.unwrap_or_default(),
         })
     }
 }
 
 /// The client port of Soketi and Sockudo, so that existing clients can connect.
 const CLIENT_PORT: u16 = 6001;
+
+/// Holds a burst of 2,000 statuses of 5 kB. Clients of Mastodon cannot resume.
+const MASTODON_OUTBOX_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 
 impl Clients {
     fn from_file(
@@ -255,7 +260,16 @@ impl Clients {
             ));
         }
         let outbox = OutboxLimits::default();
-        let outbox_bytes_max = file.clients.outbox_bytes_max.unwrap_or(outbox.bytes_max);
+        let outbox_bytes_max = file.clients.outbox_bytes_max.unwrap_or_else(|| {
+            let total = file
+                .clients
+                .outbox_bytes_total_max
+                .unwrap_or(shares.outbox_bytes);
+            match server.mastodon {
+                true => (total / 4).clamp(outbox.bytes_max, MASTODON_OUTBOX_BYTES_MAX),
+                false => outbox.bytes_max,
+            }
+        });
         let outbox_bytes_total_max = file
             .clients
             .outbox_bytes_total_max

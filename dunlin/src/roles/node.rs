@@ -42,10 +42,14 @@ impl Prepared {
             None => None,
         };
         let metrics = Metrics::register(&host.registries.node, host.relay.bus.name());
+        let metrics = metrics.map_err(bug)?;
+        if host.server.metrics_sum_shards {
+            metrics.sum_shards();
+        }
         Ok(Self {
             relay: host.relay.clone(),
             tenants,
-            metrics: Arc::new(metrics.map_err(bug)?),
+            metrics: Arc::new(metrics),
             feed,
             namespaces,
             workers,

@@ -154,12 +154,7 @@ impl Call {
         let viewer = self.viewer().await?;
         check_scope(&viewer, name)?;
         if !self.reads() {
-            // The path is one of ours, and no method has angle brackets.
-            return Ok(respond(
-                404,
-                &[(TYPE, "text/html; charset=utf-8")],
-                format!("<pre>Cannot {method} {}</pre>\n", uri.path()),
-            ));
+            return Ok(not_found(method, uri.path()));
         }
         let mut stream = Stream::new(&viewer, name, &self.query)?;
         if let Some(question) = stream.question {
@@ -204,7 +199,7 @@ impl Call {
                     .all(|c| c.is_ascii_alphanumeric() || "+/".contains(c))
         });
         let invalid = |status, message: &str, versions| {
-            Ok(respond(
+            Ok(respond_without_id(
                 status,
                 &[
                     ("connection", "close"),
@@ -284,17 +279,40 @@ impl Call {
     }
 }
 
+/// The page of Express. The path is that of a stream, and no method has angle brackets.
+fn not_found(method: &Method, path: &str) -> Response {
+    let headers = [
+        (TYPE, "text/html; charset=utf-8"),
+        ("content-security-policy", "default-src 'none'"),
+        ("x-content-type-options", "nosniff"),
+    ];
+    let page = format!(
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<title>Error</title>\n</head>\n\
+         <body>\n<pre>Cannot {method} {path}</pre>\n</body>\n</html>\n"
+    );
+    respond(404, &headers, page)
+}
+
 fn respond(status: u16, headers: &[(&'static str, &str)], body: impl Into<String>) -> Response {
+    let mut response = respond_without_id(status, headers, body);
+    add(
+        response.headers_mut(),
+        &[("x-request-id", &uuid::Uuid::new_v4().to_string())],
+    );
+    response
+}
+
+fn respond_without_id(
+    status: u16,
+    headers: &[(&'static str, &str)],
+    body: impl Into<String>,
+) -> Response {
     let mut response = (
         StatusCode::from_u16(status).unwrap_or_default(),
         axum::body::Body::from(body.into()),
     )
         .into_response();
     add(response.headers_mut(), headers);
-    add(
-        response.headers_mut(),
-        &[("x-request-id", &uuid::Uuid::new_v4().to_string())],
-    );
     response
 }
 

@@ -1,5 +1,6 @@
 //! Metrics of the shards that this node owns.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus::core::{Collector, Desc};
@@ -11,6 +12,10 @@ use proto::shard::ShardId;
 use crate::core::serving::reports::Latency;
 
 use super::summary::{ShardSummaries, ShardSummary};
+use super::sums::add_up;
+
+/// In sums, this stands for the shards that have left, so that no counter falls. No shard has this id.
+const FORMER: ShardId = ShardId(u16::MAX);
 
 /// The metric families with one series per shard. At any time a shard is in all families or
 /// in none, so that they can be joined by shard. Clones share them.
@@ -30,6 +35,8 @@ pub(super) struct ShardFamilies {
     idempotency_keys: IntGaugeVec,
     /// Locked while shards are added or removed, and while metrics are collected.
     one_moment: Arc<Mutex<()>>,
+    /// Whether only the sum of each family is exported.
+    is_summed: Arc<AtomicBool>,
 }
 
 /// The handles of one shard.
@@ -136,7 +143,13 @@ impl ShardFamilies {
                 "Idempotency keys that a shard remembers.",
             )?,
             one_moment: Arc::default(),
+            is_summed: Arc::default(),
         })
+    }
+
+    /// From now on, exports only the sum of each family.
+    pub(super) fn sum(&self) {
+        self.is_summed.store(true, Ordering::Relaxed);
     }
 
     /// Begins to export a shard, and returns its handles.
@@ -174,6 +187,17 @@ impl ShardFamilies {
             &self.bytes,
             &self.work,
         ];
+        let summaries = [&self.fanout_share, &self.fanout_seconds, &self.latency];
+        if self.is_summed.load(Ordering::Relaxed) {
+            let former = FORMER.to_string();
+            for counter in counters {
+                let count = counter.with_label_values(&label).get();
+                counter.with_label_values(&[&former]).inc_by(count);
+            }
+            for summary in summaries {
+                summary.carry_over(shard, FORMER);
+            }
+        }
         for counter in counters {
             // It was never exported.
             let _ = counter.remove_label_values(&label);
@@ -181,9 +205,9 @@ impl ShardFamilies {
         for gauge in [&self.channels, &self.interest, &self.idempotency_keys] {
             let _ = gauge.remove_label_values(&label);
         }
-        self.fanout_share.remove(shard);
-        self.fanout_seconds.remove(shard);
-        self.latency.remove(shard);
+        for summary in summaries {
+            summary.remove(shard);
+        }
     }
 
     pub(super) fn publications(&self) -> Vec<(ShardId, u64)> {
@@ -193,7 +217,10 @@ impl ShardFamilies {
             let shard = series.get_label().first()?.value().parse().ok()?;
             Some((ShardId(shard), series.get_counter().get_value() as u64))
         };
-        series.filter_map(count).collect()
+        series
+            .filter_map(count)
+            .filter(|(shard, _)| *shard != FORMER)
+            .collect()
     }
 
     fn moment(&self) -> std::sync::MutexGuard<'_, ()> {
@@ -230,14 +257,20 @@ impl Collector for ShardFamilies {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let _held = self.moment();
-        let families = self.families();
-        families.iter().flat_map(|each| each.collect()).collect()
+        let mut families: Vec<_> = self
+            .families()
+            .iter()
+            .flat_map(|each| each.collect())
+            .collect();
+        if self.is_summed.load(Ordering::Relaxed) {
+            families.iter_mut().for_each(add_up);
+        }
+        families
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
 
@@ -246,6 +279,35 @@ mod tests {
         let mut shards: Vec<_> = metrics.map(|one| one.get_label()[0].value()).collect();
         shards.sort_unstable();
         shards
+    }
+
+    #[test]
+    fn sums_keep_the_counts_of_shards_that_have_left() {
+        let families = ShardFamilies::new().unwrap();
+        families.sum();
+        for shard in [1, 2] {
+            let metrics = families.add(ShardId(shard));
+            metrics.publish(1, false, 10 * usize::from(shard));
+            metrics.add_latency(Latency {
+                spreads: 2,
+                sum_us: 250_000,
+            });
+            metrics.channels.set(shard.into());
+        }
+        families.remove(ShardId(1));
+        let page = prometheus::TextEncoder::new()
+            .encode_to_string(&families.collect())
+            .unwrap();
+        for (name, value) in [
+            ("bytes_total", 30.0),
+            ("e2e_latency_seconds_count", 4.0),
+            ("e2e_latency_seconds_sum", 0.5),
+            ("channels", 2.0),
+        ] {
+            let line = format!("dunlin_shard_{name}{{shard=\"all\"}} {value}\n");
+            assert!(page.contains(&line), "{line}{page}");
+        }
+        assert_eq!(families.publications(), [(ShardId(2), 1)]);
     }
 
     #[test]

@@ -56,6 +56,15 @@ impl ShardSummaries {
         self.shards().remove(&shard);
     }
 
+    /// Adds the figures of one shard to those of another.
+    pub(super) fn carry_over(&self, from: ShardId, to: ShardId) {
+        let ShardSummary(cell) = self.of(from);
+        self.of(to).add(
+            cell.count.load(Ordering::Relaxed),
+            cell.sum.load(Ordering::Relaxed),
+        );
+    }
+
     fn shards(&self) -> std::sync::MutexGuard<'_, BTreeMap<ShardId, ShardSummary>> {
         self.by_shard.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,5 +1,6 @@
 {{- define "dunlin.node.config" -}}
-{{- mergeOverwrite (deepCopy .Values.node.config) (dict "namespaces" .Values.namespaces) | include "dunlin.toml" | trim -}}
+{{- $sums := ternary (dict "metrics_sum_shards" true) dict (eq (toString .Values.metrics.sumShards) "true") -}}
+{{- mergeOverwrite (deepCopy .Values.node.config) (dict "namespaces" .Values.namespaces) $sums | include "dunlin.toml" | trim -}}
 {{- end }}
 
 {{/* How many nodes found the cluster. Independent of the number of nodes, so that scaling restarts none. */}}

@@ -59,7 +59,11 @@ impl<S: io::Write> Worker<S> {
                     it.close_with(Some((1007, "")), &mut output)
                 }
                 Wire::WebSocket(it) => it.close_with(close_frame(&close), &mut output),
-                Wire::EventStream(_) => output.extend(reader.session.format.encode("")),
+                Wire::EventStream(_) if close.code == CloseCode::Terminated => {
+                    output.extend(reader.session.format.encode(""))
+                }
+                // Without the last chunk, as from Mastodon: some clients reconnect only after an error.
+                Wire::EventStream(_) => {}
             }
         } else if let Wire::WebSocket(websocket) = &mut it.wire {
             let code = Some(close.code.number());

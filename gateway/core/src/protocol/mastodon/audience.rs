@@ -142,6 +142,7 @@ impl Audience {
         Message::Status {
             events: events.collect(),
             is_local: status.is_local,
+            is_local_only: status.is_local_only,
             language: status.language.clone(),
         }
     }

@@ -10,7 +10,7 @@ use proto::mastodon::{is_shared, is_system};
 use proto::publication::Publication;
 use serde_json::json;
 
-use super::stream::Hidden;
+use super::stream::Stream;
 use super::{AccountId, Viewer};
 use crate::websocket::text_frame;
 
@@ -56,6 +56,7 @@ pub enum Message {
     /// A status, as each account receives it.
     Status {
         is_local: bool,
+        is_local_only: bool,
         language: Option<String>,
         events: HashMap<AccountId, Arc<Event>>,
     },
@@ -83,19 +84,21 @@ impl Message {
         }
     }
 
-    pub(super) fn event(&self, viewer: &Viewer, hidden: Hidden) -> Option<&Event> {
+    pub(super) fn event(&self, viewer: &Viewer, stream: &Stream) -> Option<&Event> {
         match self {
             Self::Event(event) => Some(event),
             Self::Status {
                 is_local,
+                is_local_only,
                 language,
                 events,
             } => {
-                let is_hidden = if *is_local {
-                    hidden.local
+                let is_disabled = if *is_local {
+                    stream.hidden.local
                 } else {
-                    hidden.remote
+                    stream.hidden.remote
                 };
+                let is_hidden = is_disabled || *is_local_only && !stream.allows_local_only;
                 let is_read = viewer
                     .languages
                     .as_ref()

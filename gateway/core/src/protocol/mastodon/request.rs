@@ -29,6 +29,13 @@ impl Parameters {
             .filter(|it| !(it.is_null() || *it == false || *it == "" || *it == 0.0))
     }
 
+    /// Whether a switch is given, and is none of Mastodon's words for false.
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        const OFF: [&str; 7] = ["0", "f", "F", "false", "FALSE", "off", "OFF"];
+        self.get(name)
+            .is_some_and(|value| !OFF.iter().any(|word| value == word))
+    }
+
     /// The name of the stream; empty if there is none.
     pub(super) fn stream(&self) -> &str {
         self.get("stream")
@@ -60,13 +67,7 @@ impl Parameters {
         let path = path
             .strip_prefix("/api/v1/streaming/")
             .filter(|it| !it.contains(':') && !it.ends_with("media"))?;
-        let is_off = |value: &Value| {
-            ["0", "f", "F", "false", "FALSE", "off", "OFF"]
-                .iter()
-                .any(|it| value == it)
-        };
-        let has_media =
-            path.starts_with("public") && self.get("only_media").is_some_and(|it| !is_off(it));
+        let has_media = path.starts_with("public") && self.is_on("only_media");
         let name = path.replace('/', ":") + if has_media { ":media" } else { "" };
         NAMES.into_iter().find(|it| *it == name)
     }

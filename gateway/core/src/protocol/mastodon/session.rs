@@ -160,7 +160,7 @@ impl Session {
         streams.filter_map(|it| {
             Some(
                 message
-                    .event(&self.viewer, it.hidden)?
+                    .event(&self.viewer, it)?
                     .frame(self.format, &it.label),
             )
         })

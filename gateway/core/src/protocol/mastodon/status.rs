@@ -20,6 +20,8 @@ pub struct Status {
     /// The domain of a remote author.
     pub domain: Option<String>,
     pub(super) is_local: bool,
+    /// glitch-soc does not federate it, and shows it only in some streams.
+    pub(super) is_local_only: bool,
     pub(super) language: Option<String>,
     /// All its text, as HTML. `None`: Rails has applied the custom filters.
     pub(super) html: Option<String>,
@@ -55,6 +57,7 @@ impl Status {
                 .nth(1)
                 .map(String::from),
             is_local: account["username"] == account["acct"],
+            is_local_only: !matches!(status["local_only"], Value::Null | Value::Bool(false)),
             language: status["language"].as_str().map(String::from),
             html: status.get("filtered").is_none().then(|| texts.join("\n\n")),
         })
@@ -69,13 +72,23 @@ pub(super) fn text(html: &str) -> String {
     let mut emitter = DefaultEmitter::default();
     emitter.naively_switch_states(true);
     let (mut text, mut templates) = (String::new(), 0_usize);
+    let mut follows_pre = false;
     for Ok(token) in Tokenizer::new_with_emitter(html.as_str(), emitter) {
+        if matches!(token, Token::Error(_)) {
+            continue;
+        }
+        // HTML ignores a line end directly after these tags.
+        let is_pre = matches!(&token, Token::StartTag(tag) if matches!(tag.name.as_slice(), b"pre" | b"listing" | b"textarea"));
+        let skips_line_end = std::mem::replace(&mut follows_pre, is_pre);
         match token {
             Token::StartTag(tag) if tag.name.as_slice() == b"template" => templates += 1,
             Token::EndTag(tag) if tag.name.as_slice() == b"template" => {
                 templates = templates.saturating_sub(1)
             }
-            Token::String(part) if templates == 0 => text += &String::from_utf8_lossy(&part),
+            Token::String(part) if templates == 0 => {
+                let skipped = usize::from(skips_line_end && part.starts_with(b"\n"));
+                text += &String::from_utf8_lossy(&part[skipped..]);
+            }
             _ => {}
         }
     }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::request::Parameters;
 use super::{AccountId, Refusal, Viewer, tag};
 
-/// All streams.
+/// All streams of Mastodon.
 pub const NAMES: [&str; 12] = [
     "user",
     "user:notification",
@@ -22,6 +22,10 @@ pub const NAMES: [&str; 12] = [
     "hashtag",
     "hashtag:local",
 ];
+/// The streams that the fork glitch-soc adds: `public` and `public:media`, with the statuses that
+/// do not leave the instance.
+const FORK_NAMES: [&str; 2] = ["public:allow_local_only", "public:allow_local_only:media"];
+
 /// Longest label. Each event repeats it.
 const LABEL_BYTES_MAX: usize = 512;
 
@@ -36,6 +40,8 @@ pub struct Stream {
     /// The stream begins when the database has answered this.
     pub question: Option<Question>,
     pub(super) hidden: Hidden,
+    /// Whether it has the statuses that glitch-soc marks with `local_only`.
+    pub(super) allows_local_only: bool,
 }
 
 /// What the database decides about a stream.
@@ -79,6 +85,7 @@ impl Stream {
     pub fn new(viewer: &Viewer, name: &str, parameters: &Parameters) -> Result<Self, Refusal> {
         let name = NAMES
             .into_iter()
+            .chain(FORK_NAMES)
             .find(|it| *it == name)
             .ok_or(Refusal::new(400, "Unknown stream type"))?;
         let (account, mut label) = (viewer.account, json!([name]));
@@ -118,7 +125,7 @@ impl Stream {
                 label = json!([name, given]);
                 (first, second, feeds("topic"))
             }
-            public => (public.into(), None, feeds("live")),
+            public => (public.replace(":allow_local_only", ""), None, feeds("live")),
         };
         let label: Box<str> = label.to_string().into();
         let first = channel(&first)
@@ -131,6 +138,11 @@ impl Stream {
             channels,
             question,
             hidden: Hidden::default(),
+            allows_local_only: match name {
+                "public" | "public:media" => parameters.is_on("allow_local_only"),
+                "public:remote" | "public:remote:media" => false,
+                _ => true,
+            },
         })
     }
 

@@ -33,6 +33,9 @@ fn tags_have_the_form_of_rails_and_that_of_the_streaming_server() {
         ("ﬁŁØæ", "filoæ"),
         ("Việt", "việt"),
         ("🦀", ""),
+        // New in Unicode 18, and in Unicode 17.
+        ("a\u{558}\u{58b}\u{58c}\u{209d}\u{209e}\u{209f}b", "ab"),
+        ("\u{a7f1}\u{88f}", "s\u{88f}"),
     ] {
         assert_eq!(tag::forms(given), [both; 2]);
     }
@@ -57,6 +60,10 @@ fn keywords_match_as_in_javascript() {
         ("c++ &", "ɐß C++ &amp;x", Some("C++ &")),
         ("été", "RÉPÉTÉES", Some("ÉTÉ")),
         ("s", "ſ", None),
+        ("ab", "a<pre>\nb</pre>", Some("ab")),
+        ("ab", "a<pre>\r\nb</pre>", Some("ab")),
+        ("a\nb", "a<pre>\n\nb</pre>", Some("a\nb")),
+        ("a\nb", "a<pre><code>\nb</code></pre>", Some("a\nb")),
     ] {
         let filter = json!({ "id": "1", "title": "", "context": [], "account": 1, "keywords": [[keyword, true]] });
         let result = serde_json::from_value::<Filter>(filter)
