@@ -126,6 +126,12 @@ impl Service {
         }
     }
 
+    /// Sends a signal, for example to freeze the server.
+    pub fn send(&self, signal: Signal) -> Result<()> {
+        let child = self.child.as_ref().context("the server does not run")?;
+        Ok(kill_process(Pid::from_child(child), signal)?)
+    }
+
     /// Starts the server with the same port and data.
     pub async fn restart(&mut self) -> Result<()> {
         self.kill();

@@ -3,6 +3,7 @@
 mod failures;
 pub(crate) mod losses;
 mod places;
+mod redis_connection;
 
 use anyhow::Result;
 use cluster_tests::client::{Pusher, get};

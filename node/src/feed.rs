@@ -1,15 +1,19 @@
 //! Shell: drives the [`Feed`] between Mastodon's Redis and the shards.
 
+mod address;
 mod connection;
+mod health;
+mod link;
+mod login;
 mod metrics;
+mod sentinels;
+mod socket;
 
 use std::time::Duration;
 
-use futures_util::{FutureExt, StreamExt};
 use proto::pace::Pace;
 use proto::time::{Timestamp, UnixTime};
-use redis::aio::PubSubStream;
-use redis::{Msg, RedisResult};
+use redis::Msg;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -17,15 +21,17 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::core::feed::envelope::Message;
 use crate::core::feed::{Fed, Feed, Input, Work};
 use crate::worker;
-pub use connection::Address;
-use connection::{Connection, Notices};
+pub use address::{Address, Login, Place, Server};
+use connection::{Connection, Messages, Notices};
+use health::Health;
+pub use link::{Error, Link};
 pub use metrics::Metrics;
+use sentinels::Sentinels;
 
 /// Most messages that go to the shards together.
 const ROUND: usize = 64;
 /// How often Redis is pinged.
 const TICK: Duration = Duration::from_secs(1);
-const RECONNECT: Duration = Duration::from_millis(200);
 /// How often a warning is repeated.
 const WARN: Duration = Duration::from_secs(10);
 /// How long a stopping node waits for the claims of the next owners.
@@ -51,7 +57,7 @@ pub(crate) fn mailbox() -> (Mailbox, mpsc::UnboundedReceiver<Input>) {
 
 /// The end of what the task does at Redis.
 enum Done {
-    Connected(Box<Connection>, PubSubStream),
+    Connected(Box<Connection>, Messages),
     Worked(Box<Connection>, Option<usize>),
 }
 
@@ -63,10 +69,12 @@ pub(crate) struct Driver {
     mail: mpsc::UnboundedReceiver<Input>,
     workers: Vec<mpsc::Sender<worker::Mail>>,
     fed: Vec<Fed>,
-    stream: Option<PubSubStream>,
+    stream: Option<Messages>,
     /// The connection, unless `busy` has it.
     idle: Option<Box<Connection>>,
-    busy: JoinSet<RedisResult<Done>>,
+    busy: JoinSet<Result<Done, Error>>,
+    sentinels: Option<Sentinels>,
+    health: Health,
     connection_warnings: Pace,
     message_warnings: Pace,
 }
@@ -89,6 +97,8 @@ impl Driver {
             stream: None,
             idle: None,
             busy: JoinSet::new(),
+            sentinels: None,
+            health: Health::default(),
             connection_warnings: Pace::new(WARN),
             message_warnings: Pace::new(WARN),
         }
@@ -98,6 +108,10 @@ impl Driver {
     pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
         let (mut tick, mut ends_at) = (interval(TICK), None);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for warning in &self.config.address.warnings {
+            tracing::warn!("{warning}");
+        }
+        self.sentinels = Sentinels::start(&self.config.address);
         self.connect(Duration::ZERO);
         while ends_at.is_none_or(|at| Timestamp::now() < at && self.is_needed()) {
             let (mut first, mut checks) = (None, false);
@@ -106,20 +120,19 @@ impl Driver {
                 _ = shutdown.wait_for(|stop| *stop), if ends_at.is_none() => ends_at = Some(Timestamp::now() + LAST_CLAIMS),
                 Some(input) = self.mail.recv() => self.handle(input),
                 Some(Ok(done)) = self.busy.join_next() => self.finish(done),
-                Some(next) = async { Some(stream?.next().await) } => match next {
-                    None => self.reconnect("the connection was closed"),
-                    message => first = message,
-                },
+                Some(next) = async { Some(stream?.recv().await) } => first = next.or(Some(Err(Error::Closed))),
                 _ = tick.tick() => {
                     checks = true;
+                    if self.stream.is_some() {
+                        self.health.tick();
+                    }
                     self.handle(Input::Tick);
                 }
             }
             self.read(first).await;
             self.work(checks);
-            self.config
-                .metrics
-                .observe(self.stream.is_some(), &mut self.feed);
+            let answers = self.stream.is_some() && !self.health.is_stalled();
+            self.config.metrics.observe(answers, &mut self.feed);
         }
     }
 
@@ -136,14 +149,22 @@ impl Driver {
     }
 
     /// Takes a message and those that are queued behind it.
-    async fn read(&mut self, mut first: Option<Msg>) {
+    async fn read(&mut self, mut first: Option<Result<Msg, Error>>) {
         for _ in 0..ROUND {
-            let Some(message) = first
+            let message = match first
                 .take()
-                .or_else(|| self.stream.as_mut()?.next().now_or_never()?)
-            else {
-                break;
+                .or_else(|| self.stream.as_mut()?.try_recv().ok())
+            {
+                Some(Ok(message)) => message,
+                Some(Err(error)) => {
+                    // What has arrived belongs before the end of its connection.
+                    self.publish().await;
+                    self.reconnect(&error.to_string());
+                    break;
+                }
+                None => break,
             };
+            self.health.heard();
             if let Some(notice) = self.notices.as_ref().and_then(|it| it.decode(&message)) {
                 self.publish().await;
                 self.handle(Input::Notice(notice));
@@ -212,7 +233,7 @@ impl Driver {
         });
     }
 
-    fn finish(&mut self, done: RedisResult<Done>) {
+    fn finish(&mut self, done: Result<Done, Error>) {
         match done {
             Ok(Done::Connected(connection, stream)) => {
                 tracing::info!(redis = ?self.config.address, channels = self.feed.channels(), "connected to Redis");
@@ -221,6 +242,7 @@ impl Driver {
                 self.handle(Input::Connected);
             }
             Ok(Done::Worked(connection, receivers)) => {
+                self.health.worked();
                 self.idle = Some(connection);
                 receivers
                     .into_iter()
@@ -237,15 +259,17 @@ impl Driver {
         }
         // This empties the list of changes, which would grow during an outage.
         self.handle(Input::Connected);
-        self.connect(RECONNECT);
+        let pause = self.health.failed();
+        self.connect(pause);
     }
 
     fn connect(&mut self, after: Duration) {
         (self.idle, self.stream, self.busy) = (None, None, JoinSet::new());
-        let (address, notices) = (self.config.address.clone(), self.notices.clone());
+        let (server, notices) = (self.config.address.server.clone(), self.notices.clone());
+        let sentinels = self.sentinels.clone();
         self.busy.spawn(async move {
             sleep(after).await;
-            let (connection, stream) = Connection::open(address, notices).await?;
+            let (connection, stream) = Connection::open(server, sentinels, notices).await?;
             Ok(Done::Connected(Box::new(connection), stream))
         });
     }

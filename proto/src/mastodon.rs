@@ -70,6 +70,11 @@ pub fn is_shared(channel: &ChannelName) -> bool {
         .any(|it| channel.base().starts_with(it))
 }
 
+/// Whether Rails publishes to a channel only while its key `subscribed:…` exists.
+pub fn needs_key(key: &ChannelKey) -> bool {
+    is_app(&key.app) && !is_system(&key.channel) && !is_shared(&key.channel)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

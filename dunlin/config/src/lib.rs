@@ -66,6 +66,8 @@ pub mod values;
 pub mod webhook;
 mod written;
 
+pub use mastodon::redis::redis_server;
+
 /// Settings of all servers.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub struct Server {

@@ -8,13 +8,16 @@ use std::str::FromStr;
 
 use config_core::import::variables;
 use node::feed::Address;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sqlx::ConnectOptions;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use url::Url;
 
 use super::file::read_text;
 use super::{environment, values};
+
+pub(crate) mod redis;
+mod redis_tls;
+mod redis_url;
 
 /// The settings of a Mastodon instance.
 #[derive(Debug, Clone)]
@@ -138,37 +141,6 @@ impl Variables {
         Ok(options.ssl_mode(ssl_mode(self.get("DB_SSLMODE"))))
     }
 
-    fn redis(&self) -> Result<Address, String> {
-        if let Some(url) = self.get("REDIS_URL") {
-            return Address::new(url, &[], "").map_err(|error| {
-                format!("REDIS_URL: expected redis://, rediss:// or unix://: {error}")
-            });
-        }
-        let (user, password) = (self.get("REDIS_USER"), self.get("REDIS_PASSWORD"));
-        let server = redis_url(
-            [user, password],
-            self.get("REDIS_HOST").unwrap_or("127.0.0.1"),
-            self.number("REDIS_PORT")?.unwrap_or(6_379),
-        );
-        let server = format!("{server}/{}", self.number("REDIS_DB")?.unwrap_or(0_u32));
-        let (list, master) = self
-            .get("REDIS_SENTINELS")
-            .zip(self.get("REDIS_SENTINEL_MASTER"))
-            .unwrap_or_default();
-        let login = [
-            self.get("REDIS_SENTINEL_USERNAME").or(user),
-            self.get("REDIS_SENTINEL_PASSWORD").or(password),
-        ];
-        let port = self.number("REDIS_SENTINEL_PORT")?.unwrap_or(26_379);
-        let sentinels: Vec<String> = list
-            .split([',', ' '])
-            .filter(|it| !it.is_empty())
-            .map(|it| redis_url(login, it, port))
-            .collect();
-        Address::new(&server, &sentinels, master)
-            .map_err(|error| format!("REDIS_HOST or REDIS_SENTINELS: {error}"))
-    }
-
     /// Mastodon's image sets `NODE_ENV=production`, so a Compose file for it need not.
     fn is_development(&self) -> bool {
         self.get("NODE_ENV") == Some("development")
@@ -195,18 +167,6 @@ fn ssl_mode(name: Option<&str>) -> PgSslMode {
         Some("no-verify") => PgSslMode::Require,
         Some(_) => PgSslMode::VerifyFull,
     }
-}
-
-/// `host` may have its own port.
-fn redis_url(login: [Option<&str>; 2], host: &str, port: u16) -> String {
-    let [user, password] =
-        login.map(|it| utf8_percent_encode(it.unwrap_or_default(), NON_ALPHANUMERIC));
-    let place = match host.trim_matches(['[', ']']).parse() {
-        Ok(ip) => SocketAddr::new(ip, port).to_string(),
-        Err(_) if host.contains(':') => host.into(),
-        Err(_) => format!("{host}:{port}"),
-    };
-    format!("redis://{user}:{password}@{place}")
 }
 
 #[cfg(test)]

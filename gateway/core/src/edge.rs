@@ -94,6 +94,11 @@ pub enum Input {
         /// The lowest of their cursors.
         cursor: Position,
     },
+    /// A channel of Mastodon that a worker follows has one more subscriber.
+    Renew {
+        /// The channel.
+        key: ChannelKey,
+    },
     /// A worker has lost its last subscriber of a channel.
     Unfollow {
         /// The worker.
@@ -461,6 +466,7 @@ impl Edge {
                 key,
                 cursor,
             } => self.resume(now, worker, &key, cursor, effects),
+            Input::Renew { key } => self.renew(now, &key, effects),
             Input::Unfollow { worker, key } => self.unfollow(now, worker, &key),
             Input::Enter {
                 place,

@@ -1,66 +1,22 @@
 //! The two connections of a node to Redis: one for subscriptions, one for commands.
 
-use std::time::Duration;
-use std::{fmt, io};
+use redis::{Msg, Value, cmd};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
-use redis::aio::{MultiplexedConnection, PubSubSink, PubSubStream};
-use redis::sentinel::{Sentinel, SentinelNodeConnectionInfo};
-use redis::{
-    AsyncCommands, AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo,
-    IntoConnectionInfo, Msg, RedisResult,
-};
-
+use super::ROUND;
+use super::address::Server;
+use super::link::{Error, Link, OPENING, Role, within};
+use super::sentinels::Sentinels;
 use crate::core::feed::{Notice, REFRESH, Work};
 use crate::core::wire;
 
-/// Time without an answer after which Redis counts as gone.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Channels in one request. It must fit into the socket of a stalled Redis, because TCP ends a
+/// connection whose data is not taken.
+const CHUNK: usize = 256;
 
-/// Where Redis is.
-#[derive(Clone)]
-pub struct Address {
-    /// With sentinels, only its credentials and its database count.
-    server: ConnectionInfo,
-    sentinels: Vec<ConnectionInfo>,
-    master: String,
-}
-
-impl Address {
-    /// Takes URLs. `master` is the name that the sentinels know, if there are any.
-    ///
-    /// # Errors
-    /// A URL is not valid. The error does not contain it.
-    pub fn new(server: &str, sentinels: &[String], master: &str) -> RedisResult<Self> {
-        Ok(Self {
-            server: server.into_connection_info()?,
-            sentinels: sentinels
-                .iter()
-                .map(|it| it.as_str().into_connection_info())
-                .collect::<Result<_, _>>()?,
-            master: master.into(),
-        })
-    }
-
-    async fn find(&self) -> RedisResult<Client> {
-        if self.sentinels.is_empty() {
-            return Client::open(self.server.clone());
-        }
-        let settings = SentinelNodeConnectionInfo::default()
-            .set_redis_connection_info(self.server.redis_settings().clone());
-        Sentinel::build(self.sentinels.clone())?
-            .async_master_for(&self.master, Some(&settings))
-            .await
-    }
-}
-
-impl fmt::Debug for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.sentinels.first() {
-            None => write!(f, "{}", self.server.addr()),
-            Some(sentinel) => write!(f, "{} of sentinel {}", self.master, sentinel.addr()),
-        }
-    }
-}
+/// The messages of the subscriptions, and at last the reason why they end.
+pub(super) type Messages = mpsc::Receiver<Result<Msg, Error>>;
 
 /// The channels for [`Notice`]s: one for all nodes, and one below it for each node.
 #[derive(Clone)]
@@ -89,81 +45,96 @@ impl Notices {
 }
 
 pub(super) struct Connection {
-    address: Address,
-    found: ConnectionAddr,
     notices: Option<Notices>,
-    subscriber: PubSubSink,
-    commands: MultiplexedConnection,
+    subscriber: Link,
+    commands: Link,
+    /// Ends the messages when the sentinels name another master.
+    _failover: JoinSet<()>,
     /// Redis has refused the last keys, for example because it is full.
     lacks_keys: bool,
 }
 
-async fn in_time<T>(work: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
-    tokio::time::timeout(PATIENCE, work)
-        .await
-        .map_err(io::Error::from)?
-}
-
 impl Connection {
     pub(super) async fn open(
-        address: Address,
+        mut server: Server,
+        sentinels: Option<Sentinels>,
         notices: Option<Notices>,
-    ) -> RedisResult<(Self, PubSubStream)> {
-        let client = in_time(address.find()).await?;
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(PATIENCE))
-            .set_response_timeout(Some(PATIENCE));
-        let commands = client
-            .get_multiplexed_async_connection_with_config(&config)
-            .await?;
-        let (mut subscriber, stream) = in_time(client.get_async_pubsub()).await?.split();
-        // A missing password shows only with the first command.
-        in_time(subscriber.ping::<()>()).await?;
+    ) -> Result<(Self, Messages), Error> {
+        let (inbox, messages) = mpsc::channel(ROUND);
+        let mut failover = JoinSet::new();
+        let commands = match sentinels {
+            None => Link::open(&server).await?,
+            Some(mut sentinels) => {
+                let mut useless = Vec::new();
+                let mut found = Err(Error::Closed);
+                for place in sentinels.masters().await? {
+                    server.place = place;
+                    found = open_master(&server).await;
+                    if found.is_ok() {
+                        break;
+                    }
+                    useless.push(server.place.clone());
+                }
+                let link = found
+                    .map_err(|why| Error::Failed(format!("master {}: {why}", server.place)))?;
+                let (replaced, inbox) = (
+                    sentinels.replaced(server.place.clone(), useless),
+                    inbox.clone(),
+                );
+                failover.spawn(async move { drop(inbox.send(Err(replaced.await)).await) });
+                link
+            }
+        };
+        let mut subscriber = Link::open_as(Role::Subscriber(inbox), &server).await?;
         if let Some(notices) = &notices {
-            in_time(subscriber.subscribe(&[&notices.all, &notices.to(notices.me)])).await?;
+            let channels = [notices.all.clone(), notices.to(notices.me)];
+            within(OPENING, subscriber.change("SUBSCRIBE", &channels)).await?;
         }
-        let found = client.get_connection_info().addr().clone();
-        Ok((
-            Self {
-                address,
-                found,
-                notices,
-                subscriber,
-                commands,
-                lacks_keys: false,
-            },
-            stream,
-        ))
+        let connection = Self {
+            notices,
+            subscriber,
+            commands,
+            _failover: failover,
+            lacks_keys: false,
+        };
+        Ok((connection, messages))
     }
 
     /// Returns how many nodes have received a claim, if there was one.
-    pub(super) async fn perform(&mut self, work: Work, checks: bool) -> RedisResult<Option<usize>> {
-        for channels in work.subscribe.chunks(1_024) {
-            in_time(self.subscriber.subscribe(channels)).await?;
+    pub(super) async fn perform(
+        &mut self,
+        work: Work,
+        checks: bool,
+    ) -> Result<Option<usize>, Error> {
+        for channels in work.subscribe.chunks(CHUNK) {
+            self.subscriber.change("SUBSCRIBE", channels).await?;
         }
         let mut receivers = None;
         for (notice, channels) in work.notices.iter().zip(self.notices.iter().cycle()) {
             let bytes = wire::encode(notice);
             match notice {
                 Notice::Claim { .. } => {
-                    receivers = Some(self.commands.publish(&channels.all, bytes).await?)
+                    receivers = Some(self.commands.publish(&channels.all, &bytes).await?)
                 }
-                Notice::Answer { to, .. } => self.commands.publish(channels.to(*to), bytes).await?,
+                Notice::Answer { to, .. } => {
+                    self.commands.publish(&channels.to(*to), &bytes).await?;
+                }
             }
         }
-        for channels in work.unsubscribe.chunks(1_024) {
-            in_time(self.subscriber.unsubscribe(channels)).await?;
+        for channels in work.unsubscribe.chunks(CHUNK) {
+            self.subscriber.change("UNSUBSCRIBE", channels).await?;
         }
-        for channels in Vec::from_iter(work.keys).chunks(1_024) {
+        for channels in Vec::from_iter(work.keys).chunks(CHUNK) {
             self.set_keys(channels).await?;
         }
         if checks {
-            self.check().await?;
+            self.subscriber.ping().await?;
+            self.commands.ping().await?;
         }
         Ok(receivers)
     }
 
-    async fn set_keys(&mut self, channels: &[String]) -> RedisResult<()> {
+    async fn set_keys(&mut self, channels: &[String]) -> Result<(), Error> {
         let mut pipe = redis::pipe();
         for channel in channels {
             pipe.cmd("SET").arg((
@@ -173,32 +144,28 @@ impl Connection {
                 3 * REFRESH.as_secs(),
             ));
         }
-        let result = pipe.exec_async(&mut self.commands).await;
+        let result = self.commands.run(&pipe).await;
         let lacked = std::mem::replace(&mut self.lacks_keys, result.is_err());
         match result {
-            // After a failover, the address may lead to the new master.
-            Err(error)
-                if error.is_io_error() || error.to_string().to_lowercase().contains("readonly") =>
-            {
-                return Err(error);
+            // After a failover, the address may lead to the new master, so `READONLY` ends the connection.
+            Err(error @ Error::Refused { .. }) if !error.is_one_of(&["READONLY"]) => {
+                if !lacked {
+                    tracing::error!(%error, "Redis refuses the keys subscribed:…, so Mastodon publishes no home timelines and notifications");
+                }
+                Ok(())
             }
-            Err(error) if !lacked => {
-                tracing::error!(%error, "Redis refuses the keys subscribed:…, so Mastodon publishes no home timelines and notifications")
-            }
-            _ => {}
+            result => result,
         }
-        Ok(())
     }
+}
 
-    async fn check(&mut self) -> RedisResult<()> {
-        in_time(self.subscriber.ping::<()>()).await?;
-        self.commands.ping::<()>().await?;
-        // A master that works is kept while no sentinel answers.
-        match in_time(self.address.find()).await {
-            Ok(master) if *master.get_connection_info().addr() != self.found => {
-                Err(io::Error::other("the sentinels name another master").into())
-            }
-            _ => Ok(()),
-        }
+/// A sentinel that is behind may name a replica. For a user that may not ask, its word counts.
+async fn open_master(server: &Server) -> Result<Link, Error> {
+    let mut link = Link::open(server).await?;
+    match within(OPENING, link.ask::<Vec<Value>>(&cmd("ROLE"))).await {
+        Ok(role) if role.first() == Some(&Value::BulkString(b"master".into())) => Ok(link),
+        Ok(_) => Err(Error::Failed("it is a replica".into())),
+        Err(Error::Refused { .. }) => Ok(link),
+        Err(error) => Err(error),
     }
 }

@@ -51,7 +51,7 @@ impl Metrics {
             )?,
             connected: gauge(
                 "dunlin_redis_connected",
-                "Whether this node is connected to Redis: 1 or 0.",
+                "Whether this node is connected to Redis: 1 or 0. Also 0 while Redis is stalled.",
             )?,
             subscriptions: gauge(
                 "redis_subscriptions",

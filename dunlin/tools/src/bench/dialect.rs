@@ -3,8 +3,7 @@
 use anyhow::{Context, bail};
 use clap::ValueEnum;
 use hyper::StatusCode;
-use redis::AsyncCommands;
-use redis::aio::MultiplexedConnection;
+use node::feed::Link;
 use serde_json::json;
 
 use super::setup::Setup;
@@ -87,7 +86,7 @@ impl Dialect {
 /// A connection for publishing.
 pub(super) enum Publisher {
     Http(Connection),
-    Redis(MultiplexedConnection),
+    Redis(Link),
 }
 
 impl Publisher {
@@ -95,11 +94,9 @@ impl Publisher {
         if matches!(setup.dialect, Dialect::Pusher | Dialect::Centrifugo) {
             return setup.server.connect().await.map(Self::Http);
         }
-        let client =
-            redis::Client::open(setup.redis.as_deref().context("Mastodon needs --redis")?)?;
-        let mut connection = client.get_multiplexed_async_connection().await?;
-        connection.set_response_timeout(crate::client::ANSWER_TIMEOUT);
-        Ok(Self::Redis(connection))
+        let url = setup.redis.as_deref().context("Mastodon needs --redis")?;
+        let server = dunlin_config::redis_server("--redis", url).map_err(anyhow::Error::msg)?;
+        Ok(Self::Redis(Link::open(&server).await?))
     }
 
     pub(super) async fn publish(
@@ -118,12 +115,9 @@ impl Publisher {
                 let account = json!({ "id": "1", "username": "a", "acct": "a@b.example" });
                 let status = json!({ "account": account, "mentions": [], "media_attachments": [], "content": "<p>Hello</p>", "data": data });
                 let message = json!({ "event": event, "payload": status }).to_string();
-                let () = connection
-                    .publish(
-                        format!("timeline:hashtag:{}", channel.replace('-', "")),
-                        message,
-                    )
-                    .await?;
+                let channel = format!("timeline:hashtag:{}", channel.replace('-', ""));
+                connection.publish(&channel, message.as_bytes()).await?;
+
                 Ok(Default::default())
             }
             Self::Http(connection) if setup.dialect == Dialect::Centrifugo => {

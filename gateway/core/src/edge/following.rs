@@ -24,7 +24,8 @@ impl Edge {
     ) {
         let id = self.sharding.shard_of(key);
         let shard = self.shard(id);
-        if !shard.channels.contains_key(key) {
+        let is_new = !shard.channels.contains_key(key);
+        if is_new {
             shard.digest.insert(key);
             shard
                 .channels
@@ -33,6 +34,16 @@ impl Edge {
         self.change(now, id, key, effects, |attachment, steps| {
             attachment.follow(worker, follow, cursor, steps)
         });
+        if !is_new && proto::mastodon::needs_key(key) {
+            self.renew(now, key, effects);
+        }
+    }
+
+    /// Joins a channel of Mastodon again, so that its owner sets the key `subscribed:…`, which
+    /// Redis may have evicted. Deliveries go on meanwhile.
+    pub(super) fn renew(&mut self, now: Timestamp, key: &ChannelKey, effects: &mut Vec<Effect>) {
+        let id = self.sharding.shard_of(key);
+        self.change(now, id, key, effects, |attachment, _| attachment.refresh());
     }
 
     /// Clients resume a channel that their worker follows.

@@ -21,7 +21,8 @@ pub(super) enum PendingFollow {
     Follow(FollowId),
     /// The channel has lost its last subscriber.
     Unfollow,
-    /// The channel is followed already. Clients want to resume there.
+    /// The channel is followed already. Clients want to resume there, or need its key in
+    /// Mastodon's Redis.
     Resume,
 }
 
@@ -82,6 +83,9 @@ impl<S: std::io::Write> Worker<S> {
                 self.acknowledge(client, &channel.channel, position, kind);
                 let kept = self.hub.kept(&channel, self.now);
                 self.send_kept(client, &channel, kept);
+                if proto::mastodon::needs_key(&channel) {
+                    self.ask_to_resume(channel);
+                }
             }
             // A repeated subscribe repeats the acknowledgement, if there was one.
             Subscribed::Already(Some(position)) => {
@@ -269,6 +273,9 @@ impl<S: std::io::Write> Worker<S> {
                     key,
                     cursor,
                 },
+                (PendingFollow::Resume, None) if proto::mastodon::needs_key(&key) => {
+                    edge::Input::Renew { key }
+                }
                 (PendingFollow::Resume, None) => continue,
             });
         }

@@ -20,7 +20,7 @@ impl Shard {
         self.is_released = is_released;
     }
 
-    /// A channel has gained or lost a gateway.
+    /// A channel has gained or lost a gateway, or a gateway has joined it again.
     pub(super) fn demand(&mut self, key: &ChannelKey) {
         self.push_demand(key, Since::Now);
     }

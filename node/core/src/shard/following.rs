@@ -262,6 +262,10 @@ impl Shard {
                 self.demand(key);
                 self.gateway(from).check.remove(key)
             }
+            Change::Same if count > 0 => {
+                self.demand(key);
+                Verdict::Nothing
+            }
             Change::Same | Change::Stale => Verdict::Nothing,
         };
         self.conclude(from, verdict, decisions);

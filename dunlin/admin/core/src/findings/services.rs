@@ -11,7 +11,7 @@ pub(super) fn mastodon(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
     });
     if !nodes.is_empty() {
         let why = format!(
-            "Events of Mastodon are lost. See the log of {}.",
+            "Events of Mastodon are lost, or delayed if Redis is only stalled. See the log of {}.",
             list(&nodes)
         );
         return Some(Answer::new(State::Bad, "No", why).like(alerts::REDIS_DOWN));

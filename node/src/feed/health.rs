@@ -1,0 +1,70 @@
+//! Whether Redis answers, and when to connect again.
+
+use std::time::Duration;
+
+use super::link::PATIENCE;
+
+/// Ticks without an answer after which Redis counts as stalled. Ticks are counted instead of
+/// time, so that a pause of the node itself is not taken for a stall.
+const STALLED: u32 = 3;
+/// The first pause before a new connection. It doubles with each failure.
+const RECONNECT: Duration = Duration::from_millis(50);
+const RECONNECT_MAX: Duration = Duration::from_millis(400);
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    silent_ticks: u32,
+    pause: Duration,
+}
+
+impl Health {
+    pub(super) fn is_stalled(&self) -> bool {
+        self.silent_ticks >= STALLED
+    }
+
+    /// A second has passed with a connection.
+    pub(super) fn tick(&mut self) {
+        self.silent_ticks += 1;
+        if self.silent_ticks == STALLED {
+            tracing::warn!(
+                patience_s = PATIENCE.as_secs(),
+                "Redis is stalled; its events are delayed, and the connection is kept"
+            );
+        }
+    }
+
+    /// A message has arrived.
+    pub(super) fn heard(&mut self) {
+        if self.is_stalled() {
+            tracing::info!(after_s = self.silent_ticks, "Redis answers again");
+        }
+        self.silent_ticks = 0;
+    }
+
+    /// Redis has done what it was asked. A connection alone does not show that.
+    pub(super) fn worked(&mut self) {
+        self.heard();
+        self.pause = Duration::ZERO;
+    }
+
+    /// There is no connection. Returns the pause before the next attempt.
+    pub(super) fn failed(&mut self) -> Duration {
+        self.silent_ticks = 0;
+        self.pause = (2 * self.pause).clamp(RECONNECT, RECONNECT_MAX);
+        self.pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_until_a_connection_has_worked() {
+        let mut health = Health::default();
+        let pauses = [(); 5].map(|()| health.failed().as_millis());
+        assert_eq!(pauses, [50, 100, 200, 400, 400]);
+        health.worked();
+        assert_eq!(health.failed().as_millis(), 50);
+    }
+}
