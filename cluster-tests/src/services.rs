@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tokio::time::{Instant, sleep};
 
-use crate::SETTLES;
 use crate::nats::{Folder, free_address};
+use crate::{SETTLES, repository};
 
 /// The user `nobody`. Databases refuse to run as root.
 const NOBODY: u32 = 65_534;
@@ -79,6 +79,47 @@ impl Service {
             )),
             "SELECT 1",
         );
+        it.restart().await?;
+        Ok(it)
+    }
+
+    /// MySQL with these further options, and the user `root`. `None` if it is not installed.
+    pub async fn mysql(options: &str) -> Result<Option<Self>> {
+        let Ok(program) = repository().join("target/tools/mysqld").canonicalize() else {
+            return Ok(None);
+        };
+        let mut it = Self::new(Signal::KILL)?;
+        it.url = format!("mysql://root@127.0.0.1:{}", it.port);
+        it.server = vec![program.display().to_string()];
+        it.server.extend(words(&format!(
+            "--no-defaults --user=root --datadir={} --socket={} --bind-address=127.0.0.1 --port={} --auto-generate-certs=OFF --performance-schema=OFF --innodb-redo-log-capacity=32M --innodb-flush-method=nosync --skip-innodb-doublewrite",
+            it.path("data").display(),
+            it.path("socket").display(),
+            it.port
+        )));
+        it.run(&[it.server.clone(), words("--initialize-insecure")].concat())?;
+        it.server
+            .extend(words(&format!("--mysqlx=OFF --skip-log-bin {options}")));
+        it.client = (
+            words("mariadb --no-defaults -u root -S socket -e"),
+            "SELECT 1",
+        );
+        it.restart().await?;
+        Ok(Some(it))
+    }
+
+    /// PgBouncer in transaction mode, in front of this PostgreSQL.
+    pub async fn pgbouncer(&self) -> Result<Self> {
+        let mut it = Self::new(Signal::KILL)?;
+        let config = format!(
+            "[databases]\npostgres = host=127.0.0.1 port={} user=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n",
+            self.port, it.port
+        );
+        hand_over(&it.folder.file("pgbouncer.ini", &config)?)?;
+        it.url = format!("postgres://postgres@127.0.0.1:{}/postgres", it.port);
+        it.server = words("/usr/sbin/pgbouncer pgbouncer.ini");
+        it.client = self.client.clone();
+        it.client.0[1].clone_from(&it.url);
         it.restart().await?;
         Ok(it)
     }
@@ -175,7 +216,8 @@ impl Service {
             .args(&words[1..])
             .current_dir(self.path(""))
             .env("HOME", self.path(""));
-        if geteuid().is_root() {
+        // MySQL is in the repository, which `nobody` may be unable to read.
+        if geteuid().is_root() && !words[0].ends_with("mysqld") {
             command.uid(NOBODY).gid(NOBODY);
         }
         command

@@ -24,6 +24,7 @@ mod cluster_settings;
 mod cluster_shards;
 mod cluster_upkeep;
 mod costs;
+mod databases;
 mod delivery;
 mod docs;
 mod expired_history;

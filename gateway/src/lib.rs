@@ -24,6 +24,11 @@ mod context;
 mod cors;
 #[expect(
     clippy::disallowed_methods,
+    reason = "shell: owns the connections to databases"
+)]
+pub mod database;
+#[expect(
+    clippy::disallowed_methods,
     reason = "shell: passes the clock to the admission counters"
 )]
 mod door;

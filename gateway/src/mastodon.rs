@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use moka::future::Cache;
 use proto::app::App;
-use sqlx::postgres::PgConnectOptions;
 use tokio::runtime::Handle;
 
 use crate::core::broadcast::{Broadcast, Content};
@@ -40,7 +39,7 @@ const SETTINGS_AGE: Duration = Duration::from_millis(100);
 /// The settings of an instance.
 #[derive(Clone)]
 pub struct Config {
-    pub database: PgConnectOptions,
+    pub database: crate::database::Server,
     /// Most connections to the database.
     pub pool: u32,
     /// Where clients connect instead of the gateway's address.
@@ -66,15 +65,18 @@ pub struct Mastodon {
 
 impl Mastodon {
     /// Connects to the database when it is needed. The tasks end with the last reference.
-    pub fn start(config: Config, shares: &Shares, metrics: Metrics) -> Arc<Self> {
-        let database = Database::new(config.database, config.pool, metrics.clone());
+    ///
+    /// # Errors
+    /// When no connection could ever be made.
+    pub fn start(config: Config, shares: &Shares, metrics: Metrics) -> std::io::Result<Arc<Self>> {
+        let database = Database::new(config.database, config.pool, metrics.clone())?;
         let cache = |age| {
             Cache::builder()
                 .max_capacity(shares.cache_entries as u64)
                 .time_to_live(age)
                 .build()
         };
-        Arc::new(Self {
+        Ok(Arc::new(Self {
             exporter: OnceLock::new(),
             socket: config.socket,
             app: Arc::new(App::new(proto::mastodon::app(), "", "")),
@@ -86,7 +88,7 @@ impl Mastodon {
             runtime: Handle::current(),
             database,
             metrics,
-        })
+        }))
     }
 
     /// Whether the last query has failed.

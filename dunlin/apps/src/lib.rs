@@ -9,6 +9,7 @@
 pub mod announcer;
 mod database;
 pub mod relay;
+mod row;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -43,6 +43,7 @@ use crate::metric_names::Names;
 mod address;
 pub mod app;
 pub mod app_argument;
+pub mod database;
 pub mod environment;
 pub mod exit;
 pub mod file;
@@ -303,7 +304,7 @@ impl Clients {
                 .clients
                 .apps_database
                 .as_deref()
-                .map(database)
+                .map(database::check)
                 .transpose()?,
             apps_table: table(file.clients.apps_table.as_deref().unwrap_or("apps"))?,
             metrics_listen: file.clients.metrics_listen,
@@ -661,16 +662,6 @@ impl Node {
     pub fn namespaces(&self) -> Namespaces {
         namespaces(&self.namespaces).durable_by_default(self.storage.durable)
     }
-}
-
-fn database(text: &str) -> Result<SecretUrl, String> {
-    let is_known =
-        |url: &SecretUrl| ["postgres", "postgresql", "mysql", "mariadb"].contains(&url.0.scheme());
-    let expected = "apps_database: expected postgres://USER:PASSWORD@HOST/NAME or mysql://…, with special characters as %XX";
-    text.parse()
-        .ok()
-        .filter(is_known)
-        .ok_or_else(|| expected.into())
 }
 
 fn table(name: &str) -> Result<String, String> {

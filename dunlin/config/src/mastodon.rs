@@ -7,9 +7,10 @@ use std::path::Path;
 use std::str::FromStr;
 
 use config_core::import::variables;
+use gateway::core::database::{Dialect, decide};
+use gateway::database::Server;
 use node::feed::Address;
-use sqlx::ConnectOptions;
-use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::postgres::PgConnectOptions;
 use url::Url;
 
 use super::file::read_text;
@@ -85,33 +86,35 @@ impl Variables {
         })
     }
 
-    fn database(&self) -> Result<PgConnectOptions, String> {
-        let mut options = match self.get("DATABASE_URL") {
-            Some(url) => self.database_of_url(url)?,
-            None => self.database_of_parts()?,
-        };
-        if let Some(file) = self.get("NODE_EXTRA_CA_CERTS") {
-            options = options.ssl_root_cert(file);
+    fn database(&self) -> Result<Server, String> {
+        let variables = |name: &str| self.get(name).map(str::to_owned);
+        if let Some(url) = self.get("DATABASE_URL") {
+            return Server::of_url(&self.database_url(url)?, Dialect::Node, &variables)
+                .map_err(|why| format!("DATABASE_URL: {why}"));
         }
-        Ok(options)
+        let mode = variables("DB_SSLMODE").map(|mode| ("sslmode".to_owned(), mode));
+        let decision = decide(Dialect::Node, mode.as_slice(), &variables)?;
+        Ok(Server::postgres(
+            self.database_of_parts()?,
+            Dialect::Node,
+            decision,
+            &variables,
+        ))
     }
 
-    /// Of the variables `DB_…`, only the password applies, if the URL has none.
-    fn database_of_url(&self, url: &str) -> Result<PgConnectOptions, String> {
+    /// `DB_PASS` applies if the URL has no password.
+    fn database_url(&self, url: &str) -> Result<Url, String> {
         let expected = "DATABASE_URL: expected postgres://USER:PASSWORD@HOST/NAME, with special characters as %XX";
         let mut url = Url::parse(&url.replace("@/", "@localhost/"))
             .ok()
             .filter(|it| it.scheme().starts_with("postg"))
             .ok_or(expected)?;
-        let mut query: BTreeMap<String, String> = url.query_pairs().into_owned().collect();
-        let tls = query.remove("sslmode").or(query.remove("ssl"));
-        let has_password = url.password().is_some() || query.contains_key("password");
-        url.query_pairs_mut().clear().extend_pairs(query);
-        let mut options = PgConnectOptions::from_url(&url).map_err(|_| expected)?;
+        let has_password =
+            url.password().is_some() || url.query_pairs().any(|(name, _)| name == "password");
         if let Some(password) = self.get("DB_PASS").filter(|_| !has_password) {
-            options = options.password(password);
+            url.query_pairs_mut().append_pair("password", password);
         }
-        Ok(options.ssl_mode(ssl_mode(tls.as_deref())))
+        Ok(url)
     }
 
     fn database_of_parts(&self) -> Result<PgConnectOptions, String> {
@@ -138,7 +141,7 @@ impl Variables {
         if let Some(name) = self.get("DB_NAME") {
             options = options.database(name);
         }
-        Ok(options.ssl_mode(ssl_mode(self.get("DB_SSLMODE"))))
+        Ok(options)
     }
 
     /// Mastodon's image sets `NODE_ENV=production`, so a Compose file for it need not.
@@ -160,17 +163,10 @@ impl Variables {
     }
 }
 
-/// As in Mastodon, and unlike libpq, `require` verifies the certificate.
-fn ssl_mode(name: Option<&str>) -> PgSslMode {
-    match name {
-        None | Some("disable" | "0" | "false") => PgSslMode::Disable,
-        Some("no-verify") => PgSslMode::Require,
-        Some(_) => PgSslMode::VerifyFull,
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use sqlx::ConnectOptions;
+
     use super::*;
 
     fn read(lines: &str) -> Result<String, String> {
@@ -179,13 +175,14 @@ mod tests {
             &BTreeMap::new(),
         ))
         .instance()?;
-        let database = it.gateway.database.to_url_lossy().to_string();
-        Ok(format!(
-            "{} {} {:?}",
-            it.listen,
-            database.split('&').next().unwrap(),
-            it.redis
-        ))
+        let server = &it.gateway.database;
+        let url = server
+            .postgres_options()
+            .unwrap()
+            .to_url_lossy()
+            .to_string();
+        let database = format!("{} {server:?}", url.split('?').next().unwrap());
+        Ok(format!("{} {} {:?}", it.listen, database, it.redis))
     }
 
     #[test]
@@ -193,19 +190,19 @@ mod tests {
         for (lines, expected) in [
             (
                 "DB_PASS=",
-                "127.0.0.1:4000 postgres://mastodon@localhost:5432/mastodon_production?sslmode=disable 127.0.0.1:6379",
+                "127.0.0.1:4000 postgres://mastodon@localhost:5432/mastodon_production localhost:5432 Off Nothing 127.0.0.1:6379",
             ),
             (
                 "BIND=[::1];PORT=\"1\";DB_HOST=db;DB_PORT=2;DB_USER=u;DB_PASS=p@;DB_NAME=n;DB_SSLMODE=require;REDIS_HOST=::1;REDIS_PASSWORD=/#",
-                "[::1]:1 postgres://u:p%40@db:2/n?sslmode=verify-full ::1:6379",
+                "[::1]:1 postgres://u:p%40@db:2/n db:2 Required Full ::1:6379",
             ),
             (
                 "DATABASE_URL=postgresql://u@h/n?sslmode=no-verify;DB_PASS=p;DB_HOST=x;REDIS_URL=unix:///r;REDIS_PORT=x",
-                "127.0.0.1:4000 postgres://u:p@h:5432/n?sslmode=require /r",
+                "127.0.0.1:4000 postgres://u:p@h:5432/n h:5432 Required Nothing /r",
             ),
             (
                 "DATABASE_URL=postgres://u:q@h/n;DB_PASS=p;DB_SSLMODE=require;REDIS_SENTINELS=a, b:1;REDIS_SENTINEL_MASTER=m",
-                "127.0.0.1:4000 postgres://u:q@h:5432/n?sslmode=disable m of sentinel a:26379",
+                "127.0.0.1:4000 postgres://u:q@h:5432/n h:5432 Required Nothing m of sentinel a:26379",
             ),
         ] {
             assert_eq!(read(lines).unwrap(), expected);

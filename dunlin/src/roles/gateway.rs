@@ -70,11 +70,8 @@ pub(crate) async fn start<C: WithApps>(
     let mastodon = match &host.server.instance {
         Some(instance) => {
             let metrics = mastodon::Metrics::register(&host.registries.mastodon).map_err(bug)?;
-            Some(Mastodon::start(
-                instance.gateway.clone(),
-                &limits.shares,
-                metrics,
-            ))
+            let started = Mastodon::start(instance.gateway.clone(), &limits.shares, metrics);
+            Some(started.map_err(|error| Exit::Io.with(error))?)
         }
         None => None,
     };

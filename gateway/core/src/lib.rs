@@ -24,6 +24,7 @@ mod branches;
 pub mod broadcast;
 pub mod budget;
 pub mod connection;
+pub mod database;
 pub mod deliveries;
 pub mod discovery;
 pub mod edge;

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgRow};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgConnection, PgPool, Row};
+use sqlx::postgres::{PgPoolOptions, PgRow};
+use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Row};
 use tokio::time::timeout;
 
 use super::Metrics;
+use crate::database::{Connector, Server};
 use crate::protocol::mastodon::audience::Relation;
 use crate::protocol::mastodon::keywords::Filter;
 use crate::protocol::mastodon::status::Status;
@@ -39,6 +40,7 @@ const VALID: &str = "
 #[derive(Clone)]
 pub(super) struct Database {
     pool: PgPool,
+    connector: Arc<Connector>,
     metrics: Metrics,
     is_away: Arc<AtomicBool>,
 }
@@ -57,17 +59,21 @@ fn any(ids: impl IntoIterator<Item = impl std::borrow::Borrow<i64>>) -> String {
 }
 
 impl Database {
-    pub(super) fn new(options: PgConnectOptions, size: u32, metrics: Metrics) -> Self {
-        let options = options.extra_float_digits(None).disable_statement_logging();
+    pub(super) fn new(server: Server, size: u32, metrics: Metrics) -> std::io::Result<Self> {
+        server.warn();
+        let connector = Arc::new(Connector::start(server)?);
+        let options = connector.server().postgres_options().cloned();
+        let options = options.ok_or(std::io::ErrorKind::Unsupported)?;
         let pool = PgPoolOptions::new()
             .max_connections(size)
             .acquire_timeout(CONNECT)
             .idle_timeout(Duration::from_secs(10));
-        Self {
+        Ok(Self {
             pool: pool.connect_lazy_with(options),
+            connector,
             metrics,
             is_away: Arc::default(),
-        }
+        })
     }
 
     /// The users of those tokens that are valid.
@@ -205,12 +211,8 @@ impl Database {
             self.is_away.swap(result.is_err(), Ordering::Relaxed),
         ) {
             (Err(error), false) => {
-                let at = self.pool.connect_options();
-                // The whole error names a line in the sources of PostgreSQL.
-                let error = error
-                    .as_database_error()
-                    .map_or_else(|| error.to_string(), |it| it.message().into());
-                tracing::warn!(host = at.get_host(), port = at.get_port(), %error, "a query to PostgreSQL has failed; new clients get 500, and public statuses are withheld");
+                let error = self.connector.diagnose(error).await;
+                tracing::warn!(database = %self.connector.server(), %error, "a query to PostgreSQL has failed; new clients get 500, and public statuses are withheld");
             }
             (Ok(_), true) => tracing::info!("PostgreSQL answers again"),
             _ => {}
