@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config_core::import::{Server, variables};
+use config_core::import::files::{File, Sources};
+use config_core::import::{Server, dotenv};
 use config_core::values;
 use gateway_core::protocol::mastodon::Viewer;
 use gateway_core::protocol::mastodon::request::Parameters;
@@ -197,9 +198,30 @@ fn settings(bytes: &[u8]) {
             assert_eq!(parse(&number.to_string()), Ok(number));
         }
     }
-    let variables = variables::read(&text, &BTreeMap::new());
+    let variables = dotenv::read(&text);
     let file: Value = serde_json::from_str(&text).unwrap_or_default();
     for server in [Server::Soketi, Server::Sockudo, Server::Reverb] {
         let _ = server.import(&file, &variables);
     }
+    let names = [
+        ".env",
+        "a.yml",
+        "a.sh",
+        "a.service",
+        "Dockerfile",
+        "a.toml",
+        "a.conf",
+    ];
+    let files = vec![File {
+        path: names[bytes.len() % names.len()].into(),
+        text: text.into(),
+    }];
+    let server = [Server::Soketi, Server::Sockudo, Server::Reverb][bytes.len() % 3];
+    let _ = server.import_files(
+        &Sources {
+            files,
+            ..Sources::default()
+        },
+        &|_| Ok(None),
+    );
 }

@@ -148,6 +148,23 @@ pub fn all() -> BTreeMap<String, String> {
         .collect()
 }
 
+/// All variables as they are, also empty ones.
+pub fn exact() -> BTreeMap<String, String> {
+    let text = |it: OsString| it.into_string().ok();
+    let all = std::env::vars_os().filter_map(|(name, value)| text(name).zip(text(value)));
+    all.collect()
+}
+
+/// The variables for the settings of another server. Soketi reads `""` and other strings as JSON,
+/// so they keep their quotes.
+pub fn of_other_servers() -> BTreeMap<String, String> {
+    let mut strings = exact();
+    strings.retain(|name, value| {
+        name.starts_with("SOKETI_") && serde_json::from_str::<String>(value).is_ok()
+    });
+    all().into_iter().chain(strings).collect()
+}
+
 /// The token for an admin address.
 pub fn admin_token() -> Option<Secret> {
     text(ADMIN_TOKEN).map(|token| Secret::new(&token))

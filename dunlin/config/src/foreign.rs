@@ -19,7 +19,7 @@ impl File {
         if !self.sections.apps.is_empty() || self.clients.apps_database.is_some() {
             return Ok(());
         }
-        let variables = environment::all();
+        let variables = environment::of_other_servers();
         let Some(server) = Server::of(&variables) else {
             return Ok(());
         };

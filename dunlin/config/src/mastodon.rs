@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::str::FromStr;
 
-use config_core::import::variables;
+use config_core::import::dotenv;
 use gateway::core::database::{Dialect, decide};
 use gateway::database::Server;
 use node::feed::Address;
@@ -45,12 +45,8 @@ impl Instance {
             .exists()
             .then(|| read_text(Path::new(name)))
             .transpose();
-        let mut all = variables::read(
-            &text
-                .map_err(|why| format!("{name}: {why}"))?
-                .unwrap_or_default(),
-            &outer.0,
-        );
+        let text = text.map_err(|why| format!("{name}: {why}"))?;
+        let mut all = dotenv::read(&text.unwrap_or_default());
         all.extend(outer.0);
         Variables(all).instance()
     }
@@ -170,11 +166,7 @@ mod tests {
     use super::*;
 
     fn read(lines: &str) -> Result<String, String> {
-        let it = Variables(variables::read(
-            &lines.replace(';', "\r\n"),
-            &BTreeMap::new(),
-        ))
-        .instance()?;
+        let it = Variables(dotenv::read(&lines.replace(';', "\r\n"))).instance()?;
         let server = &it.gateway.database;
         let url = server
             .postgres_options()

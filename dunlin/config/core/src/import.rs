@@ -2,10 +2,14 @@
 //! each setting. Notes never contain values, which may be secrets.
 
 mod app;
+mod credentials;
+pub mod dotenv;
+pub mod files;
 mod rules;
+mod settings;
 #[cfg(test)]
 mod tests;
-pub mod variables;
+mod variables;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +17,7 @@ use serde_json::{Map, Value, json};
 
 pub use app::from_row;
 use rules::Rule;
+use settings::Settings;
 
 /// The server that is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +57,8 @@ pub struct Import {
     pub config: Map<String, Value>,
     /// The verdict on each setting, with an explanation.
     pub notes: BTreeMap<String, (Verdict, String)>,
+    /// What the user should check.
+    pub warnings: Vec<String>,
 }
 
 /// The names and values of an app's settings, by their keys in lower case without separators.
@@ -87,26 +94,6 @@ impl Server {
             .into_iter()
             .find(|(prefix, _)| has(prefix))
             .map(|(_, server)| server)
-    }
-
-    /// Imports a file and variables, which take precedence. Variables of other programs are left out.
-    ///
-    /// # Errors
-    /// The setting whose value cannot be used.
-    pub fn import(
-        self,
-        file: &Value,
-        variables: &BTreeMap<String, String>,
-    ) -> Result<Import, String> {
-        let mut reader = Reader::default();
-        for (name, value) in flatten("", file) {
-            reader.read(self, &name, value, true)?;
-        }
-        // `PUSHER_APP_*` comes first in this order, so the server's own variables replace it.
-        for (name, value) in variables {
-            reader.read(self, name, value.as_str().into(), false)?;
-        }
-        reader.finish(self)
     }
 }
 
@@ -168,17 +155,14 @@ impl Import {
 }
 
 impl Reader {
-    fn read(
-        &mut self,
-        server: Server,
-        name: &str,
-        value: Value,
-        is_in_file: bool,
-    ) -> Result<(), String> {
-        let Some(rule) = rules::find(server, name, is_in_file) else {
-            return Ok(());
-        };
+    fn read(&mut self, server: Server, name: &str, value: Value, rule: Rule) -> Result<(), String> {
         let (verdict, why) = match rule {
+            // A password can be empty, and can begin or end with white space.
+            Rule::Part(part @ ("mysql_password" | "postgres_password"), to) => {
+                let password = value.as_str().map_or_else(|| text(&value), Into::into);
+                self.parts.insert(part, password);
+                (Verdict::Taken, to.into())
+            }
             _ if ["", "null"].contains(&text(&value).as_str()) => {
                 (Verdict::NotNeeded, "it is empty".into())
             }
@@ -190,11 +174,6 @@ impl Reader {
                     meant.map_or(String::new(), |it| format!("; did you mean {it}?"))
                 ),
             ),
-            _ if text(&value).contains("${") => {
-                return Err(format!(
-                    "{name} refers to a variable that is not set; set it, or write the value into the file"
-                ));
-            }
             Rule::Part("host" | "metrics_host", _) if is_host_name(&text(&value)) => (
                 Verdict::Different,
                 "all addresses are used instead of a host name".into(),
@@ -319,6 +298,7 @@ impl Reader {
         self.add_first_app(server);
         let mut apps = Vec::new();
         for own in self.apps {
+            credentials::check(server, &own, &mut self.import)?;
             let fields = self.defaults.clone().into_iter().chain(own).collect();
             apps.push(app::convert(server, &fields, &mut self.import)?);
         }
@@ -362,7 +342,8 @@ impl Reader {
         .ok()?;
         url.set_username(&part("user", user).replace('%', "%25"))
             .ok()?;
-        url.set_password(Some(&part("password", "password").replace('%', "%25")))
+        let password = part("password", "password").replace('%', "%25");
+        url.set_password(Some(password.as_str()).filter(|it| !it.is_empty()))
             .ok()?;
         url.set_path(part("database", "main"));
         Some(url.into())

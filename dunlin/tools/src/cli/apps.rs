@@ -105,7 +105,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 }
 
 /// Reads a document as JSON or as TOML.
-pub(super) fn parse(text: &str) -> Result<Settings, String> {
+fn parse(text: &str) -> Result<Settings, String> {
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text).map_err(|error| format!("not valid JSON: {error}"));
     }

@@ -1,16 +1,14 @@
 //! `dunlin import`: prints a configuration for the settings of Soketi, Sockudo or Reverb.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use config_core::import::{Server, variables};
+use config_core::import::Server;
+use config_core::import::files::{File, Sources};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::file::read_text;
 use dunlin_config::{environment, foreign, values};
-use serde_json::Value;
 
-use super::apps::parse;
 use super::inspect::print;
 use super::table::Table;
 
@@ -19,14 +17,16 @@ pub struct Options {
     /// The server that Dunlin replaces.
     #[arg(ignore_case = true)]
     server: Old,
-    /// Its configuration (JSON, TOML), or files that set its variables: .env, docker-compose.yml, a
-    /// Dockerfile. Variables take precedence over the configuration, and later files over earlier
-    /// ones, to whose variables they can refer.
+    /// Its configuration (JSON, TOML), and the files that set its variables: .env, Compose,
+    /// Kubernetes, a Dockerfile, systemd, Supervisor, a shell script. Their order does not matter.
     #[arg(required_unless_present = "env", value_name = "FILE", value_parser = values::path())]
     files: Vec<PathBuf>,
     /// Import the variables of this environment. They take precedence over files.
     #[arg(long)]
     env: bool,
+    /// The service, container, unit or program that runs the old server, if there are several.
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -43,9 +43,16 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         Old::Reverb => Server::Reverb,
     };
     let invalid = |why: String| Exit::Config.because(why);
-    let (file, variables) = options.read().map_err(invalid)?;
-    let import = server.import(&file, &variables).map_err(invalid)?;
+    let sources = options.sources().map_err(invalid)?;
+    let open = |path: &Path| path.is_file().then(|| read_text(path)).transpose();
+    let import = server.import_files(&sources, &open).map_err(invalid)?;
+    let warn = || {
+        for warning in &import.warnings {
+            eprintln!("Warning: {warning}.");
+        }
+    };
     if import.notes.is_empty() {
+        warn();
         return Err(invalid(format!("no settings of {server:?} were found")));
     }
     let mut notes: Vec<_> = import.notes.iter().collect();
@@ -55,6 +62,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         table.row([name, &verdict.as_str(), why]);
     }
     eprintln!("{table}");
+    warn();
     if let Some(address) = import.config.get("metrics_listen") {
         eprintln!("Metrics will be served at {address} without a token. See metrics_listen.");
     }
@@ -63,38 +71,20 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 }
 
 impl Options {
-    fn read(&self) -> Result<(Value, BTreeMap<String, String>), String> {
-        let (mut document, mut found, mut known) =
-            (serde_json::Map::new(), BTreeMap::new(), environment::all());
-        for path in &self.files {
-            let named = |why: String| format!("{}: {why}", path.display());
-            let text = read_text(path).map_err(named)?;
-            let start = text.trim_start();
-            if start.starts_with("<?php") {
-                let command = r#"php artisan tinker --execute 'echo json_encode(config("reverb"));' > reverb.json"#;
-                return Err(named(format!(
-                    "PHP is not run; import .env, or the result of: {command}"
-                )));
-            }
-            let has_extension = |name| {
-                path.extension()
-                    .is_some_and(|it| it.eq_ignore_ascii_case(name))
-            };
-            if has_extension("json") && !start.starts_with('{') {
-                return Err(named(
-                    "not valid JSON: it must begin with {, without comments".into(),
-                ));
-            }
-            if start.starts_with('{') || has_extension("toml") {
-                document.extend(
-                    parse(&variables::expand(&text, |name| known.get(name))).map_err(named)?,
-                );
-            } else {
-                found.extend(variables::read(&text, &known));
-                known.extend(found.clone());
-            }
+    fn sources(&self) -> Result<Sources, String> {
+        let mut files = Vec::new();
+        for path in self.files.iter().cloned() {
+            let text = read_text(&path).map_err(|why| format!("{}: {why}", path.display()))?;
+            files.push(File { path, text });
         }
-        found.extend(self.env.then(environment::all).unwrap_or_default());
-        Ok((document.into(), found))
+        Ok(Sources {
+            files,
+            environment: environment::exact(),
+            overrides: self
+                .env
+                .then(environment::of_other_servers)
+                .unwrap_or_default(),
+            service: self.service.clone(),
+        })
     }
 }

@@ -148,7 +148,7 @@ const PUSHER_LIKE: Table = &[
         NO_STORE,
     ),
     (
-        "DB_POOLING_* DATABASE_POOLING_*",
+        "DB_POOLING_* DATABASE_POOL_* DATABASE_CONNECTION_POOL_SIZE",
         Explained(NotNeeded, "no client waits for a database"),
     ),
 ];
@@ -297,7 +297,7 @@ const SOCKUDO: Table = &[
         Explained(NotNeeded, "it has no effect in Sockudo"),
     ),
     (
-        "HEALTH_CHECK_* CLEANUP_* SKIP_INLINE_APPS ENVIRONMENT CONFIG_FILE",
+        "HEALTH_CHECK_* CLEANUP_* SKIP_INLINE_APPS SERVER_ROLE HTTP_API_* ENVIRONMENT CONFIG_FILE",
         Explained(NotNeeded, "it concerns the internals of Sockudo"),
     ),
     (
@@ -312,7 +312,7 @@ const SOCKUDO: Table = &[
         Explained(Different, "Dunlin has its own; see docs/protocol/pusher.md"),
     ),
     (
-        "PUSH_ENABLED PUSH_ALLOW_* PUSH_STORAGE_* PUSH_QUEUE_* DELTA_* TAG_FILTERING_* PRESENCE_HISTORY_* VERSIONED_* ANNOTATIONS_* AI_TRANSPORT_* MCP_* EPHEMERAL_* ECHO_CONTROL_* EVENT_NAME_FILTERING_*",
+        "PUSH_* ABLY_COMPAT_* PRESENCE_UPDATE_* PRESENCE_UNGRACEFUL_* PRESENCE_V2_* DELTA_* TAG_FILTERING_* PRESENCE_HISTORY_* VERSIONED_* ANNOTATIONS_* AI_TRANSPORT_* MCP_* EPHEMERAL_* ECHO_CONTROL_* EVENT_NAME_FILTERING_*",
         Explained(NotSupported, "it is not part of the Pusher protocol"),
     ),
 ];
@@ -353,10 +353,11 @@ const REVERB: Table = &[
 
 /// The rule for a setting. `None`: it is a variable of another program.
 pub(super) fn find(server: Server, name: &str, is_in_file: bool) -> Option<Rule> {
-    let (prefix, of_app, tables) = match server {
-        Server::Soketi => ("SOKETI_", "DEFAULT_APP_", [SOKETI, PUSHER_LIKE]),
-        Server::Sockudo => ("SOCKUDO_", "DEFAULT_APP_", [SOCKUDO, PUSHER_LIKE]),
-        Server::Reverb => ("REVERB_", "APP_", [REVERB, &[]]),
+    let prefix = server.prefix();
+    let (of_app, tables) = match server {
+        Server::Soketi => ("DEFAULT_APP_", [SOKETI, PUSHER_LIKE]),
+        Server::Sockudo => ("DEFAULT_APP_", [SOCKUDO, PUSHER_LIKE]),
+        Server::Reverb => ("APP_", [REVERB, &[]]),
     };
     if let Some(field @ ("ID" | "KEY" | "SECRET")) = name.strip_prefix("PUSHER_APP_") {
         return Some(Rule::OfFirstApp(plain(field)));

@@ -1,32 +1,7 @@
 use super::*;
 
 fn of_text(server: Server, text: &str) -> Result<Import, String> {
-    server.import(
-        &Value::Null,
-        &variables::read(text, &[("OUTER".into(), "1e5".into())].into()),
-    )
-}
-
-#[test]
-fn variables_are_found_in_all_kinds_of_files() {
-    for text in [
-        "A_B=1e5",
-        "export A_B='1e5' # it's fine",
-        "  A_B:   \"1e5\"\r\n",
-        "  - \"A_B=1e5\"",
-        "ENV A_B=1e5\t# comment",
-        "  -e A_B=\"${OUTER}\" \\",
-        "Environment=\"A_B=1e5\"",
-        "- name: A_B\n  value: '1e5'",
-        "A_B = ${UNSET:-1e5}\n# A_B=other",
-    ] {
-        let outer = [("OUTER".into(), "1e5".into())].into();
-        assert_eq!(
-            variables::read(text, &outer),
-            [("A_B".into(), "1e5".into())].into(),
-            "{text}"
-        );
-    }
+    server.import(&Value::Null, &dotenv::read(text))
 }
 
 #[test]
@@ -48,7 +23,7 @@ fn the_variables_of_soketi() {
         PUSHER_APP_KEY: overruled
         SOKETI_DEFAULT_APP_ID: 007
         SOKETI_DEFAULT_APP_KEY: k
-        SOKETI_DEFAULT_APP_SECRET: ${OUTER}
+        SOKETI_DEFAULT_APP_SECRET: 1e5
         SOKETI_DEFAULT_APP_MAX_CONNS: -1
         SOKETI_DEFAULT_APP_MAX_CONNECTIONS: 5
         SOKETI_DEFAULT_APP_USER_AUTHENTICATION: 1
@@ -131,9 +106,17 @@ fn reverb_listens_on_its_own_port_and_allows_whispers() {
 #[test]
 fn no_default_replaces_a_missing_or_invalid_value() {
     for (text, error) in [
-        ("SOKETI_DEFAULT_APP_KEY=k", "has no secret"),
+        (
+            "SOKETI_DEFAULT_APP_KEY=k",
+            "has no secret: set SOKETI_DEFAULT_APP_SECRET",
+        ),
+        ("SOKETI_DEFAULT_APP_ENABLED=1", "SOKETI_DEFAULT_APP_SECRET"),
+        ("PUSHER_APP_KEY=k", "set PUSHER_APP_SECRET"),
         ("SOKETI_DEFAULT_APP_SECRET=${UNSET}", "is not set"),
-        ("SOKETI_DEFAULT_APP_MAX_CONNS=many", "expected a number"),
+        (
+            "PUSHER_APP_KEY=k\nPUSHER_APP_SECRET=s\nSOKETI_DEFAULT_APP_MAX_CONNS=many",
+            "expected a number",
+        ),
     ] {
         assert!(
             of_text(Server::Soketi, text).unwrap_err().contains(error),

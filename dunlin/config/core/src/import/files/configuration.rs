@@ -1,0 +1,130 @@
+//! The configuration of the old server itself, in JSON or TOML.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::format::Format;
+use super::service::Service;
+use super::{Context, File, beside, manifest, reject_leftovers};
+use crate::import::variables::{Scope, Syntax, Values, why_unknown};
+use crate::import::{flatten, plain};
+
+/// Parses a file. An error does not quote it, because it may contain a secret.
+pub(super) fn parse(file: &File, scope: &Scope) -> Result<Value, String> {
+    let parse = |text: &str| {
+        if text.trim_start().starts_with('{') || !file.name().to_lowercase().ends_with(".toml") {
+            return serde_json::from_str(text).map_err(|error| format!("not valid JSON: {error}"));
+        }
+        toml::from_str(text).map_err(|error| {
+            let start = error.span().map_or(0, |span| span.start);
+            let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
+            format!("not valid TOML in line {line}: {}", error.message())
+        })
+    };
+    // A template for `envsubst` can have references outside of strings.
+    let parsed = parse(&file.text).or_else(|why| {
+        let expanded = scope.expand(&file.text, Syntax::Braces);
+        match why_unknown(&expanded) {
+            Some(reference) => Err(format!("{why}; {reference}")),
+            None => parse(&expanded),
+        }
+    });
+    parsed.map_err(|why| file.error(why))
+}
+
+/// All settings, by their dotted names.
+pub(super) fn read(
+    context: &Context,
+    variables: &Values,
+    service: &mut Service,
+) -> Result<Value, String> {
+    let mut documents = Vec::new();
+    for file in context.of(Format::Json).chain(context.of(Format::Toml)) {
+        let document = parse(file, &context.scope)?;
+        if manifest::is_configuration(&document) {
+            documents.push((file.place(), document));
+        }
+    }
+    if documents.is_empty()
+        && let Some(file) = of_service(context, variables, service)?
+    {
+        service
+            .warnings
+            .push(format!("{} was read too", file.place()));
+        documents.push((file.place(), parse(&file, &context.scope)?));
+    }
+    let scope = context.scope.with(variables);
+    let mut all = BTreeMap::<String, (&str, String, Value)>::new();
+    for (place, document) in &documents {
+        for (name, mut value) in flatten("", document) {
+            if fill(&mut value, &scope) {
+                let why = format!("${{…}} in {name} was replaced, as in a template for envsubst");
+                service.warnings.push(why);
+            }
+            match all.insert(plain(&name), (place, name.clone(), value.clone())) {
+                Some((first, _, other)) if other != value && first != place => {
+                    return Err(format!(
+                        "{name} has different values in {first} and in {place}"
+                    ));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(all
+        .into_values()
+        .map(|(_, name, value)| (name, value))
+        .collect())
+}
+
+/// The file that `--config` names, from a ConfigMap or from beside the file of the service.
+fn of_service(
+    context: &Context,
+    variables: &Values,
+    service: &mut Service,
+) -> Result<Option<File>, String> {
+    let named = service
+        .option("--config")
+        .or(variables.get("CONFIG_FILE").cloned());
+    let name = named.as_deref().map_or("config.json", |path| {
+        path.rsplit('/').next().unwrap_or(path)
+    });
+    if let Some(why) = why_unknown(named.as_deref().unwrap_or_default()) {
+        return Err(format!(
+            "--config is not known: {why}; name the configuration too"
+        ));
+    }
+    if let Some(text) = service.mounted.get(name) {
+        return Ok(Some(File::new(Path::new(name), text)));
+    }
+    let Some(path) = &named else {
+        return Ok(None);
+    };
+    // The paths of a container are not those of this machine.
+    let local = if service.is_container { name } else { path };
+    let found = context.find(&beside(&service.file, local))?;
+    if found.is_none() {
+        service.add_gap(context.server, path, false);
+    }
+    Ok(found)
+}
+
+/// Replaces the references in all strings. Returns whether there was one.
+fn fill(value: &mut Value, scope: &Scope) -> bool {
+    let each = |found, inner| fill(inner, scope) | found;
+    match value {
+        Value::Array(all) => all.iter_mut().fold(false, each),
+        Value::Object(all) => all.values_mut().fold(false, each),
+        Value::String(text) => {
+            let has_reference = text.split_once("${").is_some_and(|it| it.1.contains('}'));
+            if has_reference {
+                *text = scope.expand(text, Syntax::Braces);
+            }
+            reject_leftovers(text);
+            has_reference && why_unknown(text).is_none()
+        }
+        _ => false,
+    }
+}
