@@ -40,7 +40,7 @@ const REVEALING: [(Mistake, u64); 19] = [
     (Mistake::EarlierNotWaited, 60),
     (Mistake::NoRound, 72),
     (Mistake::OutageIsSilence, 117),
-    (Mistake::GrantedMeanwhile, 59),
+    (Mistake::GrantedMeanwhile, 1_310),
 ];
 
 /// What a publication that is lost on a shared link can break.
