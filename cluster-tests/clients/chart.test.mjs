@@ -230,6 +230,8 @@ const CHANGED = {
   "gateway.autoscaling.fill": 0.5,
   "node.bootstrapExpect": 1,
   "node.replicas": 5,
+  "node.terminationGracePeriodSeconds": 120,
+  "node.drainTimeoutSeconds": 30,
   "node.certificates.source": "certManager",
   "node.spread": "hard",
   "nats.image.pullPolicy": "Always",
