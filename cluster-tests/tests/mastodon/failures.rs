@@ -117,15 +117,11 @@ async fn a_burst_for_a_reader_that_has_stopped_ends_only_that_reader() -> Result
     let memory = async || metric(&server, "process_resident_memory_bytes", &[]).await;
     let before = memory().await?;
     // Redis drops a subscriber that is 32 MB behind, which is a gap for all clients.
-    for round in 1..=20 {
+    for _ in 0..20 {
         for _ in 0..100 {
             let () = rails.publish("timeline:1", &large).await?;
         }
-        eventually("the node has read the round", async || {
-            let received = metric(&server, "redis_messages_received_total", &[]).await;
-            (received.ok()? >= f64::from(round * 100)).then_some(())
-        })
-        .await;
+        passes(&it.redis, "2", &[DELETE], &mut other).await?;
     }
     let is_alone = async || {
         (metric(&server, "connected_clients", &["websocket"])

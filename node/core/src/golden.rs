@@ -404,7 +404,12 @@ fn what_format_2_adds_between_nodes() {
         Record::Dismiss,
         Record::Publish(performed),
     ];
-    check(&records, &expect!["019381a6636c6f73656491cf1122334455667788a76469736d69737381a77075626c6973689892a267314d030292a3617070a4726f6f6dcf11223344556677889505a76d657373616765a568656c6c6f920c22ce000f424092c41000000000000000000000000000000006c41000000000000000000000000000000007c3"]);
+    check(
+        &records,
+        &expect![
+            "019381a6636c6f73656491cf1122334455667788a76469736d69737381a77075626c6973689892a267314d030292a3617070a4726f6f6dcf11223344556677889505a76d657373616765a568656c6c6f920c22ce000f424092c41000000000000000000000000000000006c41000000000000000000000000000000007c3"
+        ],
+    );
     let echo = Echo {
         from: node("b", 3),
         to: node("a", 2),
@@ -414,13 +419,19 @@ fn what_format_2_adds_between_nodes() {
         lost: Vec::new(),
         refused_apps: crate::budget::Refused::Apps(Arc::new([key().app].into())),
     };
-    check(&echo, &expect!["019792a1620392a161020190909081a46170707391a3617070"]);
+    check(
+        &echo,
+        &expect!["019792a1620392a161020190909081a46170707391a3617070"],
+    );
     let (node, state) = (node("b", 3), Replica::Restored);
     let stalled = Command::Disk {
         node: node.clone(),
         is_stalled: true,
     };
-    check(&(Standby { node, state }, stalled), &expect!["01929292a16203a8726573746f72656481a46469736b9292a16203c3"]);
+    check(
+        &(Standby { node, state }, stalled),
+        &expect!["01929292a16203a8726573746f72656481a46469736b9292a16203c3"],
+    );
 }
 
 #[test]
