@@ -110,7 +110,9 @@ impl Account {
 /// The accounts of all apps that use memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Usage {
-    by_app: BTreeMap<AppId, Account>,
+    /// The app with the lowest id. Most shards have only one, and a tree would take a KiB for it.
+    first: Option<(AppId, Account)>,
+    others: BTreeMap<AppId, Account>,
     /// Tombstones, and keys whose app is unknown.
     without_app: Account,
     total: usize,
@@ -126,13 +128,24 @@ impl Usage {
         let Some(app) = app else {
             return self.without_app.change(before, after);
         };
-        let account = match self.by_app.get_mut(app) {
-            Some(account) => account,
-            None => self.by_app.entry(app.clone()).or_default(),
-        };
+        let account = self.account_mut(app);
         account.change(before, after);
-        if *after == Account::default() && *account == Account::default() {
-            self.by_app.remove(app);
+        if *after == Account::default()
+            && *account == Account::default()
+            && self.others.remove(app).is_none()
+        {
+            self.first = self.others.pop_first();
+        }
+    }
+
+    fn account_mut(&mut self, app: &AppId) -> &mut Account {
+        if let Some((second, account)) = self.first.take_if(|(first, _)| app < first) {
+            self.others.insert(second, account);
+        }
+        let empty = || (app.clone(), Account::default());
+        match self.first.get_or_insert_with(empty) {
+            (first, account) if first == app => account,
+            _ => self.others.entry(app.clone()).or_default(),
         }
     }
 
@@ -150,18 +163,18 @@ impl Usage {
 
     /// The account of an app.
     pub fn of(&self, app: Option<&AppId>) -> Account {
-        match app {
-            Some(app) => self.by_app.get(app).copied().unwrap_or_default(),
-            None => self.without_app,
+        match (app, &self.first) {
+            (None, _) => self.without_app,
+            (Some(app), Some((first, account))) if app == first => *account,
+            (Some(app), _) => self.others.get(app).copied().unwrap_or_default(),
         }
     }
 
     /// All accounts, beginning with the one that belongs to no app.
     pub fn accounts(&self) -> impl Iterator<Item = (Option<&AppId>, &Account)> {
-        let apps = self
-            .by_app
-            .iter()
-            .map(|(app, account)| (Some(app), account));
+        let first = self.first.iter().map(|(app, account)| (app, account));
+        let apps = first.chain(&self.others);
+        let apps = apps.map(|(app, account)| (Some(app), account));
         [(None, &self.without_app)].into_iter().chain(apps)
     }
 
