@@ -2,7 +2,7 @@
 //! drive them. The mailbox of a paused task fills up.
 
 mod ingress;
-mod inheriting;
+pub(crate) mod inheriting;
 mod memory;
 mod standing_by;
 mod webhooks;

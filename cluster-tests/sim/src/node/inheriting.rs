@@ -14,7 +14,7 @@ use crate::workload::{self, order_of};
 
 /// The histories of a shard, the oldest publication first, with the position that each was given.
 #[derive(Debug)]
-pub(super) struct Inheritance(Vec<(Channel, Position, Arc<Publication>)>);
+pub(crate) struct Inheritance(Vec<(Channel, Position, Arc<Publication>)>);
 
 /// Remembers the publications among records for a standby or the disk.
 pub(super) fn note_records(records: &[Arc<Record>], trace: &mut Trace) {
@@ -36,7 +36,7 @@ pub(super) fn note_records(records: &[Arc<Record>], trace: &mut Trace) {
 }
 
 impl Inheritance {
-    pub(super) fn of(shard: &Shard, trace: &Trace) -> Self {
+    pub(crate) fn of(shard: &Shard, trace: &Trace) -> Self {
         let mut all = Vec::new();
         for (channel, key) in (0..).zip(workload::channels()) {
             let Some(state) = shard.describe(&key) else {
@@ -78,7 +78,7 @@ impl Inheritance {
     }
 
     /// Records those that are new.
-    pub(super) fn record(self, node: u8, trace: &mut Trace) {
+    pub(crate) fn record(self, node: u8, trace: &mut Trace) {
         for (channel, position, publication) in self.0 {
             let (head, fence) = trace.head(position.epoch);
             if let Some(from) = publication.branch() {

@@ -19,6 +19,7 @@ use crate::clock::Moment;
 use crate::disk::{Disk, Health};
 use crate::faults::Fault;
 use crate::mistakes::Mistake;
+use crate::node::inheriting::Inheritance;
 use crate::trace::{Fact, Process};
 
 /// The default of `disk_wait_s`. Every node of a world returns sooner.
@@ -250,6 +251,14 @@ impl World {
         machine.intact_from = machine.intact_from.min(incarnation + 1);
         if std::mem::take(&mut machine.disk.has_lost_end) {
             for copy in &mut recovered {
+                // A repeated request is still answered with its position in the replaced epoch.
+                let row = &self.agreement.last().cluster.rows()[usize::from(copy.label.shard.0)];
+                if row
+                    .as_ref()
+                    .is_some_and(|row| row.owner.incarnation.0 == incarnation)
+                {
+                    Inheritance::of(&copy.shard, &self.trace).record(at as u8, &mut self.trace);
+                }
                 copy.shard
                     .replace_epochs(now, Format::Two, self.random.draw());
                 for state in self
