@@ -19,6 +19,7 @@ pub mod catalog;
 pub mod channel;
 pub mod codec;
 mod compat;
+pub mod condition;
 pub mod deliveries;
 pub mod error;
 pub mod format;

@@ -7,7 +7,8 @@
 //! process. A [`Switcher`] takes a process to another server when the bus is split.
 //!
 //! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
-//! [`outgoing`] TLS, watched [`files`] and timers ([`ticks`]). No core depends on it.
+//! [`outgoing`] TLS, watched [`files`], [`conditions`] and timers ([`ticks`]). No core
+//! depends on it.
 #![warn(missing_docs)]
 
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use tokio::sync::oneshot;
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::subject::Subject;
 
+#[expect(clippy::disallowed_methods, reason = "shell: dates conditions")]
+pub mod conditions;
 #[expect(clippy::disallowed_methods, reason = "shell: paces a flood")]
 pub mod conformance;
 #[expect(
