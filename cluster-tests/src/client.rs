@@ -123,7 +123,10 @@ pub async fn post_event_with(address: &str, headers: &str, body: &Value) -> Resu
     let body = body.to_string();
     let query = signed_query("POST", EVENTS, &body, SECRET, UnixTime::now());
     let target = format!("{EVENTS}?{query}");
-    request(address, "POST", &target, headers, &body).await
+    let began = tokio::time::Instant::now();
+    let answer = request(address, "POST", &target, headers, &body).await;
+    crate::referee::published(address, began, &answer);
+    answer
 }
 
 /// The bytes of a signed request that publishes an event and keeps the connection open.

@@ -7,6 +7,7 @@
 //!   gateways and a node inside the test.
 //! - [`traffic`], [`probes`] and [`verify`] publish and check what arrives;
 //!   [`bus_messages`] counts the messages on the bus; [`bar`] compares figures with limits.
+//! - [`referee`] compares `dunlin status` with what the publishers of a test experience.
 //! - [`disturbed`] (a bus in memory), [`proxy`] (TCP and UDP), [`disk`], [`bad_disk`] and
 //!   [`network`] make things fail; [`flood`] fills the memory, and [`memory`] limits it.
 //!
@@ -36,6 +37,7 @@ pub mod probes;
 pub mod process;
 pub mod proxy;
 pub mod receiver;
+pub mod referee;
 pub mod services;
 pub mod single;
 mod skips;

@@ -202,6 +202,8 @@ impl Drop for Running {
     fn drop(&mut self) {
         // The log is kept if the test has failed.
         if !std::thread::panicking() {
+            let breach = crate::referee::take_breach();
+            assert!(breach.is_none(), "{}", breach.unwrap_or_default());
             let _ = std::fs::remove_file(&self.log);
         }
     }
@@ -261,10 +263,13 @@ impl Dev {
     /// Starts a server with the given command.
     pub async fn start_command(command: Command) -> Result<Self> {
         let (process, mut addresses) = Running::start(command).await?;
+        let clients = addresses.remove("clients").context("a client address")?;
+        let admin = addresses.remove("admin").context("an admin address")?;
+        crate::referee::add_gateway(&clients, &admin);
         Ok(Self {
             process,
-            clients: addresses.remove("clients").context("a client address")?,
-            admin: addresses.remove("admin").context("an admin address")?,
+            clients,
+            admin,
         })
     }
 
@@ -301,10 +306,13 @@ impl NodeProcess {
     /// Starts a node with the given command.
     pub async fn start(command: Command) -> Result<Self> {
         let (process, mut addresses) = Running::start(command).await?;
+        let quic = addresses.remove("quic").context("a quic address")?;
+        let admin = addresses.remove("admin").context("an admin address")?;
+        crate::referee::add_node(&admin);
         Ok(Self {
             process,
-            quic: addresses.remove("quic").context("a quic address")?,
-            admin: addresses.remove("admin").context("an admin address")?,
+            quic,
+            admin,
         })
     }
 

@@ -13,10 +13,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::PATIENCE;
 use crate::client::{Answer, EventStream, Pusher, batch_request, event_request};
+use crate::{PATIENCE, referee};
 
 /// Data of the last publication in a channel.
 pub const END: &str = "end";
@@ -70,10 +70,16 @@ impl Publisher {
     }
 
     async fn send(&mut self, request: &str) -> Result<Answer> {
-        self.stream.write_all(request.as_bytes()).await?;
-        timeout(PATIENCE, self.answer())
-            .await
-            .context("no answer")?
+        let began = Instant::now();
+        let exchange = async {
+            self.stream.write_all(request.as_bytes()).await?;
+            timeout(PATIENCE, self.answer())
+                .await
+                .context("no answer")?
+        };
+        let answer = exchange.await;
+        referee::published(&self.address, began, &answer);
+        answer
     }
 
     /// Publishes an event, and checks that it is acknowledged.

@@ -8,11 +8,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::PATIENCE;
 use crate::cluster::{APP, Cluster};
 use crate::process::command;
+use crate::{PATIENCE, referee};
 
 /// Longer than any test; the test stops it earlier.
 const LONG: &str = "24h";
@@ -57,7 +58,8 @@ pub fn times(few: usize, many: usize) -> usize {
 #[derive(Debug)]
 pub struct Verify {
     child: Child,
-    notes: Lines<BufReader<ChildStderr>>,
+    /// Returns all its notes when it has ended.
+    notes: JoinHandle<Vec<String>>,
 }
 
 impl Verify {
@@ -82,15 +84,14 @@ impl Verify {
             .stderr(Stdio::piped());
         let mut child = command.spawn()?;
         let stderr = child.stderr.take().context("stderr is piped")?;
-        let mut verify = Self {
-            child,
-            notes: BufReader::new(stderr).lines(),
-        };
-        let mut notes = Vec::new();
+        let (mut lines, mut notes) = (BufReader::new(stderr).lines(), Vec::new());
         // If clients cannot be attached, `dunlin verify` exits by itself.
-        while let Some(note) = timeout(ENDS, verify.notes.next_line()).await?? {
+        while let Some(note) = timeout(ENDS, lines.next_line()).await?? {
             if note.contains("publishing") {
-                return Ok(verify);
+                return Ok(Self {
+                    child,
+                    notes: tokio::spawn(read_notes(lines)),
+                });
             }
             notes.push(note);
         }
@@ -98,24 +99,33 @@ impl Verify {
     }
 
     /// Makes it stop publishing, wait for publications on their way, and print its
-    /// report.
-    pub async fn judge(mut self) -> Result<Verdict> {
+    /// report. All faults must have ended.
+    pub async fn judge(self) -> Result<Verdict> {
         let pid = i32::try_from(self.child.id().context("verify has already ended")?)?;
         kill_process(Pid::from_raw(pid).context("a pid")?, Signal::INT)?;
         let output = timeout(ENDS, self.child.wait_with_output())
             .await
             .context("verify did not end")??;
-        let mut notes = Vec::new();
-        while let Ok(Ok(Some(note))) = timeout(PATIENCE, self.notes.next_line()).await {
-            notes.push(note);
-        }
+        let notes = timeout(PATIENCE, self.notes).await??;
         let report = serde_json::from_slice(&output.stdout)
             .with_context(|| format!("no report: {notes:?}"))?;
+        referee::is_served_again().await?;
         Ok(Verdict {
             report,
             code: output.status.code(),
         })
     }
+}
+
+async fn read_notes(mut lines: Lines<BufReader<ChildStderr>>) -> Vec<String> {
+    let mut notes = Vec::new();
+    while let Ok(Some(note)) = lines.next_line().await {
+        if note.contains("has been failing for") {
+            referee::verify_fails();
+        }
+        notes.push(note);
+    }
+    notes
 }
 
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use cluster_tests::{repository, skipped};
 async fn reference_pages_match_the_code() -> Result<()> {
     let update = std::env::var_os("UPDATE_REFERENCE").is_some();
     let mut stale = Vec::new();
-    for page in ["cli", "config", "metrics", "errors"] {
+    for page in ["cli", "config", "metrics", "errors", "conditions"] {
         let made = run(["reference", page]).await?;
         assert!(made.status.success(), "{made:?}");
         let file = repository().join(format!("docs/reference/{page}.md"));

@@ -56,6 +56,7 @@ mod recovery;
 mod reloading;
 mod server_process;
 mod status;
+mod status_gateways;
 mod stored_apps;
 mod sub_resumes;
 mod summed_shards;

@@ -28,6 +28,7 @@ enum Page {
     Config,
     Metrics,
     Errors,
+    Conditions,
 }
 
 pub(crate) fn run(options: &Options, command: Command) -> Result<(), Failure> {
@@ -36,6 +37,7 @@ pub(crate) fn run(options: &Options, command: Command) -> Result<(), Failure> {
         Page::Config => dunlin_config::reference::page(),
         Page::Metrics => metrics().map_err(|error| Exit::Software.with(error))?,
         Page::Errors => errors(),
+        Page::Conditions => conditions(),
     };
     print!("{page}");
     Ok(())
@@ -157,6 +159,29 @@ fn labels(family: &MetricFamily) -> String {
         })
         .collect();
     names.into_iter().collect::<Vec<_>>().join(", ")
+}
+
+fn conditions() -> String {
+    let mut page = String::from(
+        "# Conditions\n\nA [condition](../operating/dashboard.md#conditions) is a problem that lasts and needs a person. It is shown when it has lasted for the time in `after`. \
+         A condition without an alert is covered by the general ones.\n\n\
+         | condition | impact | after | meaning | first step | alert |\n|---|---|---|---|---|---|\n",
+    );
+    let mut kinds: Vec<_> = proto_bus::conditions::kinds().collect();
+    kinds.sort_by_key(|kind| (kind.impact, kind.name));
+    for kind in kinds {
+        let _ = writeln!(
+            page,
+            "| `{}` | {} | {} s | {}. | {} | {} |",
+            kind.name,
+            kind.impact.as_str(),
+            kind.grace.as_secs(),
+            kind.summary,
+            kind.step,
+            kind.alert.unwrap_or_default()
+        );
+    }
+    page
 }
 
 fn errors() -> String {

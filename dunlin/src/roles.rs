@@ -104,6 +104,7 @@ impl<'a> Host<'a> {
             relay: self.relay.clone(),
             journal: watch::Sender::default(),
             watcher: Arc::default(),
+            roster: Arc::default(),
             leave: None,
             tenants: None,
             apps: None,

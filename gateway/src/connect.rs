@@ -11,11 +11,13 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::routing::any;
 use proto::app::App;
+use proto::outcome::{Operation, Outcome};
 
 use crate::context::{Context, Slot};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
 use crate::door::Seat;
+use crate::problem::Problem;
 use crate::protocol::Protocol;
 
 mod event_stream;
@@ -52,18 +54,32 @@ fn origin_address(context: &Context, request: &Parts) -> Option<IpAddr> {
 /// Checks the connection rate of an address, before any other work is done for the client.
 fn knock(context: &Context, request: &Parts) -> Result<(), Refusal> {
     let knocked = context.door.knock(origin_address(context, request));
-    knocked.inspect_err(|refusal| context.metrics.count_limited(refusal.limiter, 1))
+    knocked.inspect_err(|refusal| count_not_admitted(context, None, *refusal))
 }
 
 /// Admits a client of an app.
 fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<Seat, Refusal> {
     let entered = context.door.enter(app, origin_address(context, request));
-    entered.inspect_err(|refusal| context.metrics.count_limited(refusal.limiter, 1))
+    entered.inspect_err(|refusal| count_not_admitted(context, Some(app), *refusal))
 }
 
 fn count_refused(context: &Context, kind: &str, result: &str) {
     let connects = &context.metrics.connects;
     connects.with_label_values(&[kind, result]).inc();
+}
+
+fn count_not_admitted(context: &Context, app: Option<&Arc<App>>, refusal: Refusal) {
+    context.metrics.count_limited(refusal.limiter, 1);
+    count_outcome(context, app, Problem::from(refusal).code.into());
+}
+
+/// Counts a refused client for status. [`knock`] and [`enter`] count those that they refuse.
+fn count_outcome(context: &Context, app: Option<&Arc<App>>, outcome: Outcome) {
+    let app = app.map(|app| &app.id);
+    context
+        .metrics
+        .outcomes
+        .count(app, Operation::Connect, outcome);
 }
 
 /// The message for a page whose origin is not allowed, with the origin as the browser sent it.

@@ -73,7 +73,7 @@ impl Door {
     }
 
     /// Whether the gateway has room for another client.
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.lock().has_room()
     }
 

@@ -87,7 +87,7 @@ pub use door::Door;
 pub use error::Error;
 pub use gateway_core as core;
 pub use gateway_core::{protocol, websocket};
-pub use metrics::{LiveGaps, Metrics, Reading, Tracer};
+pub use metrics::{LiveGaps, Metrics, Outcomes, Reading, Tracer};
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::format::Format;

@@ -15,6 +15,7 @@ use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, NodeId};
 use proto::message::{GatewayBeat, Message, Request, Requests};
+use proto::outcome::{Operation, Outcome};
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::ticks;
@@ -235,7 +236,14 @@ impl Mesh {
                     Some(Caller::Backend(answer)) => {
                         let _ = answer.send(result);
                     }
-                    Some(Caller::Client(publisher)) => {
+                    Some(Caller::Client(publisher, app)) => {
+                        let outcome = result
+                            .as_ref()
+                            .map_or_else(|code| Outcome::from(*code), |_| Outcome::ACCEPTED);
+                        self.output
+                            .metrics
+                            .outcomes
+                            .count(Some(&app), Operation::Publish, outcome);
                         if let Err(code) = result {
                             reject(publisher, code, workers);
                         }

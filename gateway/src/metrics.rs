@@ -1,11 +1,13 @@
 //! The metrics of a gateway. Closed label sets start at zero, so that `rate()` sees the first
 //! increment. Frequent metrics have their handles resolved, so that counting needs no look-up.
 
+mod outcomes;
 mod reading;
 mod tracer;
 
 use std::sync::Mutex;
 
+pub use outcomes::Outcomes;
 use prometheus::core::Collector;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
@@ -51,6 +53,8 @@ const WEBSOCKET_ERRORS: [&str; 4] = [
 pub struct Metrics {
     /// Delays of single channels.
     pub tracer: Tracer,
+    /// What happens to users.
+    pub outcomes: Outcomes,
     live_gaps: Mutex<LiveGaps>,
     pub(crate) connects: IntCounterVec,
     pub(crate) disconnects: IntCounterVec,
@@ -251,6 +255,7 @@ impl Metrics {
         )?;
         let metrics = Self {
             tracer: Tracer::default(),
+            outcomes: Outcomes::default(),
             live_gaps: Mutex::default(),
             connects: r.counters("dunlin_connects_total", "Client connections, by type and result.", &["type", "result"])?,
             disconnects: r.counters("dunlin_disconnects_total", "Client connections ended, by type and reason.", &["type", "reason"])?,

@@ -5,6 +5,7 @@
 //! a subject, such as an app or a file. Its cause says what is wrong with that subject now.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,19 @@ impl Impact {
     }
 }
 
+/// How well a condition explains a problem. Of several, status names the deepest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Depth {
+    /// It causes other conditions.
+    Root,
+    /// It names what is broken.
+    Cause,
+    /// It only shows that something is broken. Also a depth of a later release.
+    #[serde(other)]
+    Symptom,
+}
+
 /// What all conditions of one kind have in common.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kind {
@@ -60,6 +74,8 @@ pub struct Kind {
     pub alert: Option<&'static str>,
     /// For how long it must last before it is shown. Shorter spells heal by themselves.
     pub grace: Duration,
+    /// How well it explains a problem.
+    pub depth: Depth,
 }
 
 impl Kind {
@@ -77,6 +93,7 @@ impl Kind {
             step,
             alert: None,
             grace: Duration::ZERO,
+            depth: Depth::Cause,
         }
     }
 
@@ -86,6 +103,11 @@ impl Kind {
             alert: Some(alert),
             ..self
         }
+    }
+
+    /// Sets how well it explains a problem.
+    pub const fn depth(self, depth: Depth) -> Self {
+        Self { depth, ..self }
     }
 
     /// Hides the condition until it has lasted for this many seconds.
@@ -105,6 +127,8 @@ pub struct Condition {
     pub name: String,
     /// [`Kind::impact`].
     pub impact: Impact,
+    /// [`Kind::depth`].
+    pub depth: Depth,
     /// [`Kind::summary`].
     pub summary: String,
     /// [`Kind::step`].
@@ -117,6 +141,20 @@ pub struct Condition {
     pub count: usize,
     /// The causes of the first [`NAMED_MAX`] subjects. The empty subject is the process itself.
     pub causes: BTreeMap<String, String>,
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}.", self.name, self.summary)?;
+        for (subject, cause) in &self.causes {
+            let colon = if subject.is_empty() { "" } else { ": " };
+            write!(f, " {subject}{colon}{cause}.")?;
+        }
+        if self.count > self.causes.len() {
+            write!(f, " The log names {} more.", self.count - self.causes.len())?;
+        }
+        write!(f, " {}", self.step)
+    }
 }
 
 /// A condition has become visible for a subject, or has ended. For the log.
@@ -247,6 +285,7 @@ impl Register {
             Some(Condition {
                 name: kind.name.into(),
                 impact: kind.impact,
+                depth: kind.depth,
                 summary: kind.summary.into(),
                 step: kind.step.into(),
                 alert: kind.alert.map(Into::into),
@@ -258,7 +297,7 @@ impl Register {
             })
         };
         let mut conditions: Vec<_> = self.0.values().filter_map(of_kind).collect();
-        conditions.sort_by_key(|condition| condition.impact);
+        conditions.sort_by_key(|condition| (condition.impact, condition.depth));
         conditions
     }
 }

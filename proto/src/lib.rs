@@ -29,6 +29,7 @@ pub mod link;
 pub mod mastodon;
 pub mod message;
 pub mod namespace;
+pub mod outcome;
 pub mod pace;
 pub mod position;
 pub mod presence;

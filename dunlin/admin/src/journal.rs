@@ -3,7 +3,7 @@
 
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use admin_core::journal::{Entry, Journal, Observation, Recorder};
@@ -115,6 +115,7 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
                     from,
                     after,
                     before: started,
+                    reads_notices: true,
                 },
             );
         }
@@ -130,7 +131,13 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
                 .agreed
                 .gone
                 .since(&gone)
-                .map(|gateway| gateway.id)
+                .filter_map(|gateway| {
+                    admin
+                        .roster
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .lose(gateway)
+                })
                 .collect(),
             has_bus,
         };
@@ -154,9 +161,11 @@ pub(super) fn receive(admin: &Admin, me: Option<&NodeId>, order: Order) {
             from,
             after,
             before,
+            reads_notices,
         } if Some(&from) == me => {
             let mut entries = admin.journal.borrow().entries().to_vec();
             entries.retain(|entry| (after..before).contains(&entry.at));
+            entries.retain(|entry| reads_notices || !entry.is_noticed());
             admin
                 .relay
                 .send(Address::Orders, &Order::Recalled { to: by, entries });

@@ -5,12 +5,14 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actions::Change;
+use admin_core::escape::one_line;
 use admin_core::journal::Journal;
 use admin_core::plans::Action;
+use admin_core::roster::Roster;
 use axum::Router;
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN, WWW_AUTHENTICATE};
@@ -67,6 +69,11 @@ pub mod journal;
     reason = "shell: records when a channel was opened"
 )]
 mod live;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: records the time of events"
+)]
+mod notices;
 #[expect(clippy::disallowed_methods, reason = "shell: measures at intervals")]
 pub mod reporter;
 mod shards;
@@ -164,6 +171,7 @@ pub struct Admin {
     pub relay: Relay,
     pub journal: watch::Sender<Journal>,
     pub watcher: Arc<Watcher>,
+    pub roster: Arc<Mutex<Roster>>,
     /// Receives a message when the gateway should disconnect its clients and stop. `None`
     /// if this process is not a gateway of a cluster.
     pub leave: Option<mpsc::Sender<()>>,
@@ -341,13 +349,19 @@ async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Respon
     let nodes = admin.nodes.as_ref();
     // Gateways have no shards to protect.
     let nodes = nodes.filter(|_| names.any(|name| name == "protected"));
-    match (admin.ready)().and_then(|()| nodes.map_or(Ok(()), |nodes| nodes.protection())) {
-        Ok(()) => "ready\n".into_response(),
-        Err(why) => {
-            let body = format!("not ready: {why}\n");
-            (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
-        }
+    let (status, mut body) =
+        match (admin.ready)().and_then(|()| nodes.map_or(Ok(()), |nodes| nodes.protection())) {
+            Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
+            Err(why) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("not ready: {why}\n"),
+            ),
+        };
+    for condition in proto_bus::conditions::current() {
+        body += &one_line(&condition.to_string());
+        body.push('\n');
     }
+    (status, body).into_response()
 }
 
 async fn metrics(State(admin): State<Admin>) -> Response {

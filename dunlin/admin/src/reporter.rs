@@ -4,12 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_core::journal::Entry;
 use admin_core::messages::{
-    APPS_MAX, BUSY_MAX, MemoryVitals, Order, Process, Report, Task, ToAll, Troubles,
+    APPS_MAX, BUSY_MAX, Clients, GatewayNotice, MemoryVitals, Order, Process, Report, Task, ToAll,
+    Troubles,
 };
 use admin_core::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
 };
+use admin_core::outcomes::Outcomes;
+use admin_core::seen::leads;
 use apps_core::FromGateway;
 use dunlin_apps::Mail;
 use dunlin_apps::announcer::Announcer;
@@ -18,19 +22,29 @@ use prometheus::Histogram;
 use prometheus::core::Metric;
 use proto::app::Apps;
 use proto::format::Format;
-use proto::id::{GatewayId, NodeId};
+use proto::id::{GatewayId, GatewayRef, Incarnation, NodeId};
 use proto::inspection::{Answer, Question};
+use proto::outcome::Verdict;
 use proto::subject::Address;
-use proto::time::Timestamp;
+use proto::time::{Timestamp, UnixTime};
+use proto_bus::conditions::{self, of_clients};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::notices::Notices;
 use super::{Admin, journal};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Maximum time for the list of the busiest channels. After that, the last list is sent again.
 const PATIENCE: Duration = Duration::from_millis(200);
+
+/// For how long a gateway counts as new.
+const NEW: Duration = Duration::from_secs(10);
+/// Requests count as failing for this long after the last failure, for the length of an outage.
+const FAILING: Duration = Duration::from_secs(2);
+/// Most events in the vitals of the leader, and their highest age.
+const EVENTS: (usize, Duration) = (64, Duration::from_secs(3_600));
 
 /// The parts of a process that are measured.
 #[derive(Default)]
@@ -48,6 +62,10 @@ pub struct NodePart {
 
 pub struct GatewayPart {
     pub name: GatewayId,
+    pub incarnation: Incarnation,
+    pub door: gateway::Door,
+    /// Turns true when the gateway is asked to stop.
+    pub stops: watch::Receiver<bool>,
     pub metrics: Arc<gateway::Metrics>,
     pub inspector: gateway::Inspector,
     pub apps: watch::Receiver<Arc<Apps>>,
@@ -63,6 +81,10 @@ struct Reporter {
     node: NodeMeter,
     gateway: GatewayMeter,
     demand: Demand,
+    outcomes: Outcomes,
+    notices: Notices,
+    /// When the process was ready for the first time.
+    ready_at: Option<Timestamp>,
 }
 
 /// Runs until it is dropped. `address` is the admin address.
@@ -73,6 +95,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         .tenants
         .clone()
         .map(|it| Announcer::start(it, admin.relay.clone()));
+    let mut stops = parts.gateway.as_ref().map(|part| part.stops.clone());
     let mut reporter = Reporter {
         admin,
         parts,
@@ -86,6 +109,9 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         node: NodeMeter::default(),
         gateway: GatewayMeter::default(),
         demand: Demand::default(),
+        outcomes: Outcomes::default(),
+        notices: Notices::default(),
+        ready_at: None,
     };
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -93,9 +119,16 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         tokio::select! {
             _ = ticks.tick() => {
                 reporter.measure(Timestamp::now());
+                reporter.tell(Timestamp::now());
                 reporter.report(Timestamp::now()).await;
             }
+            // The gateway may have ended before the next tick.
+            Some(_) = async { stops.as_mut()?.wait_for(|stops| *stops).await.ok().map(drop) } => {
+                stops = None;
+                reporter.tell(Timestamp::now());
+            }
             message = watches.next() => match message {
+                ToAll::Notice { notice } => reporter.notices.hear(&reporter.admin, notice),
                 ToAll::Watch(watch) => {
                     let (now, is_first) = (Timestamp::now(), watch.first);
                     reporter.demand.add(now, watch);
@@ -114,7 +147,12 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
             },
             order = orders.next() => match order {
                 Order::Apps(page) => reporter.tell_follower(Mail::Page(page)),
-                order => reporter.obey(order),
+                order => {
+                    if matches!(order, Order::Recall { .. }) {
+                        reporter.notices.sent.forget();
+                    }
+                    reporter.obey(order);
+                }
             },
         }
     }
@@ -149,17 +187,70 @@ impl Reporter {
                     late_resumes: reading.late_resumes as u32,
                     gaps_reset: reading.gaps.reset as u32,
                     gaps_expired: reading.gaps.expired as u32,
+                    plain_slow: reading.plain_slow as u32,
+                    plain_interrupted: reading.plain_interrupted as u32,
                 },
             };
             self.gateway.measure(now, &totals);
             let vitals = &mut self.gateway.vitals;
             vitals.drains = reading.drains;
+            vitals.clients_max = Some(u32::try_from(reading.clients_max).unwrap_or(u32::MAX));
             vitals.waiting_bytes = reading.waiting_bytes;
             vitals.gap_in = reading.gaps.latest;
             vitals.timings = part.metrics.tracer.exchange(self.demand.channels(now));
             vitals
                 .timings
                 .retain(|(_, timing)| timing.arrivals + timing.sweeps > 0);
+            self.outcomes.add(now, part.metrics.outcomes.take());
+            for (kind, verdict) in [
+                (of_clients::REQUESTS_FAIL, Verdict::Failed),
+                (of_clients::REQUESTS_LIMITED, Verdict::Limited),
+                (of_clients::REQUESTS_REFUSED, Verdict::Refused),
+            ] {
+                conditions::replace(kind, &self.outcomes.causes(verdict));
+            }
+        }
+    }
+
+    /// Tells the nodes what they record as events.
+    fn tell(&mut self, now: Timestamp) {
+        if self.ready_at.is_none() && (self.admin.ready)().is_ok() {
+            self.ready_at = Some(now);
+        }
+        let gateway = self
+            .parts
+            .gateway
+            .as_ref()
+            .zip(self.ready_at)
+            .map(|(part, ready_at)| {
+                let reading = part.metrics.read();
+                GatewayNotice {
+                    gateway: GatewayRef {
+                        id: part.name.clone(),
+                        incarnation: part.incarnation,
+                    },
+                    rebirths: reading.rebirths,
+                    is_new: now.since(ready_at) < NEW,
+                    stops: *part.stops.borrow(),
+                    clients: Clients {
+                        all: reading.clients as u32,
+                        plain: reading.plain as u32,
+                        losses: self.gateway.vitals.last_hour.losses(),
+                    },
+                }
+            });
+        let is_failing = self
+            .outcomes
+            .since_failure(now)
+            .is_some_and(|since| since < FAILING);
+        let conditions = conditions::current();
+        let lasting = conditions
+            .iter()
+            .filter(|condition| is_failing || condition.name != of_clients::REQUESTS_FAIL.name);
+        self.notices.tell(&self.admin, lasting, gateway);
+        if let Some(part) = &self.parts.node {
+            self.notices
+                .record(&self.admin, part.metrics.gateways.get());
         }
     }
 
@@ -174,6 +265,12 @@ impl Reporter {
             let mut vitals = self.gateway.vitals.clone();
             vitals.lacks_postgres = part.mastodon.as_ref().is_some_and(|it| it.lacks_database());
             self.gateway.vitals.timings.clear();
+            vitals.conditions = conditions::current();
+            vitals.not_ready = (self.admin.ready)().err();
+            vitals.is_full = !part.door.has_room();
+            vitals.failed = self.outcomes.number(&[Verdict::Failed]);
+            vitals.refused = self.outcomes.number(&[Verdict::Limited, Verdict::Refused]);
+            vitals.requests = self.outcomes.rows();
             vitals.process = self.process.clone();
             vitals.apps = part
                 .apps
@@ -192,6 +289,8 @@ impl Reporter {
             vitals.lacks_redis = part.feed.as_ref().is_some_and(|it| !it.is_connected());
             (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();
             vitals.process = self.process.clone();
+            vitals.conditions = conditions::current();
+            vitals.events = events(&self.admin, part);
             let busiest = self.admin.inspector.ask(Question::Busiest {
                 node: part.name.clone(),
             });
@@ -250,6 +349,25 @@ impl Reporter {
                 .send(Address::Vitals, &Report::Done { id, error });
         });
     }
+}
+
+/// The latest events that come from notices, if this node leads.
+fn events(admin: &Admin, part: &NodePart) -> Vec<Entry> {
+    let is_leader = (part.view.snapshot.borrow().members.iter())
+        .any(|node| node.name == part.name && leads(node));
+    let (journal, now) = (admin.journal.borrow(), UnixTime::now());
+    let recent = journal
+        .entries()
+        .iter()
+        .rev()
+        .take_while(|entry| is_leader && now.since(entry.at) < EVENTS.1);
+    let mut events: Vec<_> = recent
+        .filter(|entry| entry.is_noticed())
+        .take(EVENTS.0)
+        .cloned()
+        .collect();
+    events.reverse();
+    events
 }
 
 fn memory_totals(reading: node::MemoryReading) -> MemoryVitals {

@@ -1,6 +1,7 @@
 //! Logs, the metrics of the process, and the exporter that combines all metrics.
 
 mod aliases;
+mod conditions;
 mod lag;
 
 use std::collections::BTreeMap;
@@ -207,6 +208,7 @@ impl Exporter {
             Box::new(scrape_duration.clone()),
             Box::new(ready.clone()),
             Box::new(number),
+            Box::new(conditions::Conditions::new()?),
         ] {
             registry.register(collector)?;
         }

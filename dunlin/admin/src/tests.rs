@@ -161,6 +161,7 @@ fn admin(ready: Result<(), String>) -> Admin {
         },
         journal: watch::Sender::default(),
         watcher: Arc::default(),
+        roster: Arc::default(),
         leave: None,
         tenants: None,
         apps: None,

@@ -200,6 +200,20 @@ impl Known {
             events
         );
         let mut journal = admin.journal.borrow().clone();
+        if admin.role == Role::Gateway {
+            let board = admin.watcher.board();
+            let mut lists = board
+                .nodes
+                .values()
+                .filter_map(|heard| Some(&heard.fresh()?.events));
+            for entry in lists
+                .find(|events| !events.is_empty())
+                .into_iter()
+                .flatten()
+            {
+                journal.add(entry.clone());
+            }
+        }
         let members = match <[Answer; 5]>::from(answers) {
             [
                 Answer::Nodes(nodes),
@@ -243,6 +257,7 @@ impl Known {
             has_bus: admin.relay.is_connected(),
             members: self.members.as_ref().map_err(String::as_str),
             journal: self.journal.entries(),
+            conditions: &proto_bus::conditions::current(),
             board: &admin.watcher.board(),
         })
     }

@@ -77,6 +77,7 @@ pub(crate) async fn start<C: WithApps>(
     };
     let metrics = gateway::Metrics::register(&host.registries.gateway, bus.name(), &apps.borrow());
     let metrics = Arc::new(metrics.map_err(bug)?);
+    let incarnation = options.gateway.incarnation;
     let config = gateway::Config {
         cluster: host.relay.cluster.clone(),
         gateway: options.gateway,
@@ -95,10 +96,13 @@ pub(crate) async fn start<C: WithApps>(
         mastodon: mastodon.clone(),
         mode: options.mode,
     };
-    let gateway = gateway::start(config, bus, Arc::clone(&metrics), shutdown);
+    let gateway = gateway::start(config, bus, Arc::clone(&metrics), shutdown.clone());
     let gateway = gateway.await.map_err(failed)?;
     let part = GatewayPart {
         name: name.clone(),
+        incarnation,
+        door: gateway.door.clone(),
+        stops: shutdown,
         metrics: Arc::clone(&metrics),
         inspector: gateway.inspector.clone(),
         apps,

@@ -131,6 +131,8 @@ struct Run {
     quiet: Cell<bool>,
     /// Whether publishers no longer begin new publications.
     ended: Cell<bool>,
+    /// The second of the run in which a failing publication was last reported.
+    noted_second: Cell<u64>,
     /// An error that ends the run.
     failed: RefCell<Option<anyhow::Error>>,
 }
@@ -183,6 +185,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         counts: RefCell::default(),
         quiet: Cell::new(false),
         ended: Cell::new(false),
+        noted_second: Cell::new(0),
         failed: RefCell::default(),
     });
     let runtime = crate::cli::runtime()?;

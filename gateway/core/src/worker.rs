@@ -31,6 +31,7 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::namespace::Namespaces;
+use proto::outcome::Outcome;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 use slab::Slab;
@@ -127,11 +128,15 @@ pub enum Count {
         reason: &'static str,
         /// How long it was connected.
         lasted: Duration,
+        /// Whether it had a subscription that it cannot resume.
+        is_plain: bool,
     },
-    /// A client subscribed to a channel.
-    Subscribed,
-    /// A subscription was refused.
-    SubscriptionRefused,
+    /// A client has its first subscription that it cannot resume.
+    Plain,
+    /// A client of this app subscribed to a channel.
+    Subscribed(AppId),
+    /// A subscription of a client of this app was refused.
+    SubscriptionRefused(AppId, Outcome),
     /// Clients ended this many subscriptions.
     Unsubscribed(usize),
     /// This many subscriptions ended with their connection.

@@ -14,6 +14,7 @@ use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::Digest;
+use proto::outcome::{Operation, Outcome};
 use proto::time::UnixTime;
 use serde_json::{Map, Value, json};
 
@@ -91,9 +92,19 @@ pub(crate) async fn take(
     }
     let unread = !body.is_end_stream();
     let mut response = if head.method == Method::POST {
-        answer(context, app, head, body, kind)
-            .await
-            .unwrap_or_else(|problem| refused(problem, unread))
+        let answered = answer(context, app, head, body, kind).await;
+        let outcome = match &answered {
+            Ok(Ok(_)) => Outcome::ACCEPTED,
+            Ok(Err(problem)) | Err(problem) => problem.code.into(),
+        };
+        context
+            .metrics
+            .outcomes
+            .count(app.map(|app| &app.id), Operation::Publish, outcome);
+        answered.map_or_else(
+            |problem| refused(problem, unread),
+            IntoResponse::into_response,
+        )
     } else {
         refused(Problem::method_not_allowed("POST, OPTIONS"), unread)
     };
@@ -104,14 +115,14 @@ pub(crate) async fn take(
     response
 }
 
-/// Publishes, and returns the response. `Err`: refused before the body was read.
+/// Publishes, and returns the response. The outer error: refused before the body was read.
 async fn answer(
     context: &Context,
     app: Option<&Arc<App>>,
     head: &Parts,
     body: Body,
     kind: Kind,
-) -> Result<Response, Problem> {
+) -> Result<Result<Response, Problem>, Problem> {
     let app = app.ok_or_else(unknown_app)?;
     let by = match bearer(&head.headers) {
         Some(token) => By::Token(allowed(context, app, token)?),
@@ -122,13 +133,10 @@ async fn answer(
         .map_err(|error| Problem::new(ErrorCode::BadRequest, error.to_string()))?;
     let head_of = Head { kind, by, key };
     let published = publish_all(context, app, head_of, (&head.headers, body)).await;
-    Ok(match published {
-        Ok((copies, attributes)) => {
-            let copies = [(COPIES, HeaderValue::from(u16::from(copies)))];
-            (copies, Json(attributes)).into_response()
-        }
-        Err(problem) => problem.into_response(),
-    })
+    Ok(published.map(|(copies, attributes)| {
+        let copies = [(COPIES, HeaderValue::from(u16::from(copies)))];
+        (copies, Json(attributes)).into_response()
+    }))
 }
 
 /// The parts of a request that are known before its body.

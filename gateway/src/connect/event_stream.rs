@@ -15,7 +15,7 @@ use proto::error::ErrorCode;
 use proto::position::Position;
 use proto::time::UnixTime;
 
-use super::{count_refused, enter, foreign_origin, knock};
+use super::{count_outcome, count_refused, enter, foreign_origin, knock};
 use crate::context::{Context, Handover, Slot};
 use crate::core::token;
 use crate::cors::{allow_origin, preflight};
@@ -62,6 +62,9 @@ pub(super) async fn connect(
                 _ => "refused",
             };
             count_refused(&context, TYPES[1], result);
+            if result == "refused" {
+                count_outcome(&context, context.apps().by_key(&key), problem.code.into());
+            }
             let mut response = problem.into_response();
             // Without this header the page cannot read the reason.
             if let Some(app) = app {

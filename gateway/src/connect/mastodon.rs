@@ -8,9 +8,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
+use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::{count_refused, enter, knock};
+use super::{count_outcome, count_refused, enter, knock};
 use crate::context::{Context, Handover, Slot};
 use crate::mastodon::Mastodon;
 use crate::metrics::TYPES;
@@ -276,6 +277,10 @@ impl Call {
             _ => "refused",
         };
         count_refused(&self.context, transport, result);
+        if result == "refused" {
+            let outcome = Outcome::of_status(refusal.status, refusal.text);
+            count_outcome(&self.context, Some(&self.instance.app), outcome);
+        }
     }
 }
 

@@ -7,9 +7,10 @@ use axum::http::{HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
 use proto::error::ErrorCode;
+use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::server::create_response;
 
-use super::{count_refused, enter, foreign_origin, knock};
+use super::{count_outcome, count_refused, enter, foreign_origin, knock};
 use crate::context::{Context, Handover, Slot};
 use crate::core::admission::Whose;
 use crate::core::limits::Limiter;
@@ -45,7 +46,18 @@ pub(super) async fn connect(
     let (parts, _) = request.into_parts();
     match admit(&context, protocol, &key, &parts) {
         Ok(seat) => upgrade(parts, Client::WebSocket(seat, protocol)).await,
-        Err(refused) => refuse(&context, protocol, parts, refused).await,
+        Err(refused) => {
+            if let Refused::ByClose(Close { code, .. }) = &refused
+                && !matches!(code, CloseCode::Full | CloseCode::OverQuota)
+            {
+                count_outcome(
+                    &context,
+                    context.apps().by_key(&key),
+                    Outcome::of_status(400, code.reason()),
+                );
+            }
+            refuse(&context, protocol, parts, refused).await
+        }
     }
 }
 

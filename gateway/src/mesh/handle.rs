@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
+use proto::id::AppId;
 use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
 use proto::publication::TERMINATE;
@@ -45,7 +46,7 @@ pub(super) enum Caller {
     /// A backend that publishes.
     Backend(oneshot::Sender<Result<Accepted, ErrorCode>>),
     /// A client that publishes. It receives only failures.
-    Client(Publisher),
+    Client(Publisher, AppId),
     /// A query of a backend.
     Query(oneshot::Sender<Result<QueryAnswer, ErrorCode>>),
     /// An operator's question.
@@ -187,10 +188,10 @@ impl Handle {
         let Some(permit) = self.admit(std::slice::from_ref(&order)) else {
             return false;
         };
-        let ticket = self.ticket();
+        let (ticket, app) = (self.ticket(), order.key.app.clone());
         let mail = Mail {
             input: Input::Publish { ticket, order },
-            caller: Some((ticket, Caller::Client(publisher))),
+            caller: Some((ticket, Caller::Client(publisher, app))),
             permit: Some(permit),
         };
         self.mailbox.try_send(mail).is_ok()

@@ -1,6 +1,7 @@
 //! The few metrics that the dashboard shows, without the cost of collecting all of them.
 
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus::Histogram;
 use prometheus::core::Collector;
@@ -15,6 +16,16 @@ use crate::core::limits::Limiter;
 pub struct Reading {
     /// Connected clients.
     pub clients: u64,
+    /// The most clients that the gateway admits.
+    pub clients_max: u64,
+    /// Connected clients with a subscription that they cannot resume.
+    pub plain: u64,
+    /// Such clients that were disconnected for reading too slowly.
+    pub plain_slow: u64,
+    /// Such clients that the gateway has disconnected for a reason of its own.
+    pub plain_interrupted: u64,
+    /// Times that the cluster had declared the gateway dead.
+    pub rebirths: u64,
     /// Publications that were written to clients.
     pub delivered: u64,
     /// Bytes that wait for full sockets.
@@ -58,6 +69,11 @@ impl Metrics {
             clients: clients
                 .map(|of_app| of_app.get_gauge().get_value() as u64)
                 .sum(),
+            clients_max: self.connections_max.get().max(0) as u64,
+            plain: self.outcomes.plain.load(Relaxed),
+            plain_slow: self.outcomes.plain_slow.load(Relaxed),
+            plain_interrupted: self.outcomes.plain_interrupted.load(Relaxed),
+            rebirths: self.lives_begun.get(),
             delivered: self.deliveries_ok.get(),
             waiting_bytes: self.outbox_bytes.get().max(0) as u64,
             slow_clients: self.slow_disconnected.get() + self.slow_gap.get(),

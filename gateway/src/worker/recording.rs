@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use proto::channel::ChannelKey;
 use proto::id::AppId;
+use proto::outcome::{Operation, Outcome};
 use proto::time::UnixTime;
 
 use crate::core::worker::{Count, Counts, Gauges, Transport};
@@ -25,6 +26,9 @@ impl AppTraffic {
 pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) {
     match count {
         Count::Connected(app, transport) => {
+            metrics
+                .outcomes
+                .count(Some(&app), Operation::Connect, Outcome::ACCEPTED);
             let at = number(transport);
             traffic.of(metrics, app)[at].clients.inc();
             metrics.connects.with_label_values(&[TYPES[at], "ok"]).inc();
@@ -34,15 +38,28 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             transport,
             reason,
             lasted,
+            is_plain,
         } => {
+            metrics.outcomes.count_disconnect(&app, reason, is_plain);
             let at = number(transport);
             traffic.of(metrics, app)[at].clients.dec();
             let disconnects = &metrics.disconnects;
             disconnects.with_label_values(&[TYPES[at], reason]).inc();
             metrics.connection_duration.observe(lasted.as_secs_f64());
         }
-        Count::Subscribed => metrics.subscribes_ok.inc(),
-        Count::SubscriptionRefused => metrics.subscribes_refused.inc(),
+        Count::Plain => metrics.outcomes.count_plain(),
+        Count::Subscribed(app) => {
+            metrics.subscribes_ok.inc();
+            metrics
+                .outcomes
+                .count(Some(&app), Operation::Subscribe, Outcome::ACCEPTED);
+        }
+        Count::SubscriptionRefused(app, outcome) => {
+            metrics.subscribes_refused.inc();
+            metrics
+                .outcomes
+                .count(Some(&app), Operation::Subscribe, outcome);
+        }
         Count::Unsubscribed(count) => metrics.unsubscribes_client.inc_by(count as u64),
         Count::LostSubscriptions(count) => metrics.unsubscribes_disconnect.inc_by(count as u64),
         Count::Received(command) => {

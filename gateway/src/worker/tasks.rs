@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use proto::app::Apps;
 use proto::error::ErrorCode;
+use proto::outcome::Operation;
 use proto::time::{Timestamp, UnixTime};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -175,7 +176,12 @@ impl Worker {
                 }
                 Effect::Publish(publisher, mut order) => {
                     order.accepted_at = UnixTime::now();
+                    let app = order.key.app.clone();
                     if !self.mesh.publish_for(publisher.clone(), order) {
+                        let outcome = ErrorCode::Overloaded.into();
+                        self.metrics
+                            .outcomes
+                            .count(Some(&app), Operation::Publish, outcome);
                         refused.push(publisher);
                     }
                 }

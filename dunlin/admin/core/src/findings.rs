@@ -2,20 +2,24 @@
 //! restarted, did anyone miss messages, is anything slow. The dashboard and `dunlin status`
 //! show the same sentences, and alerts have the first one as their summary.
 //!
-//! An answer is good only if everything that it depends on is known.
+//! An answer is good only if everything that it depends on is known. In particular, "everything is
+//! served" needs evidence: a ready gateway with room, probes that return, and no failing requests.
 
 use std::time::Duration;
 
+use proto::condition::{Depth, Impact};
 use proto::inspection::EventKind;
 use serde::{Deserialize, Serialize};
 
-use crate::seen::Seen;
-use crate::words::{ago, list};
+use crate::problems::Problem;
+use crate::seen::{Members, Seen};
+use crate::words::{ago, briefly, left_out};
 use alerts::Alert;
 
 mod alerts;
+pub(crate) mod gateways;
 mod memory;
-mod missed;
+pub(crate) mod missed;
 mod services;
 mod serving;
 pub(crate) mod slow;
@@ -71,10 +75,13 @@ pub struct Finding {
 /// The answers to all questions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// The most important fact.
+    /// The most important fact, and what to do about it.
     pub headline: String,
     /// One answer for each question.
     pub answers: Vec<Finding>,
+    /// The conditions of all processes, the worst first.
+    #[serde(default)]
+    pub conditions: Vec<Problem>,
     /// What is left to do of an upgrade. It is no problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<String>,
@@ -89,33 +96,33 @@ impl Findings {
             Question::Missed,
             Question::Slow,
         ];
+        let conditions = Problem::all(seen);
         let answers = match seen.members {
             Ok(members) => {
-                let served = serving::served(seen, members);
-                let restart = serving::restart(seen, members, &served);
+                let shards = serving::served(seen, members);
+                let restart = serving::restart(seen, members, &shards);
                 [
-                    services::mastodon(seen, members)
-                        .or_else(|| memory::refusing(seen))
-                        .filter(|_| served.state == State::Good)
-                        .unwrap_or(served),
+                    served(seen, members, shards, &conditions),
                     restart,
-                    missed::missed(seen, members),
+                    missed::missed(seen, members, &conditions),
                     slow::slow(seen, members),
                 ]
             }
-            Err(_) if !seen.has_bus => questions.map(|_| Answer::without_bus(seen)),
-            Err(why) => questions.map(|_| Answer::unknown(format!("No node has answered: {why}."))),
+            Err(why) => questions.map(|question| match outage(&conditions) {
+                Some(problem) if question == Question::Served => Answer::of_problem("No", problem),
+                _ if !seen.has_bus => Answer::without_bus(seen),
+                _ => Answer::unknown(format!("No node has answered: {why}.")),
+            }),
         };
-        let answers = answers.into_iter().zip(questions);
-        let answers: Vec<_> = answers
-            .map(|(answer, question)| answer.about(question))
-            .collect();
         Self {
-            headline: headline(seen, &answers),
+            headline: headline(seen, &answers, &conditions),
+            answers: (answers.into_iter().zip(questions))
+                .map(|(answer, question)| answer.about(question))
+                .collect(),
+            conditions,
             upgrade: crate::upgrade::Upgrade::of(seen)
                 .ok()
                 .and_then(|upgrade| upgrade.next_step()),
-            answers,
         }
     }
 
@@ -138,13 +145,45 @@ impl Question {
     }
 }
 
+/// The condition that explains best why something is not served.
+fn outage(problems: &[Problem]) -> Option<&Problem> {
+    problems
+        .first()
+        .filter(|problem| problem.impact == Impact::Outage)
+}
+
+/// Names a cause before its symptoms. `shards`: whether all shards have an owner that serves.
+fn served(seen: &Seen<'_>, members: &Members, shards: Answer, problems: &[Problem]) -> Answer {
+    let outage = outage(problems).map(|problem| (problem.depth, Answer::of_problem("No", problem)));
+    let (cause, symptom) = match outage {
+        Some((Depth::Symptom, answer)) => (None, Some(answer)),
+        other => (other.map(|(_, answer)| answer), None),
+    };
+    let no_room = || {
+        seen.has_bus
+            .then(|| gateways::without_room(seen, members))?
+    };
+    (shards.state == State::Bad)
+        .then(|| shards.clone())
+        .or(cause)
+        .or_else(no_room)
+        .or_else(|| services::mastodon(seen, members))
+        .or_else(|| memory::refusing(seen))
+        .or_else(|| (shards.state == State::Wait).then(|| shards.clone()))
+        .or(symptom)
+        .or_else(|| gateways::silent(seen).filter(|_| shards.state == State::Good))
+        .unwrap_or(shards)
+}
+
 /// An answer without its question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Answer {
     state: State,
     say: &'static str,
     why: String,
-    alert: Option<Alert>,
+    alert: Option<String>,
+    /// `None`: the first sentence of `why`.
+    headline: Option<String>,
 }
 
 impl Answer {
@@ -155,6 +194,30 @@ impl Answer {
             say,
             why,
             alert: None,
+            headline: None,
+        }
+    }
+
+    fn of_problem(say: &'static str, problem: &Problem) -> Self {
+        Self {
+            alert: problem.alert.clone(),
+            headline: Some(problem.headline.clone()),
+            ..Self::new(State::Bad, say, problem.sentences())
+        }
+    }
+
+    fn headline(&self) -> String {
+        let first_sentence = self.why.split_inclusive(". ").next().unwrap_or_default();
+        self.headline
+            .clone()
+            .unwrap_or_else(|| first_sentence.trim_end().into())
+    }
+
+    /// Adds what to do first to the headline.
+    fn step(self, step: &str) -> Self {
+        Self {
+            headline: Some(format!("{} {step}", self.headline())),
+            ..self
         }
     }
 
@@ -176,8 +239,9 @@ impl Answer {
             return Self::unknown("No figures arrive without NATS.");
         }
         Self::unknown(format!(
-            "No figures arrive from {}. If this lasts, check the version and the permissions at NATS.",
-            list(names)
+            "No figures arrive from {}. If this lasts, check the version and the permissions at NATS.{}",
+            briefly(names, "place"),
+            left_out(names)
         ))
     }
 
@@ -185,7 +249,7 @@ impl Answer {
     fn like(self, alert: Alert) -> Self {
         Self {
             why: format!("{}. {}", alert.summary, self.why),
-            alert: Some(alert),
+            alert: Some(alert.name.into()),
             ..self
         }
     }
@@ -197,42 +261,39 @@ impl Answer {
             ask: question.ask().into(),
             say: self.say.into(),
             why: self.why,
-            alert: self.alert.map(|alert| alert.name.into()),
+            alert: self.alert,
         }
     }
 }
 
-/// The first sentence of the most important answer, or the death of a node.
-fn headline(seen: &Seen<'_>, answers: &[Finding]) -> String {
-    let first_sentence = |answer: &Finding| {
-        let sentence = answer.why.split_inclusive(". ").next();
-        sentence.unwrap_or_default().trim_end().to_owned()
-    };
-    if let Some(served) = answers.first().filter(|served| served.state != State::Good) {
-        return first_sentence(served);
-    }
-    // A single server can never be restarted without a pause, which is no news.
-    let is_alone = seen.members.is_ok_and(|members| members.nodes.len() == 1);
-    let find = |wanted: &dyn Fn(&Finding) -> bool| {
-        answers
-            .iter()
-            .find(|answer| wanted(answer))
-            .map(first_sentence)
-    };
-    let bad = |question| find(&|answer| answer.state == State::Bad && answer.question == question);
+/// The most important answer or condition, or the death of a process.
+fn headline(seen: &Seen<'_>, answers: &[Answer; 4], problems: &[Problem]) -> String {
+    let [served, restart, missed, slow] = answers;
+    let bad = |answer: &Answer| (answer.state == State::Bad).then(|| answer.headline());
+    let not_good = |answer: &Answer| (answer.state != State::Good).then(|| answer.headline());
     // A channel can be slow for days, and must not hide the death of a node.
-    let slow_or_dead = || match (bad(Question::Slow), died(seen)) {
+    let slow_or_dead = || match (bad(slow), died(seen)) {
         (Some(slow), Some(died)) => Some(format!("{slow} {died}")),
         (slow, died) => slow.or(died),
     };
-    bad(Question::Missed)
+    // A single server can never be restarted without a pause, which is no news.
+    let is_alone = seen.members.is_ok_and(|members| members.nodes.len() == 1);
+    let lost_gateways = || {
+        let (names, ago) = gateways::missing(seen, NEWS)?;
+        Some(format!(
+            "{} crashed or lost NATS {ago}. Other gateways serve.",
+            briefly(&names, "gateway")
+        ))
+    };
+    not_good(served)
+        .or_else(|| bad(missed))
         .or_else(slow_or_dead)
-        .or_else(|| {
-            find(&|answer| {
-                answer.state != State::Good && !(is_alone && answer.question == Question::Restart)
-            })
-        })
+        .or_else(|| Some(problems.first()?.headline.clone()))
+        .or_else(|| not_good(restart).filter(|_| !is_alone))
+        .or_else(|| not_good(missed))
+        .or_else(|| not_good(slow))
         .or_else(|| services::webhooks(seen))
+        .or_else(lost_gateways)
         .unwrap_or_else(|| "Nothing needs attention.".into())
 }
 
@@ -256,7 +317,7 @@ fn died(seen: &Seen<'_>) -> Option<String> {
     let verb = if silent.len() == 1 { "does" } else { "do" };
     let text = format!(
         "{} {verb} not respond. Other nodes serve all shards.",
-        list(&silent)
+        briefly(&silent, "node")
     );
     (!silent.is_empty()).then_some(text)
 }

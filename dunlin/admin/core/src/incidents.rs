@@ -5,8 +5,9 @@ use std::time::Duration;
 use proto::inspection::EventKind;
 use serde::{Deserialize, Serialize};
 
-use crate::journal::{Entry, Happening};
-use crate::words::{duration, list, shards};
+use crate::journal::{Entry, GatewayEvent, Happening};
+use crate::messages::Clients;
+use crate::words::{counted, duration, length, list, shards};
 
 /// An entry can continue an incident whose last step is at most this old.
 const CLOSE: Duration = Duration::from_secs(60);
@@ -94,7 +95,17 @@ fn continues(group: &[&Entry], entry: &Entry) -> bool {
         }
         Happening::Leader(_) => last.what == Happening::Leader(None) || is_unhealed && is_close,
         Happening::GatewayGone(_) => is_action && is_same,
-        Happening::LastBeat(_) | Happening::Acted { .. } => false,
+        Happening::Gateway { event, .. } => {
+            is_same
+                && match event {
+                    GatewayEvent::Stopped => is_action && is_close,
+                    GatewayEvent::Returned => {
+                        matches!(last.of_gateway(), Some((GatewayEvent::Failed, ..)))
+                    }
+                    GatewayEvent::Started | GatewayEvent::Failed => false,
+                }
+        }
+        Happening::LastBeat(_) | Happening::Acted { .. } | Happening::Outage { .. } => false,
         Happening::Cluster { .. } if !is_close => false,
         Happening::Cluster { kind, .. } => match kind {
             EventKind::Started | EventKind::OffBus | EventKind::DiskStalled => false,
@@ -126,6 +137,11 @@ fn incident(group: &[&Entry]) -> Incident {
         at: first.at.0 / 1_000,
         kind: match first.what {
             Happening::Acted { .. } => Kind::Action,
+            Happening::Outage { .. }
+            | Happening::Gateway {
+                event: GatewayEvent::Failed,
+                ..
+            } => Kind::Failure,
             Happening::Leader(None)
             | Happening::Bus {
                 connected: false, ..
@@ -143,6 +159,24 @@ fn incident(group: &[&Entry]) -> Incident {
         served_after_ms: None,
         protected_after_ms: None,
     };
+    match first.what {
+        Happening::Outage {
+            lasted_ms, is_over, ..
+        } => {
+            let length = length(lasted_ms / 1_000);
+            incident.more = match (is_over, lasted_ms) {
+                (true, _) => format!("It lasted {length}."),
+                (false, 0) => "No end is recorded.".into(),
+                (false, _) => format!("It has lasted at least {length}, and no end is recorded."),
+            };
+        }
+        Happening::Gateway {
+            event: GatewayEvent::Stopped | GatewayEvent::Failed,
+            clients,
+            ..
+        } if group.len() == 1 => incident.more = had(clients),
+        _ => {}
+    }
     if is_death(first) {
         let last = |wanted: fn(&Entry) -> bool| {
             group
@@ -175,6 +209,15 @@ fn incident(group: &[&Entry]) -> Incident {
     incident
 }
 
+fn had(clients: Clients) -> String {
+    let all = counted(clients.all.into(), "client");
+    match (clients.all, clients.plain) {
+        (0, _) => "It had no clients.".into(),
+        (_, 0) => format!("It had {all}."),
+        (_, plain) => format!("It had {all}, of which {plain} cannot resume."),
+    }
+}
+
 /// One sentence for entries of one kind.
 fn sentence(entries: &[&Entry]) -> String {
     let subject = entries[0].subject();
@@ -197,6 +240,15 @@ fn sentence(entries: &[&Entry]) -> String {
         Happening::Bus {
             connected: true, ..
         } => format!("{subject} is connected to NATS again."),
+        Happening::Gateway { event, .. } => match event {
+            GatewayEvent::Started => format!("Gateway {subject} was added."),
+            GatewayEvent::Stopped => format!("Gateway {subject} was stopped."),
+            GatewayEvent::Failed => format!("Gateway {subject} crashed or lost NATS."),
+            GatewayEvent::Returned => {
+                format!("Gateway {subject} is back, and has kept its clients.")
+            }
+        },
+        Happening::Outage { cause, .. } => format!("Outage: {cause}."),
         Happening::Acted { by, did, .. } => format!("{by} {did}."),
         Happening::Cluster { kind, .. } => match kind {
             EventKind::Started => format!("{to} started."),

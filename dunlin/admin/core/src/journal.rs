@@ -4,10 +4,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use proto::id::{GatewayId, NodeId, NodeRef};
+use proto::id::{GatewayId, GatewayRef, NodeId, NodeRef};
 use proto::inspection::{EventInfo, EventKind};
 use proto::time::UnixTime;
 use serde::{Deserialize, Serialize};
+
+use crate::messages::Clients;
 
 /// Most entries. The oldest are dropped.
 pub const ENTRIES_MAX: usize = 1_000;
@@ -40,8 +42,21 @@ pub enum Happening {
     Leader(Option<NodeId>),
     /// After a failure, all shards have two copies again.
     Protected,
-    /// A gateway has stopped, or was declared dead.
+    /// A gateway that sends no notices has stopped, or was declared dead.
     GatewayGone(GatewayId),
+    /// A gateway has started or ended. The fields are those of its last notice.
+    Gateway {
+        gateway: GatewayRef,
+        rebirths: u64,
+        event: GatewayEvent,
+        clients: Clients,
+    },
+    /// Something was not served.
+    Outage {
+        cause: String,
+        lasted_ms: u64,
+        is_over: bool,
+    },
     /// The recording node has lost the bus, or has it again.
     Bus { node: NodeId, connected: bool },
     /// The token `by` did something: "drained n3". `subject` is the process that it affects.
@@ -50,6 +65,20 @@ pub enum Happening {
         did: String,
         subject: String,
     },
+}
+
+/// What has happened to a gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GatewayEvent {
+    /// It has become ready.
+    Started,
+    /// It was asked to stop.
+    Stopped,
+    /// It has fallen silent without that: it has crashed, or has lost NATS.
+    Failed,
+    /// It had failed, and is back with its clients.
+    Returned,
 }
 
 impl From<&EventInfo> for Entry {
@@ -88,6 +117,27 @@ impl Entry {
         matches!(self.what, Happening::Cluster { kind, .. } if kind == wanted)
     }
 
+    /// Whether it comes from notices. Releases without notices cannot read it.
+    pub fn is_noticed(&self) -> bool {
+        matches!(
+            self.what,
+            Happening::Gateway { .. } | Happening::Outage { .. }
+        )
+    }
+
+    /// For the event of a gateway: its kind, the gateway, and its clients.
+    pub(crate) fn of_gateway(&self) -> Option<(GatewayEvent, &GatewayRef, Clients)> {
+        match &self.what {
+            Happening::Gateway {
+                gateway,
+                event,
+                clients,
+                ..
+            } => Some((*event, gateway, *clients)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_failure(&self) -> bool {
         self.is(EventKind::FailedOver) || self.is(EventKind::StateLost)
     }
@@ -109,7 +159,8 @@ impl Entry {
             Happening::LastBeat(node) | Happening::Bus { node, .. } => node.as_str(),
             Happening::GatewayGone(gateway) => gateway.as_str(),
             Happening::Acted { subject, .. } => subject,
-            Happening::Leader(_) | Happening::Protected => "",
+            Happening::Gateway { gateway, .. } => gateway.id.as_str(),
+            Happening::Leader(_) | Happening::Protected | Happening::Outage { .. } => "",
         }
     }
 
@@ -134,15 +185,18 @@ impl Journal {
 
     /// Adds an entry at the place of its time, unless it is there.
     pub fn add(&mut self, entry: Entry) {
-        // An incarnation starts once, although each node notices it at another time.
-        let is_same = |other: &Entry| {
-            other.what == entry.what && (other.at == entry.at || entry.is(EventKind::Started))
-        };
+        // Each node notices the same start or end at another time.
+        let is_once = entry.is(EventKind::Started) || entry.of_gateway().is_some();
+        let is_same = |other: &Entry| other.what == entry.what && (other.at == entry.at || is_once);
         if !self.0.iter().any(is_same) {
             let place = self.0.partition_point(|other| other.at <= entry.at);
             self.0.insert(place, entry);
             self.0.drain(..self.0.len().saturating_sub(ENTRIES_MAX));
         }
+    }
+
+    pub(crate) fn remove(&mut self, entry: &Entry) {
+        self.0.retain(|other| other != entry);
     }
 
     /// Adds an event. Shards move a few at a time, which would soon displace all else.
@@ -194,8 +248,8 @@ pub struct Observation<'a> {
     pub leader: Option<NodeId>,
     /// The number of shards without a standby.
     pub one_copy: usize,
-    /// Since the last observation.
-    pub gateways_gone: Vec<GatewayId>,
+    /// The ends of gateways since the last observation.
+    pub gateways_gone: Vec<Happening>,
     pub has_bus: bool,
 }
 
@@ -229,11 +283,7 @@ impl Recorder {
         silence: impl Fn(&NodeRef) -> Option<Duration>,
         journal: &mut Journal,
     ) -> bool {
-        let mut news: Vec<_> = seen
-            .gateways_gone
-            .into_iter()
-            .map(Happening::GatewayGone)
-            .collect();
+        let mut news = seen.gateways_gone;
         if let Some((leader, had_bus)) = self.last.replace((seen.leader.clone(), seen.has_bus)) {
             if leader != seen.leader {
                 news.push(Happening::Leader(seen.leader));

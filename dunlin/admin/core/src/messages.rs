@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 
 use apps_core::{Envelope, Page};
 use proto::channel::ChannelKey;
+use proto::condition::{Condition, Depth};
 use proto::format::Format;
-use proto::id::{AppId, GatewayId, NodeId};
+use proto::id::{AppId, GatewayId, GatewayRef, NodeId};
 use proto::inspection::BusyChannel;
+use proto::outcome::{Operation, Verdict};
 use proto::time::UnixTime;
 use proto::timing::Timing;
 use serde::{Deserialize, Serialize};
@@ -28,7 +30,55 @@ pub const APPS_MAX: usize = 16;
 #[serde(untagged)]
 pub enum ToAll {
     Apps(Envelope),
+    Notice { notice: Notice },
     Watch(Watch),
+}
+
+/// What nodes must know of a process although nobody watches, to record it as an event. A process
+/// sends it when it changes. A release that does not know it answers with vitals for some seconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Notice {
+    /// The name of the process.
+    pub from: String,
+    /// The summary of the condition by which it does not serve.
+    pub outage: Option<Outage>,
+    /// `None` from a node, and from a gateway that has not been ready yet.
+    pub gateway: Option<GatewayNotice>,
+}
+
+/// Something is not served.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    pub depth: Depth,
+    /// A sentence without its full stop.
+    pub summary: String,
+    pub lasted_s: u64,
+}
+
+/// What is lost if a gateway ends now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayNotice {
+    /// With the incarnation of its start.
+    pub gateway: GatewayRef,
+    /// Times that the cluster has declared it dead, although it was not.
+    pub rebirths: u64,
+    /// Whether it has become ready in the last seconds.
+    pub is_new: bool,
+    /// Whether it was asked to stop.
+    pub stops: bool,
+    pub clients: Clients,
+}
+
+/// The clients of a gateway.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Clients {
+    pub all: u32,
+    /// Those with a subscription that they cannot resume.
+    pub plain: u32,
+    /// Times that clients have missed messages in the last hour.
+    pub losses: u32,
 }
 
 /// A request for vitals, repeated once a second while a dashboard is open.
@@ -73,6 +123,9 @@ pub enum Order {
         from: NodeId,
         after: UnixTime,
         before: UnixTime,
+        /// Whether it reads the events of gateways and outages.
+        #[serde(default)]
+        reads_notices: bool,
     },
     /// The answer to `Recall`.
     Recalled { to: NodeId, entries: Vec<Entry> },
@@ -144,6 +197,11 @@ pub struct NodeVitals {
     pub one_copy_trend: Trend,
     /// `None` from a release without a memory budget.
     pub memory: Option<MemoryVitals>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    /// From the leader, for gateways, which record none: the latest events of gateways and outages.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<Entry>,
 }
 
 /// The memory of a node's shards.
@@ -187,6 +245,32 @@ pub struct GatewayVitals {
     pub timings: Vec<(ChannelKey, Timing)>,
     pub clients_trend: Trend,
     pub delay_trend: Trend,
+    /// Gaps, and clients that were disconnected and cannot resume.
+    pub missed_trend: Trend,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    /// Why `/readyz` reports that it is not ready.
+    pub not_ready: Option<String>,
+    /// `None` from a release that does not report it.
+    pub clients_max: Option<u32>,
+    pub is_full: bool,
+    /// Requests that have failed by the cluster's fault.
+    pub failed: u64,
+    /// Requests that were wrong, or exceeded a limit.
+    pub refused: u64,
+    /// The requests, or the most important ones.
+    pub requests: Vec<Requests>,
+}
+
+/// The requests of one app that have one outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requests {
+    /// `None`: it is not known.
+    pub app: Option<AppId>,
+    pub operation: Operation,
+    pub verdict: Verdict,
+    pub reason: String,
+    pub count: u64,
 }
 
 /// How often clients of a gateway had trouble.
@@ -203,6 +287,39 @@ pub struct Troubles {
     pub gaps_reset: u32,
     /// The gateway missed publications that could not be repaired.
     pub gaps_expired: u32,
+    /// A client that cannot resume was disconnected for reading too slowly.
+    pub plain_slow: u32,
+    /// The gateway disconnected a client that cannot resume for a reason of its own.
+    pub plain_interrupted: u32,
+}
+
+impl Troubles {
+    /// Times that connected clients have missed messages for certain.
+    pub fn losses(self) -> u32 {
+        self.gaps_reset
+            .saturating_add(self.gaps_expired)
+            .saturating_add(self.plain_slow)
+    }
+
+    /// Times that any client has missed messages, or may have.
+    pub(crate) fn missed(self) -> u32 {
+        self.losses()
+            .saturating_add(self.late_resumes)
+            .saturating_add(self.plain_interrupted)
+    }
+
+    /// The increase since earlier totals, which may have wrapped around.
+    pub(crate) fn since(self, old: Self) -> Self {
+        Self {
+            slow_clients: self.slow_clients.wrapping_sub(old.slow_clients),
+            limited: self.limited.wrapping_sub(old.limited),
+            late_resumes: self.late_resumes.wrapping_sub(old.late_resumes),
+            gaps_reset: self.gaps_reset.wrapping_sub(old.gaps_reset),
+            gaps_expired: self.gaps_expired.wrapping_sub(old.gaps_expired),
+            plain_slow: self.plain_slow.wrapping_sub(old.plain_slow),
+            plain_interrupted: self.plain_interrupted.wrapping_sub(old.plain_interrupted),
+        }
+    }
 }
 
 #[cfg(test)]

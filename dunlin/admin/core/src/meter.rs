@@ -205,6 +205,7 @@ pub struct GatewayMeter {
     totals: Window<GatewayTotals>,
     troubles: Window<Troubles>,
     an_hour_ago: Troubles,
+    at_last_point: Troubles,
     point_at: Option<Timestamp>,
 }
 
@@ -221,17 +222,15 @@ impl GatewayMeter {
         }
         if is_due(&mut self.point_at, now) {
             extend(&mut vitals.clients_trend, totals.clients);
+            let before = std::mem::replace(&mut self.at_last_point, totals.troubles);
+            extend(
+                &mut vitals.missed_trend,
+                totals.troubles.since(before).missed(),
+            );
             extend(&mut vitals.delay_trend, vitals.delay_p99_us.unwrap_or(0));
             self.an_hour_ago = *self.troubles.add_within(HOUR, now, totals.troubles).0;
         }
-        let (all, old) = (totals.troubles, self.an_hour_ago);
-        vitals.last_hour = Troubles {
-            slow_clients: all.slow_clients.wrapping_sub(old.slow_clients),
-            limited: all.limited.wrapping_sub(old.limited),
-            late_resumes: all.late_resumes.wrapping_sub(old.late_resumes),
-            gaps_reset: all.gaps_reset.wrapping_sub(old.gaps_reset),
-            gaps_expired: all.gaps_expired.wrapping_sub(old.gaps_expired),
-        };
+        vitals.last_hour = totals.troubles.since(self.an_hour_ago);
     }
 }
 

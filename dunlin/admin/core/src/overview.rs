@@ -8,9 +8,11 @@ use proto::inspection::{BusyChannel, GatewayInfo, NodeInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::board::{Board, Heard, Trace, combine};
-use crate::findings::{Findings, slow};
+use crate::findings::missed::RECENT;
+use crate::findings::{Findings, gateways, slow};
 use crate::incidents::{self, Incident};
-use crate::messages::{MemoryVitals, Process, Trend, Troubles};
+use crate::messages::{MemoryVitals, Process, Requests, Trend, Troubles};
+use crate::meter::{PERIOD, POINTS};
 use crate::seen::{Members, Seen, drains, is_off_bus, is_stalled};
 use crate::{channel, words};
 
@@ -30,12 +32,15 @@ pub struct Overview {
     pub published_per_s: Figure,
     pub one_copy: Figure,
     pub clients: Figure,
+    /// Gaps, and disconnected clients that cannot resume. `now` covers the last hour.
+    #[serde(default)]
+    pub missed: Figure,
     /// The 99th percentile at the slowest gateway.
     pub delay_us: Figure,
 }
 
 /// A figure of the whole cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
     pub now: Option<u64>,
     pub trend: Trend,
@@ -72,6 +77,13 @@ pub struct GatewayRow {
     pub delay_us: Option<u32>,
     pub waiting_bytes: Option<u64>,
     pub last_hour: Option<Troubles>,
+    pub clients_max: Option<u32>,
+    /// Requests of the last ten seconds that have failed by the cluster's fault.
+    pub failed: Option<u64>,
+    /// Those that were wrong, or exceeded a limit.
+    pub refused: Option<u64>,
+    #[serde(default)]
+    pub requests: Vec<Requests>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -141,12 +153,39 @@ trend: combine(&board.nodes, |it| &it.published_trend, u32::saturating_add),
                 now: members.filter(|_| seen.has_bus).map(|_| gateways.values().map(|row| u64::from(row.clients)).sum()),
                 trend: combine(&board.gateways, |it| &it.clients_trend, u32::saturating_add),
             },
+            missed: missed(seen),
             delay_us: Figure {
                 now: delays.max().map(u64::from),
                 trend: combine(&board.gateways, |it| &it.delay_trend, u32::max),
             },
             gateways,
         }
+    }
+}
+
+fn missed(seen: &Seen<'_>) -> Figure {
+    let running = seen.board.gateways.values();
+    let mut now: u64 = running
+        .map(|heard| u64::from(heard.vitals.last_hour.missed()))
+        .sum();
+    let mut trend = combine(
+        &seen.board.gateways,
+        |vitals| &vitals.missed_trend,
+        u32::saturating_add,
+    );
+    for ended in gateways::ended(seen, RECENT) {
+        now += u64::from(ended.clients.plain) + u64::from(ended.clients.losses);
+        let back = (seen.now.since(ended.at).as_secs() / PERIOD.as_secs()) as usize;
+        if back < POINTS {
+            let missing = (back + 1).saturating_sub(trend.len());
+            trend.splice(..0, vec![0; missing]);
+            let place = trend.len() - 1 - back;
+            trend[place] = trend[place].saturating_add(ended.clients.plain);
+        }
+    }
+    Figure {
+        now: Some(now).filter(|_| seen.has_bus),
+        trend,
     }
 }
 
@@ -215,10 +254,16 @@ fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
 fn gateway(seen: &Seen<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
     let heard = seen.board.gateways.get(&info.name);
     let vitals = heard.map(|heard| &heard.vitals);
+    let with_outcomes = vitals.filter(|vitals| vitals.clients_max.is_some());
     GatewayRow {
         note: note([
             (info.heard_ms >= slow::SILENT_MS, "is silent"),
             (vitals.is_some_and(|it| it.drains), "is draining"),
+            (
+                vitals.is_some_and(|vitals| vitals.not_ready.is_some()),
+                "is not ready",
+            ),
+            (vitals.is_some_and(|vitals| vitals.is_full), "is full"),
             (slow.contains(&info.name.as_str()), "is slow"),
         ]),
         clients: heard
@@ -230,6 +275,12 @@ fn gateway(seen: &Seen<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
         delay_us: vitals.and_then(|it| it.delay_p99_us),
         waiting_bytes: vitals.map(|it| it.waiting_bytes),
         last_hour: vitals.map(|it| it.last_hour),
+        clients_max: vitals.and_then(|vitals| vitals.clients_max),
+        failed: with_outcomes.map(|vitals| vitals.failed),
+        refused: with_outcomes.map(|vitals| vitals.refused),
+        requests: vitals
+            .map(|vitals| vitals.requests.clone())
+            .unwrap_or_default(),
     }
 }
 

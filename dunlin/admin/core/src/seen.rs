@@ -1,5 +1,6 @@
 //! Everything that a process knows about its cluster at one moment.
 
+use proto::condition::Condition;
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::{EventKind, GatewayInfo, NodeInfo, StandbyInfo};
@@ -35,6 +36,8 @@ pub struct Seen<'a> {
     /// The oldest first.
     pub journal: &'a [Entry],
     pub board: &'a Board,
+    /// The conditions of this process.
+    pub conditions: &'a [Condition],
 }
 
 impl Seen<'_> {

@@ -71,14 +71,41 @@ pub(crate) fn list(names: &[&str]) -> String {
     }
 }
 
+/// The names if they are short, and otherwise their number: `g1 and g2`, `4 gateways`.
+pub(crate) fn briefly(names: &[&str], noun: &str) -> String {
+    let listed = list(names);
+    if listed.len() <= 40 {
+        listed
+    } else {
+        counted(names.len() as u64, noun)
+    }
+}
+
+/// The sentence with the names that [`briefly`] has left out, after a space.
+pub(crate) fn left_out(names: &[&str]) -> String {
+    let listed = list(names);
+    if briefly(names, "") == listed {
+        String::new()
+    } else {
+        format!(" This concerns {listed}.")
+    }
+}
+
+/// A time of seconds, in one unit.
+pub fn length(secs: u64) -> String {
+    match secs {
+        0 => "less than 1 s".into(),
+        1..=119 => format!("{secs} s"),
+        120..=7_199 => format!("{} min", secs / 60),
+        7_200..=172_799 => format!("{} h", secs / 3_600),
+        _ => format!("{} days", secs / 86_400),
+    }
+}
+
 /// How long ago something was, in one unit.
 pub fn ago(now: UnixTime, at: UnixTime) -> String {
-    let secs = now.0.saturating_sub(at.0) / 1_000_000;
-    match secs {
+    match now.0.saturating_sub(at.0) / 1_000_000 {
         0 => "just now".into(),
-        1..=119 => format!("{secs} s ago"),
-        120..=7_199 => format!("{} min ago", secs / 60),
-        7_200..=172_799 => format!("{} h ago", secs / 3_600),
-        _ => format!("{} days ago", secs / 86_400),
+        secs => format!("{} ago", length(secs)),
     }
 }

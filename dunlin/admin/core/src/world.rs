@@ -1,8 +1,9 @@
 //! A healthy cluster for tests, with the nodes n1, n2, … and the gateways g1, g2, ….
 
 use proto::channel::ChannelKey;
+use proto::condition::Condition;
 use proto::format::Format;
-use proto::id::{ClusterUuid, Incarnation, NodeRef};
+use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{
     BusyChannel, EventInfo, EventKind, GatewayInfo, HotReason, NodeInfo, StandbyInfo,
 };
@@ -11,7 +12,7 @@ use proto::time::{Timestamp, UnixTime};
 
 use crate::board::Board;
 use crate::journal::Journal;
-use crate::messages::{GatewayVitals, NodeVitals, Report};
+use crate::messages::{Clients, GatewayNotice, GatewayVitals, NodeVitals, Notice, Report};
 use crate::seen::{Members, Seen};
 
 pub(crate) fn before(secs: u64) -> UnixTime {
@@ -44,6 +45,29 @@ pub(crate) fn event(kind: EventKind, from: &str, to: &str, secs: u64) -> EventIn
     }
 }
 
+/// The notice of a new gateway, half of whose clients cannot resume.
+pub(crate) fn notice(name: &str, incarnation: u64, plain: u32) -> Notice {
+    let gateway = GatewayNotice {
+        gateway: GatewayRef {
+            id: name.parse().unwrap(),
+            incarnation: Incarnation(incarnation),
+        },
+        rebirths: 0,
+        is_new: true,
+        stops: false,
+        clients: Clients {
+            all: 2 * plain,
+            plain,
+            losses: 0,
+        },
+    };
+    Notice {
+        from: name.into(),
+        outage: None,
+        gateway: Some(gateway),
+    }
+}
+
 pub(crate) fn busy(key: ChannelKey, per_s: f64) -> BusyChannel {
     BusyChannel {
         key,
@@ -64,6 +88,7 @@ pub(crate) struct World {
     pub(crate) journal: Journal,
     pub(crate) board: Board,
     pub(crate) has_bus: bool,
+    pub(crate) conditions: Vec<Condition>,
     now: Timestamp,
 }
 
@@ -138,6 +163,7 @@ impl World {
             journal: Journal::default(),
             board,
             has_bus: true,
+            conditions: Vec::new(),
             now,
         }
     }
@@ -150,6 +176,7 @@ impl World {
             members: Ok(&self.members),
             journal: self.journal.entries(),
             board: &self.board,
+            conditions: &self.conditions,
         }
     }
 

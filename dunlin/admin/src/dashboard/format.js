@@ -21,6 +21,12 @@ export const size = optional((bytes) => {
 
 export const megabytes = optional((value) => size(value * 1_048_576));
 
+/** A time of seconds, in one unit. @param {number} seconds */
+export function length(seconds) {
+  if (seconds < 120) return `${seconds} s`;
+  return seconds < 7_200 ? `${Math.floor(seconds / 60)} min` : `${whole.format(Math.floor(seconds / 3_600))} h`;
+}
+
 /** The time of day, with the date of an earlier day. @param {number} at */
 export function time(at) {
   const date = new Date(at);

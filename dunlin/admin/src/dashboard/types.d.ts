@@ -7,6 +7,22 @@ interface Answer {
   say: string;
   why: string;
 }
+interface Problem {
+  name: string;
+  impact: string;
+  summary: string;
+  step: string;
+  lasted_s: number;
+  headline: string;
+  lines: string[];
+}
+interface Requests {
+  app: string | null;
+  operation: string;
+  verdict: string;
+  reason: string;
+  count: number;
+}
 interface Process {
   version: string;
   admin: string;
@@ -32,6 +48,10 @@ interface NodeRow extends ProcessRow {
 }
 interface GatewayRow extends ProcessRow {
   clients: number;
+  clients_max?: number;
+  failed?: number;
+  refused?: number;
+  requests: Requests[];
   delivered_per_s?: number;
   delay_us?: number;
   waiting_bytes?: number;
@@ -68,7 +88,7 @@ interface Figure {
 interface State {
   at: number;
   seen_by: string;
-  findings: { headline: string; answers: Answer[] };
+  findings: { headline: string; answers: Answer[]; conditions: Problem[] };
   nodes: Record<string, NodeRow>;
   gateways: Record<string, GatewayRow>;
   shards: {
@@ -86,6 +106,7 @@ interface State {
   published_per_s: Figure;
   one_copy: Figure;
   clients: Figure;
+  missed: Figure;
   delay_us: Figure;
 }
 

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use admin_core::findings::{Findings, Question, State};
+use admin_core::words::length;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 
 use super::inspect::{At, print};
-use crate::terminal::{json, printable};
+use crate::terminal::{json, one_line, printable};
 
 /// How often to ask while waiting.
 const POLL: Duration = Duration::from_millis(500);
@@ -79,10 +80,20 @@ impl Options {
 fn table(findings: &Findings) -> String {
     let width = findings.answers.iter().map(|answer| answer.ask.len()).max();
     let width = width.unwrap_or_default();
-    let mut text = format!("{}\n\n", printable(&findings.headline));
+    let mut text = format!("{}\n\n", one_line(&findings.headline));
     for answer in &findings.answers {
-        let (ask, say, why) = (&answer.ask, &answer.say, &answer.why);
+        let (ask, say, why) = (&answer.ask, &answer.say, one_line(&answer.why));
         text += &printable(&format!("{ask:<width$}  {say}\n{:<width$}  {why}\n", ""));
+    }
+    for problem in &findings.conditions {
+        let (summary, length, step) = (&problem.summary, length(problem.lasted_s), &problem.step);
+        text += &format!(
+            "\n{}\n",
+            one_line(&format!("{summary}, for {length}. {step}"))
+        );
+        for line in &problem.lines {
+            text += &format!("  {}\n", one_line(line));
+        }
     }
     if let Some(upgrade) = &findings.upgrade {
         text += &format!("\n{}\n", printable(upgrade));

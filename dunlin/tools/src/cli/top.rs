@@ -93,6 +93,9 @@ fn text(overview: &Overview, rows_max: usize) -> String {
         ));
         text.push('\n');
     }
+    for problem in findings.conditions.iter().take(rows_max) {
+        text += &format!("{}\n", one_line(&problem.headline));
+    }
     let mut nodes = Table::new(&[
         "node",
         "role",
@@ -118,6 +121,8 @@ fn text(overview: &Overview, rows_max: usize) -> String {
     let mut gateways = Table::new(&[
         "gateway",
         "clients",
+        "failed",
+        "refused",
         "delivered/s",
         "p99 ms",
         "cpu %",
@@ -129,6 +134,8 @@ fn text(overview: &Overview, rows_max: usize) -> String {
         gateways.row([
             name,
             &row.clients,
+            &cell(row.failed),
+            &cell(row.refused),
             &cell(row.delivered_per_s),
             &ms(row.delay_us),
             &cpu(&row.process),

@@ -20,6 +20,8 @@ const PUBLISHERS_MAX: usize = 256;
 /// How long to repeat a publication; much less than the time for which a server remembers
 /// its key.
 const TRY_FOR: Duration = Duration::from_secs(30);
+/// A publication that fails for this long is reported at once.
+const FAILING: Duration = Duration::from_secs(5);
 /// A publisher with a longer delay skips the publications that it could not send.
 const CATCH_UP: Duration = Duration::from_secs(1);
 /// Pause between attempts: the first, doubled each time up to the last.
@@ -96,6 +98,7 @@ impl Publisher {
         let began = Instant::now();
         let mut wait = BACKOFF[0];
         let mut perhaps = false;
+        let mut failed_at = None;
         loop {
             let why = match self.attempt(channel, data, key).await {
                 // An earlier attempt may have been accepted.
@@ -110,6 +113,7 @@ impl Publisher {
                     why
                 }
             };
+            self.note_failure(failed_at.get_or_insert_with(Instant::now).elapsed(), &why);
             if began.elapsed() >= TRY_FOR {
                 return if perhaps {
                     Outcome::Unknown
@@ -125,6 +129,17 @@ impl Publisher {
             self.gateway = (self.gateway + 1) % self.run.options.urls.len();
             tokio::time::sleep(wait).await;
             wait = (wait * 2).min(BACKOFF[1]);
+        }
+    }
+
+    /// Tells once a second that publishing keeps failing.
+    fn note_failure(&self, lasted: Duration, why: &str) {
+        let second = self.run.began.elapsed().as_secs();
+        if lasted >= FAILING && self.run.noted_second.replace(second) != second {
+            let (lasted, why) = (lasted.as_secs(), crate::terminal::one_line(why));
+            crate::terminal::note(format!(
+                "a publication has been failing for {lasted} s: {why}"
+            ));
         }
     }
 

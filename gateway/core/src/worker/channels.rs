@@ -65,7 +65,7 @@ impl<S: std::io::Write> Worker<S> {
         self.note_subscriber(client, &channel);
         let subscribed = self.hub.subscribe(index(client), &channel, wish);
         if !matches!(subscribed, Subscribed::Already(_) | Subscribed::Entering) {
-            self.count(Count::Subscribed);
+            self.count_subscription(client, &channel, recover);
         }
         let kind = Acknowledged::new(wish.positions);
         match subscribed {
@@ -97,6 +97,21 @@ impl<S: std::io::Write> Worker<S> {
                 self.acknowledge(client, &channel.channel, NOWHERE, Acknowledged::Plain);
             }
             Subscribed::Already(None) | Subscribed::Entering => {}
+        }
+    }
+
+    /// Event streams resume by themselves. Nobody can resume the channel of a user.
+    pub(super) fn count_subscription(&mut self, client: usize, key: &ChannelKey, recover: Recover) {
+        self.count(Count::Subscribed(key.app.clone()));
+        let Some(found) = self.clients.get_mut(client) else {
+            return;
+        };
+        let is_plain = match found.wire {
+            Wire::WebSocket(_) if key.channel.user().is_none() => recover == Recover::No,
+            Wire::WebSocket(_) | Wire::EventStream(_) => found.reader.is_some(),
+        };
+        if is_plain && !std::mem::replace(&mut found.is_plain, true) {
+            self.count(Count::Plain);
         }
     }
 

@@ -91,6 +91,9 @@ pub(super) struct Client<S> {
     pub(super) counted: usize,
     /// It has fallen behind in some channel.
     pub(super) is_behind: bool,
+    /// It has had a subscription that it cannot resume, so it misses what is published while it
+    /// reconnects.
+    pub(super) is_plain: bool,
     /// Since when a subscription may have waited for its acknowledgement.
     pub(super) pending_since: Option<Timestamp>,
 }
@@ -169,6 +172,7 @@ impl<S: io::Write> Client<S> {
             looked_at: Second::NEVER,
             counted: 0,
             is_behind: false,
+            is_plain: false,
             pending_since: None,
         }
     }

@@ -132,13 +132,14 @@ impl<S: io::Write> Worker<S> {
             return;
         };
         let lasted = self.now.since(it.opened_at);
-        let transport = it.transport();
+        let (transport, is_plain) = (it.transport(), it.is_plain);
         if let Some(session) = it.session.take() {
             self.count(Count::Disconnected {
                 app: session.connection.app().id.clone(),
                 transport,
                 reason,
                 lasted,
+                is_plain,
             });
         }
     }

@@ -64,7 +64,7 @@ impl<S: std::io::Write> Worker<S> {
             | Subscribed::Live(_)
             | Subscribed::Resuming => {}
         }
-        self.count(Count::Subscribed);
+        self.count_subscription(client, &channel, recover);
         self.set_pending(client);
         let place = Place {
             worker: self.id,
@@ -211,7 +211,7 @@ impl<S: std::io::Write> Worker<S> {
         if let Some(session) = self.clients[client].session.as_mut() {
             session.connection.leave(&key.channel);
         }
-        self.count(Count::SubscriptionRefused);
+        self.count(Count::SubscriptionRefused(key.app.clone(), code.into()));
         let channel = key.channel.clone();
         self.send(client, &Frame::NotEntered { channel, code });
     }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
+use proto::outcome::Outcome;
 use proto::time::{Timestamp, UnixTime};
 use proto::webhook::CACHE_MISS;
 
@@ -247,8 +248,23 @@ impl<S: io::Write> Worker<S> {
     pub(super) fn perform(&mut self, client: usize, effect: Decided) {
         match effect {
             Decided::Send(frame) => {
-                if matches!(frame, Frame::SubscriptionRefused { .. }) {
-                    self.count(Count::SubscriptionRefused);
+                let session = self
+                    .clients
+                    .get(client)
+                    .and_then(|found| found.session.as_ref());
+                if let (Frame::SubscriptionRefused { kind, status, .. }, Some(session)) =
+                    (&frame, session)
+                {
+                    let status = if *kind == "LimitReached" {
+                        429
+                    } else {
+                        *status
+                    };
+                    let app = session.connection.app().id.clone();
+                    self.count(Count::SubscriptionRefused(
+                        app,
+                        Outcome::of_status(status, kind),
+                    ));
                 }
                 self.send(client, &frame);
             }

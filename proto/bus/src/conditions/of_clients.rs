@@ -1,13 +1,29 @@
-//! Conditions that a gateway derives from what happens to clients and backends.
+//! Conditions that a gateway derives from the [outcomes](proto::outcome) of requests. The subject
+//! is the app, and empty for requests whose app is not known.
 
-use proto::condition::{Impact, Kind};
+use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
-    /// Requests fail, and the cluster is at fault. The subject is the operation.
+    /// Requests fail, and the cluster is at fault.
     REQUESTS_FAIL = Kind::new(
         "requests_fail",
         Impact::Outage,
         "Requests of clients or backends fail",
-        "Look up the reason in the reference of errors, and read the other conditions.",
+        "Look up the reason in docs/reference/errors.md.",
+    )
+    .depth(Depth::Symptom);
+    /// Many requests exceed a limit of their app or their address.
+    REQUESTS_LIMITED = Kind::new(
+        "requests_limited",
+        Impact::Risk,
+        "Many requests exceed a limit",
+        "Raise the limit, or find the caller that exceeds it.",
+    );
+    /// Many requests are wrong.
+    REQUESTS_REFUSED = Kind::new(
+        "requests_refused",
+        Impact::Risk,
+        "Many requests are refused as wrong",
+        "Check the key, the secret and the clock of the callers.",
     );
 }

@@ -1,99 +1,173 @@
-//! Did anyone miss messages? Gateways count the gaps that they announce, and the journal
-//! knows when shards have lost their state.
+//! Did anyone miss messages? Gateways count gaps, and the clients that they disconnect although
+//! these cannot resume. The journal knows lost shards and ended gateways. Conditions know the rest.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proto::condition::Impact;
 use proto::inspection::EventKind;
 
+use super::gateways::{Ended, ended};
 use super::{Answer, State, alerts, memory};
 use crate::messages::Troubles;
+use crate::problems::Problem;
 use crate::seen::{Members, Seen};
-use crate::words::{ago, channel, counted, list, shards};
+use crate::words::{ago, briefly, channel, counted, list, shards};
 
-const RECENT: Duration = Duration::from_secs(3_600);
+pub(crate) const RECENT: Duration = Duration::from_secs(3_600);
 /// Losses within this time count as one.
 const TOGETHER: Duration = Duration::from_secs(30);
 
-pub(super) fn missed(seen: &Seen<'_>, members: &Members) -> Answer {
-    let recent = |kind| {
-        let entries = seen.journal.iter().rev();
-        entries.filter(move |entry| entry.is(kind) && seen.now.since(entry.at) < RECENT)
+const DID: &str = "Yes";
+const MAY_HAVE: &str = "Possibly";
+const BY_CHOICE: &str = "Only by choice";
+
+/// Names all losses, the most urgent first. The answer is yes if any of them is certain.
+pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -> Answer {
+    let of = |impact, say| {
+        let problems = problems
+            .iter()
+            .filter(move |problem| problem.impact == impact);
+        problems.map(move |problem| Answer::of_problem(say, problem))
     };
-    if let Some(latest) = recent(EventKind::StateLost).next() {
-        let why = format!(
-            "All copies of {} were lost {}. Subscribers received a gap.",
-            shards(
-                recent(EventKind::StateLost)
-                    .filter(|entry| latest.at.since(entry.at) < TOGETHER)
-                    .map(|entry| entry.shards())
-                    .sum()
-            ),
-            ago(seen.now, latest.at),
-        );
-        return Answer::new(State::Bad, "Yes", why).like(alerts::HISTORY_LOST);
-    }
-    // A failover resets only the channels that are not replicated.
-    let is_by_choice = recent(EventKind::FailedOver).next().is_some();
-    let unexplained = |it: &Troubles| {
-        it.gaps_expired
-            .saturating_add(if is_by_choice { 0 } else { it.gaps_reset })
-    };
-    if let Some(gaps) = gaps(seen, unexplained) {
-        return Answer::new(
-            State::Bad,
-            "Yes",
-            format!("Subscribers have missed messages. {gaps}"),
-        );
-    }
-    if let Some(answer) = memory::evicting(seen) {
-        return answer;
-    }
+    let ended = ended(seen, RECENT);
     let unheard = seen.unheard_gateways(members);
-    if !unheard.is_empty() || !seen.has_bus {
-        return Answer::without_vitals(seen, &unheard);
-    }
-    if let Some(gaps) = gaps(seen, |it| it.gaps_reset) {
-        let why =
-            format!("Channels with ack = \"owner\" were reset when their node failed. {gaps}");
-        return Answer::new(State::Good, "Only by choice", why);
-    }
-    let gateways = seen.board.gateways.values();
-    match gateways
-        .map(|heard| u64::from(heard.vitals.last_hour.late_resumes))
-        .sum()
-    {
-        0 => Answer::new(
-            State::Good,
-            "No",
-            "No gateway has announced a gap in the last hour.",
-        ),
-        late => {
-            let why = format!(
-                "{} came back later than the history reaches, in the last hour.",
-                counted(late, "subscriber")
-            );
-            Answer::new(State::Good, "Only by choice", why)
-        }
-    }
+    let is_unknown = !unheard.is_empty() || !seen.has_bus;
+    let [unexplained, by_choice] = gaps(seen);
+    let mut all: Vec<Answer> = state_lost(seen)
+        .into_iter()
+        .chain(of(Impact::Loss, DID))
+        .collect();
+    all.extend(unexplained);
+    all.extend(of(Impact::PossibleLoss, MAY_HAVE));
+    all.extend(memory::evicting(seen));
+    all.extend(cut_off(seen, &ended, true));
+    all.extend(losses_of_ended(&ended));
+    all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
+        let why = format!(
+            "{} read too slowly and missed messages. They cannot resume, and {names} disconnected them in the last hour.",
+            counted(clients, "client"),
+        );
+        Answer::new(State::Wait, DID, why)
+    }));
+    all.extend(is_unknown.then(|| Answer::without_vitals(seen, &unheard)));
+    all.extend(cut_off(seen, &ended, false));
+    all.extend(
+        of_gateways(seen, |troubles| troubles.plain_interrupted).map(|(names, clients)| {
+            let clients = counted(clients, "client");
+            let why =
+                format!("{names} disconnected {clients} that cannot resume in the last hour.");
+            Answer::new(State::Good, MAY_HAVE, why)
+        }),
+    );
+    all.extend(by_choice);
+    all.extend(
+        of_gateways(seen, |troubles| troubles.late_resumes).map(|(_, late)| {
+            let late = counted(late, "subscriber");
+            let why = format!("{late} came back later than the history reaches, in the last hour.");
+            Answer::new(State::Good, BY_CHOICE, why)
+        }),
+    );
+
+    let is_certain = all.iter().any(|answer| answer.say == DID);
+    let together = |first: Answer, next: Answer| Answer {
+        say: if is_certain { DID } else { first.say },
+        why: format!("{} {}", first.why, next.why),
+        ..first
+    };
+    all.into_iter().reduce(together).unwrap_or_else(|| {
+        let why = "No gap was announced in the last hour, and no client that cannot resume was disconnected.";
+        Answer::new(State::Good, "No", why)
+    })
 }
 
-/// Which gateways have announced gaps of a kind, and an example.
-fn gaps(seen: &Seen<'_>, count: impl Fn(&Troubles) -> u32) -> Option<String> {
-    let (mut names, mut total, mut example) = (Vec::new(), 0, None);
-    for (name, heard) in &seen.board.gateways {
-        let gaps = count(&heard.vitals.last_hour);
-        if gaps > 0 {
-            names.push(name.as_str());
-            total += u64::from(gaps);
-            example = example.or(heard.vitals.gap_in.as_ref());
-        }
-    }
-    let example = example.map(|key| format!(", for example in {}", channel(key)));
-    let (names, gaps) = (list(&names), counted(total, "gap"));
-    (total > 0).then(|| {
-        format!(
-            "{names} announced {gaps} in the last hour{}.",
-            example.unwrap_or_default()
-        )
+fn state_lost(seen: &Seen<'_>) -> Option<Answer> {
+    let entries = seen.journal.iter().rev();
+    let lost =
+        entries.filter(|entry| entry.is(EventKind::StateLost) && seen.now.since(entry.at) < RECENT);
+    let latest = lost.clone().next()?;
+    let together = lost.filter(|entry| latest.at.since(entry.at) < TOGETHER);
+    let why = format!(
+        "All copies of {} were lost {}. Subscribers received a gap.",
+        shards(together.map(|entry| entry.shards()).sum()),
+        ago(seen.now, latest.at),
+    );
+    Some(Answer::new(State::Bad, DID, why).like(alerts::HISTORY_LOST))
+}
+
+/// The gaps that the configuration does not explain, and those that it does: a failover resets
+/// the channels that are not replicated.
+fn gaps(seen: &Seen<'_>) -> [Option<Answer>; 2] {
+    let has_failover = (seen.journal.iter())
+        .any(|entry| entry.is(EventKind::FailedOver) && seen.now.since(entry.at) < RECENT);
+    let by_choice = |troubles: &Troubles| if has_failover { troubles.gaps_reset } else { 0 };
+    let unexplained = |troubles: &Troubles| {
+        (troubles.gaps_reset - by_choice(troubles)).saturating_add(troubles.gaps_expired)
+    };
+    let answer = |state, say, first: &str, count: &dyn Fn(&Troubles) -> u32| {
+        let (names, gaps) = of_gateways(seen, count)?;
+        let gateways = seen.board.gateways.values().map(|heard| &heard.vitals);
+        let mut affected = gateways.filter(|vitals| count(&vitals.last_hour) > 0);
+        let example = affected.find_map(|vitals| vitals.gap_in.as_ref());
+        let example = example.map(|key| format!(", for example in {}", channel(key)));
+        let (gaps, example) = (counted(gaps, "gap"), example.unwrap_or_default());
+        let why = format!("{first}. {names} announced {gaps} in the last hour{example}.");
+        Some(Answer::new(state, say, why))
+    };
+    let reset = "Channels with ack = \"owner\" were reset when their node failed";
+    [
+        answer(
+            State::Bad,
+            DID,
+            "Subscribers have missed messages",
+            &unexplained,
+        ),
+        answer(State::Good, BY_CHOICE, reset, &by_choice),
+    ]
+}
+
+/// The running gateways that have had a trouble, and how often.
+fn of_gateways(seen: &Seen<'_>, count: impl Fn(&Troubles) -> u32) -> Option<(String, u64)> {
+    let gateways = seen.board.gateways.iter();
+    let counts =
+        gateways.map(|(name, heard)| (name.as_str(), u64::from(count(&heard.vitals.last_hour))));
+    let (names, counts): (Vec<_>, Vec<_>) = counts.filter(|(_, count)| *count > 0).unzip();
+    (!names.is_empty()).then(|| (list(&names), counts.iter().sum()))
+}
+
+/// The clients that cannot resume, of gateways that have failed, or were stopped. Such a client
+/// misses whatever is published while it reconnects.
+fn cut_off(seen: &Seen<'_>, ended: &[Ended<'_>], has_failed: bool) -> Option<Answer> {
+    let ended = ended
+        .iter()
+        .filter(|gateway| gateway.has_failed == has_failed && gateway.clients.plain > 0);
+    let ago = ago(seen.now, ended.clone().next()?.at);
+    let clients = ended
+        .clone()
+        .map(|gateway| u64::from(gateway.clients.plain))
+        .sum();
+    let names: BTreeSet<_> = ended.map(|gateway| gateway.name).collect();
+    let (state, end) = if has_failed {
+        (State::Bad, "failure")
+    } else {
+        (State::Good, "stop")
+    };
+    let why = format!(
+        "{} may have missed messages at the {end} of {}, {ago}. They cannot resume, so they did not receive what was published while they reconnected.",
+        counted(clients, "client"),
+        briefly(&Vec::from_iter(names), "gateway"),
+    );
+    Some(Answer::new(state, MAY_HAVE, why))
+}
+
+fn losses_of_ended(ended: &[Ended<'_>]) -> Option<Answer> {
+    let losses = ended
+        .iter()
+        .map(|gateway| u64::from(gateway.clients.losses))
+        .sum();
+    (losses > 0).then(|| {
+        let times = counted(losses, "time");
+        let why = format!("Clients of gateways that have ended since missed messages {times}.");
+        Answer::new(State::Wait, DID, why)
     })
 }

@@ -7,7 +7,7 @@ use proto::inspection::NodeInfo;
 
 use super::{Answer, State, alerts};
 use crate::seen::{Members, Seen, votes};
-use crate::words::{are, have, list, shards};
+use crate::words::{are, briefly, have, list, shards};
 
 /// The number of voters that respond, and of all voters.
 fn voters(seen: &Seen<'_>, members: &Members) -> (usize, usize) {
@@ -31,7 +31,10 @@ pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
             "Only {responding} of {voters} voters can be reached, and nodes do not serve without a majority. Start {}.",
             list(&members.names(is_missing)),
         );
-        return Answer::new(State::Bad, "No", why).like(alerts::NO_LEADER);
+        let step = format!("Start {}.", briefly(&members.names(is_missing), "node"));
+        return Answer::new(State::Bad, "No", why)
+            .like(alerts::NO_LEADER)
+            .step(&step);
     }
     let living = members.nodes.iter().filter(|node| seen.responds(node));
     let owners: BTreeSet<_> = living.map(|node| (&node.name, node.incarnation)).collect();

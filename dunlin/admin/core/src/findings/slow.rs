@@ -5,7 +5,7 @@ use crate::delays::{LASTING, stands_out};
 use crate::messages::Trend;
 use crate::meter::PERIOD;
 use crate::seen::{Members, Seen, is_off_bus};
-use crate::words::{are, channel, counted, duration, list};
+use crate::words::{are, briefly, channel, counted, duration, left_out, list};
 
 /// A gateway that has been silent for longer is reported, in milliseconds.
 pub(crate) const SILENT_MS: u64 = 2_000;
@@ -64,8 +64,9 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
     let silent: Vec<_> = silent.map(|gateway| gateway.name.as_str()).collect();
     if !silent.is_empty() {
         let why = format!(
-            "No beats arrive from {}. Clients there receive nothing.",
-            list(&silent)
+            "No beats arrive from {}. Clients there receive nothing.{}",
+            briefly(&silent, "gateway"),
+            left_out(&silent)
         );
         return bad(&silent, of_gateways, why);
     }
@@ -78,12 +79,13 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
         );
         return bad(&names, of_nodes, why).like(alerts::REPLICATION_SLOW);
     }
-    let takes = |names: &[&str], delay| {
+    let takes = |names: &[&str], noun, delay| {
         format!(
-            "{} {} slow. Deliveries take up to {}.",
-            list(names),
+            "{} {} slow. Deliveries take up to {}.{}",
+            briefly(names, noun),
             are(names.len()),
-            duration(delay)
+            duration(delay),
+            left_out(names)
         )
     };
     let traces = seen
@@ -100,12 +102,12 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
         return bad(
             &names,
             ("One channel", "Some channels"),
-            takes(&names, delay.into()),
+            takes(&names, "channel", delay.into()),
         );
     }
     let (names, delay) = gateways(seen);
     if !names.is_empty() {
-        return bad(&names, of_gateways, takes(&names, delay));
+        return bad(&names, of_gateways, takes(&names, "gateway", delay));
     }
     let unheard = seen.unheard();
     if !unheard.is_empty() {
@@ -116,7 +118,13 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
         .gateways
         .values()
         .filter_map(|heard| heard.fresh()?.delay_p99_us);
-    let mut why = match delays.max() {
+    let delay = delays.max();
+    let is_long = delay.is_some_and(|delay| stands_out(&[Some(delay)], 0));
+    let mut why = match delay {
+        Some(delay) if is_long => format!(
+            "Deliveries took up to {} in the last 10 seconds. That has not lasted.",
+            duration(delay.into())
+        ),
         Some(delay) => format!(
             "99% of the deliveries take less than {}.",
             duration(delay.into())
@@ -140,5 +148,5 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
             list(&names)
         );
     }
-    Answer::new(State::Good, "No", why)
+    Answer::new(State::Good, if is_long { "Briefly" } else { "No" }, why)
 }

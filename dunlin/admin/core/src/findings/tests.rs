@@ -5,8 +5,10 @@ use super::State::{Bad, Good, Unknown, Wait};
 use super::*;
 use crate::channel::ChannelFindings;
 use crate::messages::MemoryVitals;
-use crate::words::{duration, shards};
+use crate::words::{duration, list, shards};
 use crate::world::{World, before, busy, event, key};
+
+mod truth;
 
 impl World {
     fn headline(&self) -> String {
@@ -44,7 +46,7 @@ fn a_healthy_cluster_needs_no_attention() {
     world.expect(
         Missed,
         Good,
-        "No: No gateway has announced a gap in the last hour.",
+        "No: No gap was announced in the last hour, and no client that cannot resume was disconnected.",
     );
     world.expect(
         Slow,
@@ -236,6 +238,7 @@ fn gaps_are_by_choice_only_if_the_configuration_explains_them() {
         Good,
         "Only by choice: 3 subscribers came back later than the history reaches, in the last hour.",
     );
+    world.gateway("g1").last_hour.late_resumes = 0;
     world.gateway("g2").last_hour.gaps_reset = 2;
     world.gateway("g2").gap_in = Some(key("cursors"));
     let gaps = "g2 announced 2 gaps in the last hour, for example in cursors.";
@@ -247,13 +250,11 @@ fn gaps_are_by_choice_only_if_the_configuration_explains_them() {
     world
         .journal
         .add_event(&event(EventKind::FailedOver, "n3", "n1", 60));
-    world.expect(Missed, Good, &format!("Only by choice: Channels with ack = \"owner\" were reset when their node failed. {gaps}"));
+    let by_choice =
+        format!("Channels with ack = \"owner\" were reset when their node failed. {gaps}");
+    world.expect(Missed, Good, &format!("Only by choice: {by_choice}"));
     world.gateway("g1").last_hour.gaps_expired = 1;
-    world.expect(
-        Missed,
-        Bad,
-        "Yes: Subscribers have missed messages. g1 announced 1 gap in the last hour.",
-    );
+    world.expect(Missed, Bad, &format!("Yes: Subscribers have missed messages. g1 announced 1 gap in the last hour. {by_choice}"));
 }
 
 #[test]

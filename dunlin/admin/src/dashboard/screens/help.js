@@ -32,6 +32,12 @@ export const help = () => [
       "Slow",
       "For 30 seconds, a delay is above 25 ms and three times that of the others, or above 250 ms. Channels are measured only while a dashboard is open.",
     ],
+    ["Fill", "The clients of a gateway, as a share of the most that it admits."],
+    ["Failed", "Connections, subscriptions and publishes that were refused or timed out by the cluster's fault."],
+    [
+      "Refused",
+      "Requests that were wrong, for example in their signature, or exceeded a limit of their app or address.",
+    ],
     ["Waiting", "Bytes for clients whose sockets are full."],
     ["CPU", "100% is one core."],
     [

@@ -2,7 +2,8 @@
 
 import { gatewayActions, nodeActions } from "../actions.js";
 import { link } from "../address.js";
-import { facts, foreign, h, title } from "../dom.js";
+import { bar } from "../charts.js";
+import { dim, facts, foreign, h, title } from "../dom.js";
 import { count, delay, megabytes, named, percent, size } from "../format.js";
 import { aged, condition, nodeMap, shardsOf } from "../map.js";
 import { numbers, table } from "../table.js";
@@ -16,18 +17,36 @@ const PROCESS = [
   numbers("~CPU", (row) => row.process?.cpu_percent, percent),
   numbers("~Memory", (row) => row.process?.memory_mb, megabytes),
 ];
+/** The share of its places that are taken. @param {GatewayRow} row */
+const fill = (row) => (row.clients_max ? row.clients / row.clients_max : undefined);
 /** @type {Column<GatewayRow>[]} */
-const GATEWAY = [
+const SERVICE = [
   ["Gateway", (row) => link(["gateways", row.name]), (row) => row.name],
   STATE,
   numbers("Clients", (row) => row.clients, count),
+  ["#Fill", (row) => percent(row.clients_max ? Math.floor(100 * (fill(row) ?? 0)) : undefined), fill],
+  ["#Failed", (row) => h(row.failed ? "b.bad" : "span", {}, count(row.failed)), (row) => row.failed],
+  numbers("~Refused", (row) => row.refused, count),
+];
+/** @type {Column<GatewayRow>[]} */
+const GATEWAY = [
+  ...SERVICE,
   numbers("~Delivered/s", (row) => row.delivered_per_s, count),
   numbers("Delay, p99", (row) => row.delay_us, delay),
   numbers("~Waiting", (row) => row.waiting_bytes, size),
   numbers("~Slow clients", (row) => row.last_hour?.slow_clients, count),
-  numbers("~Limited", (row) => row.last_hour?.limited, count),
   ...PROCESS,
 ];
+/** @type {import("../table.js").Column<Requests>[]} */
+const REQUESTS = [
+  ["App", (row) => row.app ?? dim("not known")],
+  ["Request", (row) => row.operation],
+  ["Outcome", (row) => h(row.verdict === "failed" ? "b.bad" : "span", {}, row.verdict)],
+  ["Reason", (row) => row.reason],
+  numbers("Number", (row) => row.count, count),
+];
+/** Most gateways on the overview. */
+const SHOWN = 4;
 /** @type {Column<NodeRow>[]} */
 const NODE = [
   ["Node", (row) => link(["nodes", row.name]), (row) => row.name],
@@ -87,21 +106,51 @@ export function dashboardOf({ process, address }) {
   return [host, "0.0.0.0", "[::]"].includes(bound) && `http://${host}:${port}/`;
 }
 
+/** The gateways that need attention, then the fullest ones. @param {State} state */
+export function gatewaySummary(state) {
+  const urgency = (/** @type {GatewayRow} */ row) => (row.failed ? 4 : 0) + (row.note ? 2 : 0) + (fill(row) ?? 0);
+  const all = named(state.gateways);
+  const shown = all.toSorted((a, b) => urgency(b) - urgency(a)).slice(0, SHOWN);
+  if (!all.length) return h("p", {}, "No gateway is known.");
+  /** @type {Column<GatewayRow>} */
+  const taken = ["~Places taken", (row) => bar(row.note ? "exposed" : "l3", Math.min(1, fill(row) ?? 0))];
+  return h(
+    "div.gateways",
+    {},
+    table(
+      "Gateways",
+      all.filter((row) => shown.includes(row)),
+      SERVICE.toSpliced(2, 0, taken),
+      { look: aged },
+    ),
+    all.length > SHOWN &&
+      h("p", {}, link(["gateways"], `All ${all.length} gateways, with ${count(state.clients.now)} clients`)),
+  );
+}
+
 /** @type {View} */
 export function gateways(state, [name]) {
   if (name === undefined)
     return [
       title("Gateways"),
+      answer(state, "served"),
       answer(state, "slow"),
       list("Gateways", state.gateways, GATEWAY),
-      h("p.dim", {}, "Slow clients and operations that were limited are counted over the last hour."),
+      h("p.dim", {}, "Failed and refused requests are counted over 10 seconds, and slow clients over an hour."),
     ];
   const row = state.gateways[name];
   return [
     h("div.top.narrow", {}, title(foreign(name)), row && gatewayActions(name)),
     row
-      ? facts([...cells({ ...row, name }, GATEWAY), ["Version", row.process?.version]])
+      ? facts([
+          ...cells({ ...row, name }, GATEWAY),
+          ["Most clients", count(row.clients_max)],
+          ["Over a limit in the last hour", count(row.last_hour?.limited)],
+          ["Version", row.process?.version],
+        ])
       : h("p", {}, "No gateway of this name is running."),
+    Boolean(row?.requests.length) &&
+      h("div.narrow", {}, h("h2", {}, "Requests in the last 10 seconds"), table("Requests", row.requests, REQUESTS)),
   ];
 }
 

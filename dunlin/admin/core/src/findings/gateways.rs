@@ -1,0 +1,105 @@
+//! Whether clients can be served by a gateway, and what the end of a gateway has cost them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proto::time::UnixTime;
+
+use super::slow::SILENT_MS;
+use super::{Answer, State};
+use crate::journal::GatewayEvent;
+use crate::messages::Clients;
+use crate::seen::{Members, Seen};
+use crate::words::{ago, briefly, left_out};
+
+/// For how long a gateway that has fallen silent may still have clients that wait for it.
+const DOUBT: Duration = Duration::from_secs(20);
+
+/// A gateway that has ended, and has not come back with its clients.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ended<'a> {
+    pub(crate) at: UnixTime,
+    pub(crate) name: &'a str,
+    pub(crate) has_failed: bool,
+    /// Whether a new process has taken its name.
+    pub(crate) is_replaced: bool,
+    pub(crate) clients: Clients,
+}
+
+/// The gateways that have ended within some time, the latest first.
+pub(crate) fn ended<'a>(seen: &Seen<'a>, within: Duration) -> Vec<Ended<'a>> {
+    let (mut ended, mut returned, mut started) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let latest_first = seen.journal.iter().rev();
+    for entry in latest_first.take_while(|entry| seen.now.since(entry.at) < within) {
+        match entry.of_gateway() {
+            Some((GatewayEvent::Returned, gateway, _)) => drop(returned.insert(gateway)),
+            Some((GatewayEvent::Started, gateway, _)) => drop(started.insert(&gateway.id)),
+            Some((GatewayEvent::Failed, gateway, _)) if returned.remove(gateway) => {}
+            Some((event, gateway, clients)) => ended.push(Ended {
+                at: entry.at,
+                name: gateway.id.as_str(),
+                has_failed: event == GatewayEvent::Failed,
+                is_replaced: started.contains(&gateway.id),
+                clients,
+            }),
+            None => {}
+        }
+    }
+    ended
+}
+
+/// The gateways that have failed within some time and are missing, and when the latest did.
+pub(super) fn missing<'a>(seen: &Seen<'a>, within: Duration) -> Option<(Vec<&'a str>, String)> {
+    let mut failed = ended(seen, within);
+    failed.retain(|gateway| gateway.has_failed && !gateway.is_replaced);
+    let ago = ago(seen.now, failed.first()?.at);
+    Some((
+        failed.iter().rev().map(|gateway| gateway.name).collect(),
+        ago,
+    ))
+}
+
+/// Why no gateway can take a client.
+pub(super) fn without_room(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+    let no = |why: String, step| Some(Answer::new(State::Bad, "No", why).step(step));
+    let running = members
+        .gateways
+        .iter()
+        .filter(|gateway| gateway.heard_ms < SILENT_MS);
+    if running.clone().next().is_none() {
+        let why = "No gateway is running. Clients and backends cannot connect.";
+        return no(why.into(), "Start one, or check that it reaches NATS.");
+    }
+    // A gateway without vitals is not known to be ready, nor to be unready.
+    let vitals: Option<Vec<_>> = running
+        .map(|gateway| Some((&gateway.name, seen.board.gateway(&gateway.name)?)))
+        .collect();
+    let vitals = vitals?;
+    let mut ready = vitals
+        .iter()
+        .filter(|(_, vitals)| !vitals.drains && vitals.not_ready.is_none());
+    if ready.clone().next().is_none() {
+        let (name, vitals) = vitals.first()?;
+        let cause = vitals.not_ready.as_deref().unwrap_or("it is stopping");
+        return no(
+            format!("No gateway is ready. {name}: {cause}."),
+            "Start another one, or read its log.",
+        );
+    }
+    if ready.all(|(_, vitals)| vitals.is_full) {
+        let why = "All gateways are full. New clients are refused.";
+        return no(why.into(), "Add a gateway, or raise connections_max.");
+    }
+    None
+}
+
+/// Nodes cannot tell a gateway that has crashed from one that has lost NATS and keeps its clients.
+pub(super) fn silent(seen: &Seen<'_>) -> Option<Answer> {
+    let (names, ago) = missing(seen, DOUBT)?;
+    let why = format!(
+        "{} fell silent {ago}. A gateway that still runs without NATS serves none of its clients.{}",
+        briefly(&names, "gateway"),
+        left_out(&names),
+    );
+    Some(Answer::unknown(why).step("Check whether it has crashed or lost NATS."))
+}

@@ -1,0 +1,194 @@
+//! Gateways, conditions and losses.
+
+use proto::condition::{Condition, Depth, Impact};
+
+use super::{Bad, Good, Missed, Served, Slow, Unknown, Wait};
+use crate::findings::Findings;
+use crate::journal::{Entry, GatewayEvent, Happening};
+use crate::world::{World, before, notice};
+
+fn condition(summary: &str, impact: Impact, depth: Depth, subjects: &[&str]) -> Condition {
+    let cause = |subject: &&str| ((*subject).to_owned(), "it is broken".to_owned());
+    Condition {
+        name: summary.to_lowercase(),
+        impact,
+        depth,
+        summary: summary.into(),
+        step: "Mend it.".into(),
+        alert: None,
+        lasted_s: 3,
+        count: subjects.len(),
+        causes: subjects.iter().map(cause).collect(),
+    }
+}
+
+impl World {
+    /// An event of g3, which has five clients that cannot resume.
+    fn happened(&mut self, event: GatewayEvent, incarnation: u64, secs: u64) {
+        let notice = notice("g3", incarnation, 5).gateway.unwrap();
+        let what = Happening::Gateway {
+            gateway: notice.gateway,
+            rebirths: 0,
+            event,
+            clients: notice.clients,
+        };
+        self.journal.add(Entry {
+            at: before(secs),
+            what,
+        });
+    }
+}
+
+#[test]
+fn serving_needs_a_ready_gateway_with_room() {
+    let mut world = World::new(3, 2);
+    world.gateway("g1").is_full = true;
+    assert_eq!(world.states(), [Good; 4]);
+    world.gateway("g2").not_ready = Some("it has no apps".into());
+    assert_eq!(
+        world.headline(),
+        "All gateways are full. Add a gateway, or raise connections_max."
+    );
+    world.gateway("g1").drains = true;
+    world.expect(Served, Bad, "No: No gateway is ready. g1: it is stopping.");
+    world.members.gateways.clear();
+    world.expect(
+        Served,
+        Bad,
+        "No: No gateway is running. Clients and backends cannot connect.",
+    );
+    assert_eq!(world.states()[1], Good, "a node can still be restarted");
+}
+
+#[test]
+fn a_cause_is_named_before_its_symptoms_and_a_risk_only_needs_attention() {
+    let mut world = World::new(3, 2);
+    let expires = condition("A certificate expires", Impact::Risk, Depth::Cause, &[""]);
+    world.gateway("g1").conditions = vec![expires.clone()];
+    world.gateway("g2").conditions = vec![expires];
+    assert_eq!(world.states(), [Good; 4]);
+    assert_eq!(
+        world.headline(),
+        "A certificate expires (at g1 and g2). Mend it."
+    );
+    let fail = condition(
+        "Requests fail",
+        Impact::Outage,
+        Depth::Symptom,
+        &["chat", "shop"],
+    );
+    world.gateway("g1").conditions.push(fail);
+    assert_eq!(world.headline(), "Requests fail (2 in all). Mend it.");
+    world.node("n2").conditions = vec![condition(
+        "A disk is full",
+        Impact::Outage,
+        Depth::Cause,
+        &["/data"],
+    )];
+    world.expect(
+        Served,
+        Bad,
+        "No: A disk is full. /data, at n2: it is broken.",
+    );
+    let conditions = Findings::of(&world.seen()).conditions;
+    let lines: Vec<_> = conditions
+        .iter()
+        .map(|problem| problem.lines.len())
+        .collect();
+    assert_eq!(lines, [1, 2, 1]);
+}
+
+#[test]
+fn a_process_names_its_own_outage_although_no_node_answers() {
+    let mut world = World::new(3, 2);
+    world.conditions = vec![condition(
+        "NATS refuses",
+        Impact::Outage,
+        Depth::Cause,
+        &[""],
+    )];
+    let mut seen = world.seen();
+    seen.members = Err("the request timed out");
+    let findings = Findings::of(&seen);
+    assert_eq!(findings.headline, "NATS refuses (at n1). Mend it.");
+    assert_eq!(findings.answers[0].state, Bad);
+}
+
+#[test]
+fn certain_and_possible_losses_are_told_apart() {
+    let mut world = World::new(3, 2);
+    world.node("n1").conditions = vec![condition(
+        "Redis stalled",
+        Impact::PossibleLoss,
+        Depth::Cause,
+        &[""],
+    )];
+    world.expect(Missed, Bad, "Possibly: Redis stalled. At n1: it is broken.");
+    world.gateway("g1").last_hour.plain_slow = 2;
+    let slow = "2 clients read too slowly and missed messages. They cannot resume, and g1 disconnected them in the last hour.";
+    world.expect(
+        Missed,
+        Bad,
+        &format!("Yes: Redis stalled. At n1: it is broken. {slow}"),
+    );
+    world.node("n1").conditions.clear();
+    world.expect(Missed, Wait, &format!("Yes: {slow}"));
+}
+
+#[test]
+fn a_silent_gateway_is_in_doubt_until_it_is_replaced_and_its_clients_may_have_missed_messages() {
+    let after = |events: &[(GatewayEvent, u64, u64)]| {
+        let mut world = World::new(3, 2);
+        for (event, incarnation, secs) in events {
+            world.happened(*event, *incarnation, *secs);
+        }
+        let answers = Findings::of(&world.seen()).answers;
+        (answers[0].state, answers[2].state, answers[2].say.clone())
+    };
+    let failed = |secs| (GatewayEvent::Failed, 1, secs);
+    let possibly = || "Possibly".to_owned();
+    assert_eq!(after(&[failed(19)]), (Unknown, Bad, possibly()));
+    assert_eq!(after(&[failed(20)]), (Good, Bad, possibly()));
+    assert_eq!(
+        after(&[failed(9), (GatewayEvent::Started, 2, 5)]),
+        (Good, Bad, possibly())
+    );
+    assert_eq!(
+        after(&[failed(9), (GatewayEvent::Returned, 1, 5)]),
+        (Good, Good, "No".into())
+    );
+    assert_eq!(after(&[failed(3_600)]), (Good, Good, "No".into()));
+    assert_eq!(
+        after(&[(GatewayEvent::Stopped, 1, 5)]),
+        (Good, Good, possibly())
+    );
+}
+
+#[test]
+fn a_long_delay_is_never_called_not_slow() {
+    let mut world = World::new(3, 2);
+    world.gateway("g1").delay_p99_us = Some(2_500_000);
+    world.expect(
+        Slow,
+        Good,
+        "Briefly: Deliveries took up to 2.5 s in the last 10 seconds. That has not lasted.",
+    );
+}
+
+#[test]
+fn long_names_are_counted_in_the_headline_and_listed_below() {
+    let mut world = World::new(3, 3);
+    for (number, gateway) in world.members.gateways.iter_mut().enumerate().skip(1) {
+        gateway.name = format!("dunlin-gateway-664447648c-76fk{number}")
+            .parse()
+            .unwrap();
+        gateway.heard_ms = 2_500;
+    }
+    let findings = Findings::of(&world.seen());
+    assert_eq!(findings.headline, "No beats arrive from 2 gateways.");
+    assert!(
+        findings.answers[3]
+            .why
+            .ends_with("76fk1 and dunlin-gateway-664447648c-76fk2.")
+    );
+}

@@ -1,0 +1,128 @@
+//! What became of the requests of clients and backends at a gateway. Status judges by these
+//! outcomes, so it also notices faults that no rule knows.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::ErrorCode;
+use crate::id::AppId;
+
+/// Most keys of a [`Tally`] that name an app. Further apps are counted together.
+const KEYS_MAX: usize = 4_096;
+
+/// What a client or a backend asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operation {
+    /// Open a WebSocket or an event stream.
+    Connect,
+    /// Subscribe to a channel.
+    Subscribe,
+    /// Publish, by the API or as a client.
+    Publish,
+}
+
+/// How a request has ended, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// It was refused or timed out, and the cluster is at fault.
+    Failed,
+    /// It exceeded a limit of its app or its address.
+    Limited,
+    /// It was wrong, for example in its signature.
+    Refused,
+    /// It was served.
+    Accepted,
+}
+
+/// A verdict with its reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Outcome {
+    /// Who is at fault.
+    pub verdict: Verdict,
+    /// As in the reference of errors. Empty for an accepted request.
+    pub reason: &'static str,
+}
+
+impl Outcome {
+    /// The request was served.
+    pub const ACCEPTED: Self = Self {
+        verdict: Verdict::Accepted,
+        reason: "",
+    };
+
+    /// It is ordered before all others.
+    pub const FIRST: Self = Self {
+        verdict: Verdict::Failed,
+        reason: "",
+    };
+
+    /// The outcome of a request that got this HTTP status, or would get it.
+    pub const fn of_status(status: u16, reason: &'static str) -> Self {
+        let verdict = match status {
+            ..400 => return Self::ACCEPTED,
+            429 => Verdict::Limited,
+            500.. => Verdict::Failed,
+            _ => Verdict::Refused,
+        };
+        Self { verdict, reason }
+    }
+}
+
+impl From<ErrorCode> for Outcome {
+    /// A code with a status from 500 is the cluster's fault, unless it is named here.
+    fn from(code: ErrorCode) -> Self {
+        let status = match code {
+            ErrorCode::OverQuota | ErrorCode::RosterFull => 429,
+            code => code.http_status(),
+        };
+        Self::of_status(status, code.as_str())
+    }
+}
+
+/// The app of a request, if it is known, its operation and its outcome.
+pub type Key = (Option<AppId>, Operation, Outcome);
+
+/// Numbers of requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tally(pub BTreeMap<Key, u64>);
+
+impl Tally {
+    /// Counts one request.
+    pub fn count(&mut self, app: Option<&AppId>, operation: Operation, outcome: Outcome) {
+        let mut key = (app.cloned(), operation, outcome);
+        if self.0.len() >= KEYS_MAX && !self.0.contains_key(&key) {
+            key.0 = None;
+        }
+        *self.0.entry(key).or_default() += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_faults_of_the_cluster_are_failures() {
+        let verdict = |code: ErrorCode| Outcome::from(code).verdict;
+        assert_eq!(verdict(ErrorCode::DiskFull), Verdict::Failed);
+        assert_eq!(verdict(ErrorCode::UnknownOutcome), Verdict::Failed);
+        assert_eq!(verdict(ErrorCode::OverCapacity), Verdict::Failed);
+        assert_eq!(verdict(ErrorCode::OverQuota), Verdict::Limited);
+        assert_eq!(verdict(ErrorCode::RateLimited), Verdict::Limited);
+        assert_eq!(verdict(ErrorCode::BadSignature), Verdict::Refused);
+    }
+
+    #[test]
+    fn too_many_apps_are_counted_together() {
+        let mut tally = Tally::default();
+        for number in 0..KEYS_MAX + 7 {
+            let app = format!("app-{number}").parse().unwrap();
+            tally.count(Some(&app), Operation::Publish, Outcome::ACCEPTED);
+        }
+        assert_eq!(tally.0.len(), KEYS_MAX + 1);
+        assert_eq!(tally.0[&(None, Operation::Publish, Outcome::ACCEPTED)], 7);
+    }
+}
