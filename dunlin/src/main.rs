@@ -110,6 +110,9 @@ enum Command {
     /// Print a page of docs/reference.
     #[command(hide = true)]
     Reference(reference::Options),
+    /// Leave the replicas of a Deployment to its autoscaler; a hook of the Helm chart.
+    #[command(hide = true)]
+    DisownReplicas(cli::disown::Options),
 }
 
 fn main() -> ExitCode {
@@ -197,5 +200,6 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Config(options) => cli::config::run(&options),
         Command::Completions(options) => cli::completions::run(&options, &mut Cli::command()),
         Command::Reference(options) => reference::run(&options, Cli::command()),
+        Command::DisownReplicas(options) => cli::disown::run(&options),
     }
 }

@@ -6,6 +6,7 @@ pub mod apps;
 pub mod certs;
 pub mod completions;
 pub mod config;
+pub mod disown;
 pub mod import;
 pub mod inspect;
 pub mod jobs;

@@ -161,6 +161,22 @@ impl Connection {
         Ok((status, read(response).await?))
     }
 
+    /// Sends a JSON merge patch with a token, and reads the whole response.
+    pub(crate) async fn merge_patch(
+        &mut self,
+        path: &str,
+        token: &Secret,
+        patch: &serde_json::Value,
+    ) -> anyhow::Result<(StatusCode, String)> {
+        let request = Request::patch(path)
+            .header(HOST, &self.server.authority)
+            .header(AUTHORIZATION, format!("Bearer {}", token.expose()))
+            .header(CONTENT_TYPE, "application/merge-patch+json");
+        let response = self.send(request.body(patch.to_string().into())?).await?;
+        let status = response.status();
+        Ok((status, read(response).await?))
+    }
+
     /// Requests an event stream that resumes after a cursor.
     pub(crate) async fn resume(
         &mut self,
