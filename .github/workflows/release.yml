@@ -1,11 +1,14 @@
 # A tag such as v0.1.0 makes all packages, installs them on both architectures, and drafts a release.
+# Publishing the draft pushes its image and chart to ghcr.io.
 name: release
 on:
   push: { tags: ['v*'] }
+  release: { types: [published] }
   workflow_dispatch:
 permissions: { contents: read }
 jobs:
   build:
+    if: github.event_name != 'release'
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -52,3 +55,29 @@ jobs:
       - env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md target/packages/*
+  publish:
+    if: github.event_name == 'release'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions: { contents: read, packages: write }
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: azure/setup-helm@v4
+      - run: sudo apt-get update && sudo apt-get install -y skopeo
+      - name: Push the image and the chart
+        shell: bash
+        run: |
+          version=${GITHUB_REF_NAME#v} registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
+          gh release download "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" \
+            --pattern "dunlin-$version.tar" --pattern "dunlin-$version.tgz" --pattern SHA256SUMS
+          sha256sum --check --ignore-missing SHA256SUMS
+          skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          skopeo copy --all "oci-archive:dunlin-$version.tar" "docker://$registry/dunlin:$version"
+          # The published chart uses the published image.
+          tar -xzf "dunlin-$version.tgz"
+          sed -i "s|^  repository: dunlin$|  repository: $registry/dunlin|" dunlin/values.yaml
+          grep -qx "  repository: $registry/dunlin" dunlin/values.yaml
+          helm package dunlin --destination published
+          helm push "published/dunlin-$version.tgz" "oci://$registry/charts"
