@@ -1,3 +1,9 @@
+global:
+  # Registry of all images, such as a mirror. It replaces the registry in their repositories.
+  imageRegistry: ""
+  # Secrets with credentials for registries, in addition to `image.pullSecrets`.
+  imagePullSecrets: []
+
 image:
   # Image of gateways and nodes.
   repository: dunlin
@@ -12,19 +18,43 @@ image:
 
 # Base of the names of all objects; by default made from the name of the release. Cannot be changed later.
 fullnameOverride: ""
+# Replaces `dunlin` in the default base name. Cannot be changed later.
+nameOverride: ""
+# Namespace of all objects; by default that of the release. Cannot be changed later.
+namespaceOverride: ""
+# Labels of all objects and pods.
+commonLabels: {}
+# Annotations of all objects.
+commonAnnotations: {}
 # Name of the cluster on the bus; by default the base name. Clusters that share a NATS need different names.
 cluster: ""
 # Domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 # Whether to listen on IPv6 addresses, as clusters without IPv4 need.
 ipv6: false
-# Format of the logs: `json` or `text`.
+# Format of the logs of gateways and nodes: `json` or `text`. NATS has only text.
 logFormat: json
+# Whether to leave the user and groups of pods to OpenShift; by default if the cluster has its API.
+openshift: null
+# Changes to the security context of all pods, which by default run as user and group 65532.
+podSecurityContext: {}
+# Changes to the security context of the chart's containers, which by default have no privileges.
+securityContext: {}
 
-# Apps that are served, with all settings of `[[apps]]`. A missing secret is generated. Gateways read changes without a restart.
+serviceAccount:
+  # Whether to create the ServiceAccount of the pods. It has no permissions.
+  create: true
+  # Its name; by default the base name, or `default` if none is created.
+  name: ""
+  # Its annotations.
+  annotations: {}
+
+# Apps that are served, with all settings of `[[apps]]`. A secret may be `{ secretKeyRef: { name: …, key: … } }`; a missing one is generated. Gateways read changes without a restart.
 apps:
   - id: app-id
     key: app-key
+# Whether `apps` may be empty, because apps are stored in the cluster with `dunlin apps`.
+storedApps: false
 # Settings for channels by name, as in `[[namespaces]]`.
 namespaces: []
 
@@ -39,12 +69,16 @@ gateway:
   replicas: 2
   # Clients that one gateway accepts. This limits its memory, and the time that it needs to stop.
   connectionsMax: 10000
-  # More settings for the configuration file, such as `activity_timeout_s`.
+  # More settings for the configuration file, such as `activity_timeout_s`. `apps_database` may be a `secretKeyRef`.
   config: {}
   # Secret with your own `gateway.toml`, instead of `apps`, `namespaces`, `gateway.connectionsMax` and `gateway.config`.
   existingSecret: ""
   # Addresses of the proxies in front of the gateways, such as `10.0.0.0/8`, or `none`. Without it, limits per address are off.
   trustedProxies: ""
+  # Which clients go to emptier gateways: `none`, only `new` ones, also connected `resuming` ones, or `all`.
+  rebalance: resuming
+  # Connected clients that one gateway moves per second at most.
+  rebalancePerSecond: 100
   drain:
     # Seconds for which a stopping gateway still accepts clients, until all load balancers have noticed.
     delaySeconds: 15
@@ -64,6 +98,14 @@ gateway:
     annotations: {}
     # `Local` keeps the addresses of clients behind a Service of the type LoadBalancer.
     externalTrafficPolicy: ""
+    # Labels of the Service.
+    labels: {}
+    # Port on each machine, for the types NodePort and LoadBalancer; by default any.
+    nodePort: null
+    # Class of the load balancer.
+    loadBalancerClass: ""
+    # Addresses that may use the load balancer; by default all.
+    loadBalancerSourceRanges: []
   ingress:
     # Whether to create an Ingress.
     enabled: false
@@ -73,6 +115,10 @@ gateway:
     className: ""
     # Host names; by default all.
     hosts: []
+    # Path that leads to the gateways; by default `/`, or the streaming API of Mastodon. `/app` leaves out the HTTP API.
+    path: ""
+    # How the path is matched.
+    pathType: Prefix
     # TLS section of the Ingress.
     tls: []
     # More annotations. They replace those of the preset.
@@ -84,6 +130,8 @@ gateway:
     parentRefs: []
     # Host names; by default all.
     hostnames: []
+    # Annotations of the route.
+    annotations: {}
   autoscaling:
     # Whether to scale gateways by connections and CPU.
     enabled: false
@@ -91,15 +139,15 @@ gateway:
     minReplicas: 3
     # Largest number of gateways.
     maxReplicas: 20
-    # Where the number of connections comes from: `adapter` (prometheus-adapter), `keda`, or `none`, which leaves only CPU.
+    # Where the number of connections comes from: `keda`, `adapter` (prometheus-adapter), or `none`, which leaves only CPU.
     connections: none
     # Share of `gateway.connectionsMax` to aim at, so that the other gateways can take over the clients of a lost one.
     fill: 0.6
-    # CPU to aim at, in percent of the request.
+    # CPU to aim at, in percent of the request. It needs metrics-server; 0 leaves it out.
     cpu: 70
-    # URL of Prometheus, for KEDA.
+    # URL of a Prometheus for KEDA to ask; by default KEDA asks Dunlin.
     prometheus: ""
-    # How fast to scale. Connections do not move to new gateways, so these must come early. Each removal makes clients reconnect.
+    # How fast to scale. Clients move to new gateways only slowly, so these must come early. Each removal makes clients reconnect.
     behavior:
       scaleUp:
         stabilizationWindowSeconds: 0
@@ -111,7 +159,7 @@ gateway:
         stabilizationWindowSeconds: 900
         policies:
           - { type: Pods, value: 1, periodSeconds: 120 }
-  # Resources of a gateway. A CPU limit would delay messages.
+  # Resources of a gateway. It has one worker for each requested core, rounded up. A CPU limit would delay messages.
   resources:
     requests: { cpu: 500m, memory: 256Mi }
     limits: { memory: 1Gi }
@@ -125,14 +173,22 @@ gateway:
   tolerations: []
   # Affinity of the pods.
   affinity: {}
+  # How to spread the pods, in addition to their affinity. The `labelSelector` may be left out.
+  topologySpreadConstraints: []
   # Priority of the pods.
   priorityClassName: ""
-  # More environment variables.
+  # More environment variables. They replace those of the chart.
   extraEnv: []
+  # ConfigMaps and Secrets with more variables.
+  envFrom: []
   # More volumes.
   extraVolumes: []
   # Where to mount them.
   extraVolumeMounts: []
+  # Init containers, and sidecars with `restartPolicy: Always`.
+  initContainers: []
+  # More containers.
+  extraContainers: []
 
 node:
   # Number of nodes: 1, or 3 and more. At most two can leave at once.
@@ -147,6 +203,8 @@ node:
   drainTimeoutSeconds: null
   # Seconds between a node that is ready and the next one in a rolling update.
   minReadySeconds: 5
+  # `RollingUpdate`, or `OnDelete` to repair a node that is down without restarting the others.
+  updateStrategy: RollingUpdate
   certificates:
     # Where the certificates of nodes come from: `generate`, `certManager` or `existingSecret`.
     source: generate
@@ -157,7 +215,7 @@ node:
     size: 4Gi
     # Storage class; by default that of the cluster. Cannot be changed later.
     storageClass: ""
-  # Resources of a node. Half of the memory limit is its memory budget. Without a memory request, Kubernetes requests the limit.
+  # Resources of a node. It has one worker for each requested core, rounded up. Half of the memory limit is its memory budget. Without a memory request, Kubernetes requests the limit.
   resources:
     requests: { cpu: 500m }
     limits: { memory: 2Gi }
@@ -173,14 +231,22 @@ node:
   tolerations: []
   # Affinity of the pods.
   affinity: {}
+  # How to spread the pods, in addition to their affinity. The `labelSelector` may be left out.
+  topologySpreadConstraints: []
   # Priority of the pods.
   priorityClassName: ""
-  # More environment variables.
+  # More environment variables. They replace those of the chart.
   extraEnv: []
+  # ConfigMaps and Secrets with more variables.
+  envFrom: []
   # More volumes.
   extraVolumes: []
   # Where to mount them.
   extraVolumeMounts: []
+  # Init containers, and sidecars with `restartPolicy: Always`.
+  initContainers: []
+  # More containers.
+  extraContainers: []
 
 nats:
   # Whether to install NATS, too.
@@ -192,11 +258,13 @@ nats:
     repository: nats
     # Tag of the image.
     tag: 2.15.1
+    # Digest of the image; replaces the tag.
+    digest: ""
     # When to pull the image.
     pullPolicy: IfNotPresent
   # Your own NATS servers, such as `nats://nats.example.com:4222`, with `nats.enabled=false`.
   urls: []
-  # Secret with `gateway-password` and `node-password`, and `route-password` if NATS is installed, too.
+  # Secret with `gateway-password` and `node-password`, and `route-password` for more than one installed server. The installed NATS accepts no `'`, no password that begins with `$2`, and in `route-password` only letters, digits and `-._~+=@:!$&()*;`.
   existingSecret: ""
   # Whether `nats.existingSecret` has the credentials files `gateway.creds` and `node.creds` instead.
   credentialsFiles: false
@@ -204,10 +272,10 @@ nats:
   ca: ""
   # Names of the users of NATS.
   users: { gateway: gateway, node: node }
-  # Resources of a NATS server.
+  # Resources of a NATS server. A 32nd of the memory limit, and at most 64 MiB, may wait for each slow gateway or node.
   resources:
     requests: { cpu: 250m, memory: 64Mi }
-    limits: { memory: 512Mi }
+    limits: { memory: 1Gi }
   # Labels of the pods.
   podLabels: {}
   # Annotations of the pods.
@@ -218,18 +286,73 @@ nats:
   tolerations: []
   # Affinity of the pods.
   affinity: {}
+  # How to spread the pods, in addition to their affinity. The `labelSelector` may be left out.
+  topologySpreadConstraints: []
   # Priority of the pods.
   priorityClassName: ""
-  # More environment variables.
+  # More environment variables. They replace those of the chart.
   extraEnv: []
   # More volumes.
   extraVolumes: []
   # Where to mount them.
   extraVolumeMounts: []
+  # Init containers, and sidecars with `restartPolicy: Always`.
+  initContainers: []
+  # More containers.
+  extraContainers: []
 
 admin:
   # Secret with `admin-tokens`, the token file, and the tokens `metrics-token` and `admin-token`; by default generated.
   existingSecret: ""
+  # Whether `admin.existingSecret` has only tokens, and no token file. Gateways and nodes then mount the tokens instead of their hashes.
+  plainTokens: false
+  # More scopes of `admin-token`, such as `content:read`.
+  extraScopes: []
+  # More tokens, each with `name` and `scopes`. With `sha256`, the token is your own; otherwise it is `NAME-token` in the Secret.
+  tokens: []
+
+dashboard:
+  service:
+    # Annotations of the Service.
+    annotations: {}
+  ingress:
+    # Whether to create an Ingress for the dashboard and the admin API.
+    enabled: false
+    # Class of the Ingress.
+    className: ""
+    # Host names; at least one.
+    hosts: []
+    # TLS section of the Ingress. Without TLS, tokens travel as plain text.
+    tls: []
+    # Annotations of the Ingress.
+    annotations: {}
+  httpRoute:
+    # Whether to create an HTTPRoute for the dashboard and the admin API.
+    enabled: false
+    # Gateways that the route belongs to.
+    parentRefs: []
+    # Host names; at least one.
+    hostnames: []
+    # Annotations of the route.
+    annotations: {}
+
+hooks:
+  # Whether a Job checks before each upgrade and rollback that the nodes keep their majority.
+  check: true
+  # Whether a Job removes the members that fewer nodes leave behind.
+  removeNodes: true
+  # Whether a Job keeps the number of gateways when autoscaling begins. It needs a Role for their Deployment.
+  keepReplicas: true
+  # Whether a Job runs `dunlin upgrade --finish` after an upgrade. No rollback to an earlier version is possible afterwards.
+  finishUpgrade: false
+  # Resources of the Jobs and of `helm test`.
+  resources:
+    requests: { cpu: 10m, memory: 32Mi }
+    limits: { memory: 256Mi }
+  # Labels of their pods, for example to keep out the sidecar of a service mesh.
+  podLabels: {}
+  # Annotations of their pods.
+  podAnnotations: {}
 
 metrics:
   # Whether to create PodMonitors, which need the Prometheus operator.
@@ -252,7 +375,7 @@ networkPolicy:
   enabled: true
   # Sources of clients, as in `from` of a NetworkPolicy; by default everywhere.
   clientsFrom: []
-  # Sources for the admin addresses, which also need a token; by default all pods.
+  # Sources for the admin addresses, which also need a token: Prometheus, KEDA, the dashboard's Ingress; by default all pods.
   monitoringFrom: [{ namespaceSelector: {} }]
   # Whether to limit outgoing connections as well. Webhooks, databases and a DNS cache on each machine need rules of your own.
   egress: false

@@ -24,6 +24,11 @@ generate:
 	    'metadata:' '  name: dunlin' '  labels:' '    app.kubernetes.io/name: dunlin' 'spec:'; \
 	  sed -e 1d -e 's/^/  /' $(out)/rules.yaml; } >$(out)/prometheusrule.yaml
 	jsonnet --multi $(out) dashboards.jsonnet >/dev/null
+# Helm reads only files inside a chart, and Flux leaves out symbolic links.
+ifeq ($(out),generated)
+	rm -rf ../dunlin/monitoring && mkdir ../dunlin/monitoring
+	cp -R generated/rules.yaml generated/dashboards ../dunlin/monitoring
+endif
 
 lint:
 	jsonnetfmt --test $(sources)

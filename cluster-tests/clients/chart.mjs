@@ -1,10 +1,11 @@
 // Renders the Helm chart, and runs the containers of the result as processes on loopback.
 
+import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { createWriteStream, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, createWriteStream, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { parseAllDocuments } from "yaml";
@@ -16,8 +17,8 @@ export const chart = join(repository, "charts/dunlin");
 const path = (process.env.PATH ?? "").split(":").map((folder) => join(folder, "helm"));
 export const helm = [process.env.HELM, join(tools, "helm"), ...path].find((file) => file && existsSync(file));
 export const withoutHelm = !helm && "helm is not installed; run scripts/prerequisites, or set HELM to its path";
-// Helm reads no settings of the user.
-const env = { PATH: process.env.PATH, HOME: "/nonexistent", KUBECONFIG: "/dev/null" };
+// Helm reads no settings of the user. It ends so soon that collecting garbage only costs time.
+const env = { PATH: process.env.PATH, HOME: "/nonexistent", KUBECONFIG: "/dev/null", GOGC: "off" };
 
 /** Runs helm, and returns what it prints. */
 export async function run(...words) {
@@ -39,6 +40,30 @@ export const objects = async (options) => parse(await render(options));
 export const find = (all, kind, name) => all.find((object) => object.kind === kind && object.metadata.name === `test-dunlin-${name}`);
 /** The text of a key of a Secret. */
 export const decoded = (secret, key) => Buffer.from(secret.data[key], "base64").toString();
+
+export const read = (file) => readFileSync(join(chart, file), "utf8");
+/** A Secret with these texts. */
+export const secret = (name, texts) => {
+  const data = Object.fromEntries(Object.entries(texts).map(([key, text]) => [key, Buffer.from(text).toString("base64")]));
+  return { kind: "Secret", metadata: { name }, data };
+};
+
+/** A folder that is removed after the test. */
+export function temporary(t) {
+  const folder = mkdtempSync(join(tmpdir(), "dunlin-chart-"));
+  t.after(() => rmSync(folder, { recursive: true }));
+  return folder;
+}
+
+/** A copy of the chart in which one file is changed. */
+export function copy(t, file, change) {
+  const folder = temporary(t);
+  cpSync(chart, folder, { recursive: true });
+  const changed = change(read(file));
+  assert.notEqual(changed, read(file));
+  writeFileSync(join(folder, file), changed);
+  return folder;
+}
 
 /** A machine that runs pods as processes. Each pod has its own files, and ports of loopback in place of an address. */
 export class Machine {
@@ -77,7 +102,11 @@ export class Machine {
       mkdirSync(folder, { recursive: true });
       mounts.push([mountPath, folder]);
       const volume = template.spec.volumes?.find((volume) => volume.name === name) ?? {};
-      for (const [file, text] of Object.entries(this.#files(volume, template))) writeFileSync(join(folder, file), await located(text));
+      for (const [file, text] of Object.entries(this.#files(volume, template))) {
+        mkdirSync(dirname(join(folder, file)), { recursive: true });
+        const paths = text.replace(/(?<=file:|file = ")\//g, `${join(this.#folder, pod)}/`);
+        writeFileSync(join(folder, file), await located(paths));
+      }
     }
     const variables = {};
     const placed = async (text) => {
@@ -99,11 +128,12 @@ export class Machine {
     return found;
   }
 
-  #files({ secret, configMap, downwardAPI }, template) {
+  #files({ secret, configMap, downwardAPI, projected }, template) {
+    if (projected) return Object.assign({}, ...projected.sources.map((source) => this.#files(source, template)));
     if (configMap) return this.#named("ConfigMap", configMap.name).data;
     if (downwardAPI) return Object.fromEntries(downwardAPI.items.map(({ path, fieldRef }) => [path, this.#value({ fieldRef }, template)]));
     if (!secret) return {};
-    const { data } = this.#named("Secret", secret.secretName);
+    const { data } = this.#named("Secret", secret.secretName ?? secret.name);
     const items = secret.items ?? Object.keys(data).map((key) => ({ key, path: key }));
     return Object.fromEntries(items.map(({ key, path }) => [path, Buffer.from(data[key], "base64").toString()]));
   }
@@ -112,6 +142,7 @@ export class Machine {
     if (secretKeyRef) return decoded(this.#named("Secret", secretKeyRef.name), secretKeyRef.key);
     if (resourceFieldRef) return "1";
     if (fieldRef.fieldPath === "metadata.name") return pod;
+    if (fieldRef.fieldPath === "spec.nodeName") return `machine-of-${pod}.example.com`;
     const [, field, key] = fieldRef.fieldPath.match(/^metadata\.(\w+)\['(.*)'\]$/);
     return template.metadata[field]?.[key] ?? "";
   }

@@ -3,14 +3,13 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, existsSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { test } from "node:test";
 import Ajv from "ajv/dist/2020.js";
 import { parseDocument } from "yaml";
-import { Machine, chart, decoded, find, objects, parse, render, run, tools, withoutHelm } from "./chart.mjs";
+import { Machine, chart, copy, decoded, find, objects, parse, read, render, run, secret, temporary, tools, withoutHelm } from "./chart.mjs";
 import { eventually } from "./wait.mjs";
 
 const { DUNLIN: dunlin, NATS_SERVER: nats } = process.env;
@@ -18,7 +17,6 @@ const withHelm = (title, body) => test(title, { skip: withoutHelm }, body);
 const examples = readdirSync(join(chart, "ci")).filter((name) => name.endsWith(".yaml"));
 /** The value files of an example. */
 const filesOf = (name) => [...(name === "ha.yaml" ? ["values-ha.yaml"] : []), `ci/${name}`];
-const read = (file) => readFileSync(join(chart, file), "utf8");
 
 /** All documented values: path, sentence and default. */
 function documented(map = parseDocument(read("values.yaml")).contents, above = []) {
@@ -43,7 +41,7 @@ test("the README lists all values", () => {
 });
 
 /** Kinds that are not part of Kubernetes, and for which there is no schema here. */
-const OTHERS = ["BackendConfig", "Certificate", "HTTPRoute", "Issuer", "PodMonitor", "PrometheusRule", "ScaledObject"];
+const OTHERS = ["BackendConfig", "Certificate", "HTTPRoute", "Issuer", "PodMonitor", "PrometheusRule", "ScaledObject", "TriggerAuthentication"];
 
 for (const version of ["1.30", "1.37"]) {
   const file = join(tools, `kubernetes-schemas/${version}.json`);
@@ -77,9 +75,11 @@ withHelm("the linter has no complaints", async () => {
 
 withHelm("the values in the manual are accepted", async () => {
   const page = readFileSync(join(chart, "../../docs/operating/kubernetes.md"), "utf8");
-  const blocks = [...page.matchAll(/^```yaml\n(.*?)^```$/gms)].map(([, text]) => parse(text)[0]).filter((values) => values.gateway);
-  assert.equal(blocks.length, 2);
+  const blocks = [...page.matchAll(/^```yaml\n(.*?)^```$/gms)].map(([, text]) => parse(text)[0]).filter((values) => !values.prometheus);
+  assert.equal(blocks.length, 5);
   for (const values of blocks) await render({ values });
+  const values = blocks.find(({ admin }) => admin?.existingSecret);
+  assert.equal(await render({ values }), await render({ values }), "the values for Argo CD generate nothing");
 });
 
 withHelm("for Mastodon, nodes and gateways get its variables, and only its streams are public", async () => {
@@ -121,25 +121,13 @@ withHelm("scaling and upgrading the chart restarts no node", async (t) => {
   assert.deepEqual(await template({ from: folder }), now);
 });
 
-/** A copy of the chart in which one file is changed. */
-function copy(t, file, change) {
-  const folder = mkdtempSync(join(tmpdir(), "dunlin-chart-"));
-  t.after(() => rmSync(folder, { recursive: true }));
-  cpSync(chart, folder, { recursive: true, dereference: true });
-  const changed = change(read(file));
-  assert.notEqual(changed, read(file));
-  writeFileSync(join(folder, file), changed);
-  return folder;
-}
-
 withHelm("nodes leave two at a time, and three stay", async (t) => {
   /** The chart for a release that has this many nodes; `helm template` cannot ask a cluster. */
   const having = (nodes) => copy(t, "templates/_validate.tpl", (text) => text.replace(/^{{- \$set := lookup.*\n.*$/m, `${nodes}`));
   const scaled = async (from, replicas) => objects({ from, values: { "node.replicas": replicas } });
   const [three, five, seven] = [3, 5, 7].map(having);
-  const job = find(await scaled(five, 3), "Job", "node-remove");
-  assert.deepEqual(job.spec.template.spec.containers[0].args.slice(0, 4), ["nodes", "remove", "test-dunlin-node-3", "test-dunlin-node-4"]);
-  assert.equal(find(await scaled(three, 5), "Job", "node-remove"), undefined);
+  await scaled(five, 3);
+  await scaled(three, 5);
   await assert.rejects(scaled(three, 1), /needs at least 3/);
   await assert.rejects(scaled(five, 1), /needs at least 3/);
   await assert.rejects(scaled(seven, 3), /set 5 first/);
@@ -171,26 +159,34 @@ withHelm("contradictions are refused", async () => {
     [{ "nats.urls": ["nats://a:4222"] }, /nats.enabled=false/],
     [{ "nats.enabled": false }, /set nats.urls/],
     [{ "node.replicas": 1, "node.bootstrapExpect": 3 }, /wait for more nodes/],
-    [{ "gateway.autoscaling.enabled": true, "gateway.autoscaling.connections": "keda" }, /URL of Prometheus/],
+    [{ "gateway.autoscaling.enabled": true, "gateway.autoscaling.cpu": 0 }, /nothing is left to scale by/],
+    [{ "gateway.service.nodePort": 30080 }, /needs the type NodePort/],
+    [{ "dashboard.ingress.enabled": true }, /name a host/],
+    [{ "admin.tokens": [{ name: "admin", scopes: ["cluster:read"] }] }, /the name admin is taken/],
+    [{ "admin.existingSecret": "a", "admin.extraScopes": ["content:read"] }, /or set admin.plainTokens/],
+    [{ "gateway.config.apps_database": { secretKeyRef: { name: "a" } } }, /needs a name and a key/],
     [{ "gateway.replica": 3 }, /replica/],
   ];
   for (const [values, message] of refused) await assert.rejects(render({ values }), message);
 });
 
 withHelm("the chart packages the files for monitoring", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), "dunlin-chart-"));
-  t.after(() => rmSync(folder, { recursive: true }));
+  const folder = temporary(t);
   await run("package", chart, "--destination", folder);
   const [archive] = readdirSync(folder);
   const all = await objects({ from: join(folder, archive), files: ["values-ha.yaml"] });
-  const [rules] = parse(read("monitoring/rules.yaml"));
-  assert.deepEqual(find(all, "PrometheusRule", "rules").spec, rules);
-  const dashboards = readdirSync(join(chart, "monitoring/dashboards")).filter((name) => name.endsWith(".json"));
+  const generated = (file) => read(`../monitoring/generated/${file}`);
+  const stale = "run `make -C charts/monitoring generate`";
+  const [rules] = parse(generated("rules.yaml"));
+  assert.deepEqual(find(all, "PrometheusRule", "rules").spec, rules, stale);
+  const dashboards = readdirSync(join(chart, "../monitoring/generated/dashboards")).filter((name) => name.endsWith(".json"));
   assert.notEqual(dashboards.length, 0);
   for (const name of dashboards) {
     const { data } = find(all, "ConfigMap", `dashboard-${name.replace(/^dunlin-|\.json$/g, "")}`);
-    assert.equal(data[name], read(`monitoring/dashboards/${name}`));
+    assert.equal(data[name], generated(`dashboards/${name}`), stale);
   }
+  const links = readdirSync(chart, { recursive: true, withFileTypes: true }).filter((entry) => entry.isSymbolicLink());
+  assert.deepEqual(links, [], "Flux leaves out symbolic links");
 });
 
 /** With these values, the chart renders the same text each time. */
@@ -212,6 +208,14 @@ const CONDITIONS = {
   "gateway.autoscaling.prometheus": { "gateway.autoscaling": { enabled: true, connections: "keda", prometheus: "http://a" } },
   "nats.urls": { "nats.enabled": false, "nats.urls": ["nats://a:4222"] },
   "nats.credentialsFiles": { "nats.enabled": false, "nats.urls": ["nats://a:4222"] },
+  "gateway.service": { "gateway.service.type": "LoadBalancer" },
+  "admin.extraScopes": { "admin.plainTokens": true },
+  "admin.tokens": { "admin.plainTokens": true },
+  "dashboard.ingress.enabled": { "dashboard.ingress.hosts": ["a"] },
+  "dashboard.ingress": { "dashboard.ingress": { enabled: true, hosts: ["a"] } },
+  "dashboard.httpRoute.enabled": { "dashboard.httpRoute": { parentRefs: [{ name: "a" }], hostnames: ["a"] } },
+  "dashboard.httpRoute": { "dashboard.httpRoute": { enabled: true, parentRefs: [{ name: "a" }], hostnames: ["a"] } },
+  "hooks.keepReplicas": { "gateway.autoscaling.enabled": true },
   "metrics.interval": { "metrics.podMonitor": true },
   "metrics.labels": { "metrics.podMonitor": true },
   "metrics.dashboardLabels": { "metrics.dashboards": true },
@@ -238,6 +242,15 @@ const CHANGED = {
   "nats.urls": ["nats://b:4222"],
   "nats.users": { gateway: "x", node: "y" },
   "metrics.interval": "1m",
+  openshift: true,
+  "gateway.rebalance": "all",
+  "gateway.service.nodePort": 30080,
+  "gateway.ingress.path": "/app",
+  "gateway.ingress.pathType": "Exact",
+  "node.updateStrategy": "OnDelete",
+  "nats.image.digest": `sha256:${"0".repeat(64)}`,
+  "admin.extraScopes": ["content:read"],
+  "admin.tokens": [{ name: "x", scopes: ["cluster:read"] }],
 };
 
 function other(path, value) {
@@ -245,7 +258,7 @@ function other(path, value) {
   if (typeof value === "boolean") return !value;
   if (typeof value === "number") return value + 1;
   if (typeof value === "string") return "x";
-  if (Array.isArray(value)) return /pullSecrets|hosts|hostnames/.test(path) ? ["x"] : [{ name: "x" }];
+  if (Array.isArray(value)) return /pullSecrets|hosts|hostnames|Ranges/.test(path) ? ["x"] : [{ name: "x" }];
   return { ...value, x: "y" };
 }
 
@@ -256,8 +269,8 @@ withHelm("each value has an effect", async () => {
     if (!untouched.has(key)) untouched.set(key, render({ values }));
     return untouched.get(key);
   };
-  // NATS cannot be left out without the address of another one.
-  const work = documented().filter(({ path }) => path.join(".") !== "nats.enabled");
+  // NATS cannot be left out without the address of another one, and `storedApps` only lifts a refusal.
+  const work = documented().filter(({ path }) => !["nats.enabled", "storedApps"].includes(path.join(".")));
   const without = [];
   const worker = async () => {
     for (let next; (next = work.pop()); ) {
@@ -275,13 +288,14 @@ withHelm("each value has an effect", async () => {
 const withoutServers = withoutHelm || (!(dunlin && nats) && "DUNLIN and NATS_SERVER are not set");
 
 test("Dunlin accepts the configuration of all examples", { skip: withoutServers }, async (t) => {
-  const base64 = (data) => Object.fromEntries(Object.entries(data).map(([key, text]) => [key, Buffer.from(text).toString("base64")]));
-  const secret = (name, data) => ({ kind: "Secret", metadata: { name }, data: base64(data) });
   const files = { "tls.crt": "", "tls.key": "", "ca.crt": "" };
   const own = [
     secret("my-gateway", { "gateway.toml": 'apps = [{ id = "a", key = "b", secret = "c" }]' }),
     secret("my-nats", { "gateway.creds": "", "node.creds": "" }),
     secret("my-tokens", { "admin-tokens": "" }),
+    secret("my-plain-tokens", { "admin-token": "a", "metrics-token": "b", "alice-token": "c" }),
+    secret("my-passwords", { "gateway-password": "a", "node-password": "b" }),
+    secret("my-apps", { shop: "a", header: "b" }),
     ...["my-tls", "my-nodes", "my-nats-ca", "test-dunlin-node-certificates"].map((name) => secret(name, files)),
   ];
   for (const name of examples) {
@@ -313,8 +327,10 @@ test("each app gets its webhooks, with their headers", { skip: withoutServers },
 });
 
 test("a cluster starts from what the chart renders, and keeps its promises", { skip: withoutServers, timeout: 150_000 }, async (t) => {
-  const all = await objects({ values: { "nats.replicas": 2 } });
-  const machine = new Machine(all);
+  const apps = [{ id: "shop", key: "shop-key", secret: { secretKeyRef: { name: "own", key: "shop" } } }];
+  const all = await objects({ values: { "nats.replicas": 2, "nats.existingSecret": "own", apps } });
+  const own = { "gateway-password": 'a/b+c==@,"\\ #%41', "node-password": "8e41aa07bc", "route-password": "123456", shop: 'a:b,"c"\\' };
+  const machine = new Machine([...all, secret("own", own)]);
   t.after(() => machine.stop());
   const pods = { gateway: 2, node: 3, nats: 2 };
   const started = [];
@@ -343,6 +359,17 @@ test("a cluster starts from what the chart renders, and keeps its promises", { s
   const token = decoded(find(all, "Secret", "tokens"), "metrics-token");
   assert.equal((await fetch(metrics)).status, 401);
   assert.equal((await fetch(metrics, { headers: { authorization: `Bearer ${token}` } })).status, 200);
+
+  const node = await machine.address("test-dunlin-node-0", 9611);
+  for (const name of ["check", "remove"]) {
+    const { template } = find(all, "Job", `node-${name}`).spec;
+    const [container] = template.spec.containers;
+    container.args = container.args.filter((word) => !word.startsWith("--wait-s")).map((word) => word.replace(/^--admin=.*/, `--admin=${node}`));
+    // The ports of this machine follow no pattern for `--pod-admin`, so only the flags are checked.
+    if (name === "check") container.args.push("--help");
+    const hook = await machine.start(dunlin, template, name);
+    assert.deepEqual(await once(hook.child, "exit"), [0, null], hook.log());
+  }
 
   const check = find(all, "Pod", "verify");
   const { words, variables } = await machine.container({ spec: check.spec }, "verify");

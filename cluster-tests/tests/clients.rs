@@ -215,6 +215,11 @@ async fn the_helm_chart() -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_helm_chart_in_upgrades_and_on_platforms() -> Result<()> {
+    run_node_test("chart-lifecycle.test.mjs", &[], String::new).await
+}
+
+#[tokio::test]
 async fn the_page_in_a_browser() -> Result<()> {
     node_test("page.test.mjs").await
 }

@@ -15,10 +15,10 @@
 - name: DUNLIN_BUS_CREDS
   value: /bus/{{ $component }}.creds
 {{- else if $secret }}
-- name: BUS_PASSWORD
-  valueFrom: { secretKeyRef: { name: {{ $secret }}, key: {{ $component }}-password } }
-{{- $user := printf "://%s:$(BUS_PASSWORD)@" (index $nats.users $component) }}
-{{- $urls = $urls | join "," | replace "://" $user | splitList "," }}
+- name: DUNLIN_BUS_USER
+  value: {{ index $nats.users $component | quote }}
+- name: DUNLIN_BUS_PASSWORD
+  valueFrom: { secretKeyRef: { name: {{ quote $secret }}, key: {{ $component }}-password } }
 {{- end }}
 - name: DUNLIN_BUS
   value: {{ $urls | join "," | quote }}
@@ -31,11 +31,11 @@
 {{- define "dunlin.bus.volumes" -}}
 {{- if .Values.nats.credentialsFiles }}
 - name: bus
-  secret: { secretName: {{ .Values.nats.existingSecret }}, defaultMode: 0440 }
+  secret: { secretName: {{ quote .Values.nats.existingSecret }}, defaultMode: 0440 }
 {{- end }}
 {{- with .Values.nats.ca }}
 - name: bus-ca
-  secret: { secretName: {{ . }}, defaultMode: 0440 }
+  secret: { secretName: {{ quote . }}, defaultMode: 0440 }
 {{- end }}
 {{- end }}
 

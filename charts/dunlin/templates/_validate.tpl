@@ -1,6 +1,6 @@
 {{/* Nodes that the cluster has now; 0 if it does not exist, or if the cluster cannot be asked (helm template). */}}
 {{- define "dunlin.nodes.live" -}}
-{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-node" (include "dunlin.name" .)) -}}
+{{- $set := lookup "apps/v1" "StatefulSet" (include "dunlin.namespace" .) (printf "%s-node" (include "dunlin.name" .)) -}}
 {{- if $set }}{{ $set.spec.replicas }}{{ else }}0{{ end }}
 {{- end }}
 
@@ -22,8 +22,60 @@
 {{- if ge (include "dunlin.node.drain" . | int) (include "dunlin.node.grace" . | int) }}
 {{- $errors = append $errors "node.drainTimeoutSeconds: a node would be killed before it writes its checkpoint. Raise node.terminationGracePeriodSeconds." }}
 {{- end }}
-{{- if not (or .Values.apps .Values.gateway.existingSecret) }}
-{{- $errors = append $errors "apps: gateways need at least one app." }}
+{{- $hasOtherApps := or .Values.storedApps .Values.gateway.existingSecret (.Values.gateway.config).apps_database (.Values.mastodon).enabled .Values.gateway.envFrom }}
+{{- range .Values.gateway.extraEnv }}
+{{- if has .name (list "DUNLIN_APPS" "DUNLIN_APPS_DATABASE") }}{{ $hasOtherApps = true }}{{ end }}
+{{- end }}
+{{- if not (or .Values.apps $hasOtherApps) }}
+{{- $errors = append $errors "apps: gateways need at least one app, gateway.config.apps_database, or storedApps=true." }}
+{{- end }}
+{{- $names := list "admin" "metrics" }}
+{{- range (.Values.admin).tokens }}
+{{- if has .name $names }}{{ $errors = append $errors (printf "admin.tokens: the name %s is taken." .name) }}{{ end }}
+{{- $names = append $names .name }}
+{{- end }}
+{{- if eq (toString .Values.node.updateStrategy) "OnDelete" }}
+{{- $nodes := lookup "apps/v1" "StatefulSet" (include "dunlin.namespace" .) (printf "%s-node" (include "dunlin.name" .)) }}
+{{- /* Server-side apply cannot remove a default that it has never set. */}}
+{{- range ($nodes.metadata).managedFields }}
+{{- if and (eq .operation "Apply") (dig "fieldsV1" "f:spec" "f:selector" nil . | kindIs "map") (not (dig "fieldsV1" "f:spec" "f:updateStrategy" nil .)) $nodes.spec.updateStrategy.rollingUpdate }}
+{{- $errors = append $errors (printf `node.updateStrategy: in a release of an earlier chart, first run: kubectl patch statefulset --namespace %s %s --patch '{"spec":{"updateStrategy":{"rollingUpdate":null}}}'` $nodes.metadata.namespace $nodes.metadata.name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- with .Values.admin }}
+{{- if and .existingSecret (not .plainTokens) (or .tokens .extraScopes) }}
+{{- $errors = append $errors "admin.tokens and admin.extraScopes: write them into admin-tokens of admin.existingSecret, or set admin.plainTokens." }}
+{{- else if and .plainTokens (not .existingSecret) }}
+{{- $errors = append $errors "admin.plainTokens: needs admin.existingSecret." }}
+{{- end }}
+{{- end }}
+{{- if and .Values.nats.enabled .Values.nats.existingSecret }}
+{{- $passwords := (lookup "v1" "Secret" (include "dunlin.namespace" .) .Values.nats.existingSecret).data | default dict }}
+{{- range tuple "gateway-password" "node-password" }}
+{{- if contains "'" (get $passwords . | b64dec) }}
+{{- $errors = append $errors (printf "nats.existingSecret: nats-server cannot read %s, which contains an apostrophe." .) }}
+{{- end }}
+{{- end }}
+{{- if and (gt (int .Values.nats.replicas) 1) (regexMatch "[^-._~+=@:!$&()*;a-zA-Z0-9]" (get $passwords "route-password" | b64dec)) }}
+{{- $errors = append $errors "nats.existingSecret: route-password has a character that nats-server cannot use in a URL. Make it with `openssl rand -hex 24`." }}
+{{- end }}
+{{- end }}
+{{- with .Values.gateway.service }}
+{{- if and .nodePort (eq .type "ClusterIP") }}
+{{- $errors = append $errors "gateway.service.nodePort: needs the type NodePort or LoadBalancer." }}
+{{- end }}
+{{- if and (or .loadBalancerClass .loadBalancerSourceRanges) (ne .type "LoadBalancer") }}
+{{- $errors = append $errors "gateway.service.loadBalancerClass and loadBalancerSourceRanges: need the type LoadBalancer." }}
+{{- end }}
+{{- end }}
+{{- with .Values.dashboard }}
+{{- if and (.ingress).enabled (not .ingress.hosts) }}
+{{- $errors = append $errors "dashboard.ingress.hosts: name a host, or the dashboard would answer for all." }}
+{{- end }}
+{{- if and (.httpRoute).enabled (not (and .httpRoute.parentRefs .httpRoute.hostnames)) }}
+{{- $errors = append $errors "dashboard.httpRoute: set parentRefs and hostnames." }}
+{{- end }}
 {{- end }}
 {{- if and .Values.nats.enabled .Values.nats.urls }}
 {{- $errors = append $errors "nats.urls: set nats.enabled=false to use your own NATS." }}
@@ -34,8 +86,8 @@
 {{- $errors = append $errors "nats.credentialsFiles: needs nats.existingSecret, and your own NATS." }}
 {{- end }}
 {{- with .Values.gateway.autoscaling }}
-{{- if and .enabled (eq .connections "keda") (not .prometheus) }}
-{{- $errors = append $errors "gateway.autoscaling.prometheus: KEDA needs the URL of Prometheus." }}
+{{- if and .enabled (eq .connections "none") (not .cpu) }}
+{{- $errors = append $errors "gateway.autoscaling: without connections and cpu, nothing is left to scale by." }}
 {{- end }}
 {{- if gt (int .minReplicas) (int .maxReplicas) }}
 {{- $errors = append $errors "gateway.autoscaling: minReplicas is larger than maxReplicas." }}

@@ -1,17 +1,32 @@
-{{- if not .Values.admin.existingSecret }}
-{{- $name := include "dunlin.tokens" . }}
-{{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
-{{- $admin := get $old "admin-token" | b64dec | default (printf "dunlin_%s" (randAlphaNum 43)) }}
-{{- $metrics := get $old "metrics-token" | b64dec | default (printf "dunlin_%s" (randAlphaNum 43)) }}
+{{- $values := .Values.admin | default dict }}
+{{- $admin := dict "name" "admin" "scopes" (concat (list "cluster:admin" "metrics:read") ($values.extraScopes | default list) | uniq) }}
+{{- $tokens := concat (list $admin (dict "name" "metrics" "scopes" (list "metrics:read"))) ($values.tokens | default list) }}
+{{- if $values.plainTokens }}
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "dunlin.metadata" (list . "tokens") | nindent 2 }}
+data:
+  references: |
+    {{- range $tokens }}
+    {{ .sha256 | default (printf "file:/tokens/%s-token" .name) }} {{ join "," .scopes }} {{ .name }}
+    {{- end }}
+{{- else if not $values.existingSecret }}
+{{- $old := (lookup "v1" "Secret" (include "dunlin.namespace" .) (include "dunlin.tokens" .)).data | default dict }}
+{{- $lines := "" }}
 apiVersion: v1
 kind: Secret
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
-  labels: {{- include "dunlin.release" . | nindent 4 }}
+metadata: {{- include "dunlin.metadata" (list . "tokens") | nindent 2 }}
 data:
-  admin-token: {{ $admin | b64enc }}
-  metrics-token: {{ $metrics | b64enc }}
+  {{- range $tokens }}
+  {{- $hash := .sha256 }}
+  {{- if not $hash }}
+  {{- $key := printf "%s-token" .name }}
+  {{- $token := get $old $key | b64dec | default (printf "dunlin_%s" (randAlphaNum 43)) }}
+  {{- $hash = sha256sum $token }}
+  {{ $key }}: {{ b64enc $token }}
+  {{- end }}
+  {{- $lines = printf "%s%s %s %s\n" $lines $hash (join "," .scopes) .name }}
+  {{- end }}
   # What gateways and nodes read: the hash of each token, its scopes and its name.
-  admin-tokens: {{ printf "%s cluster:admin,metrics:read admin\n%s metrics:read metrics\n" (sha256sum $admin) (sha256sum $metrics) | b64enc }}
+  admin-tokens: {{ b64enc $lines }}
 {{- end }}

@@ -1,7 +1,27 @@
 {{/* Configuration file of gateways without the apps, which may change while gateways run. */}}
 {{- define "dunlin.gateway.config" -}}
 {{- $limits := dict "limits" (dict "connections_max" .Values.gateway.connectionsMax) -}}
-{{- mergeOverwrite (deepCopy .Values.gateway.config) $limits (dict "namespaces" .Values.namespaces) | include "dunlin.toml" | trim -}}
+{{- $config := deepCopy (.Values.gateway.config | default dict) -}}
+{{- include "dunlin.references" (list $config dict) -}}
+{{- mergeOverwrite $config $limits (dict "namespaces" .Values.namespaces) | include "dunlin.toml" | trim -}}
+{{- end }}
+
+{{/*
+Replaces each `secretKeyRef` in a value by the file at which it is mounted, and adds it to a map by its
+path: (list VALUE FOUND). Prints nothing.
+*/}}
+{{- define "dunlin.references" -}}
+{{- $value := first . -}}
+{{- $found := last . -}}
+{{- if and (kindIs "map" $value) (hasKey $value "secretKeyRef") }}
+{{- $reference := $value.secretKeyRef }}
+{{- if not (and (kindIs "map" $reference) $reference.name $reference.key) }}{{ fail "apps and gateway.config: a secretKeyRef needs a name and a key." }}{{ end }}
+{{- $path := printf "%v/%v" $reference.name $reference.key }}
+{{- $_ := set $found $path $reference }}
+{{- $_ := set (unset $value "secretKeyRef") "file" (printf "/secrets/%s" $path) }}
+{{- else if or (kindIs "map" $value) (kindIs "slice" $value) }}
+{{- range $value }}{{ include "dunlin.references" (list . $found) }}{{ end }}
+{{- end }}
 {{- end }}
 
 {{- define "dunlin.gateway.secret" -}}
@@ -17,10 +37,39 @@
 
 {{/* Clients per gateway at which the autoscaler adds more gateways. */}}
 {{- define "dunlin.gateway.target" -}}
-{{- mulf .Values.gateway.connectionsMax .Values.gateway.autoscaling.fill | int -}}
+{{- mulf .Values.gateway.connectionsMax .Values.gateway.autoscaling.fill | int | max 1 -}}
 {{- end }}
 
 {{/* Path for the health checks of load balancers. */}}
 {{- define "dunlin.gateway.health" -}}
 {{ if (.Values.mastodon).enabled }}/api/v1/streaming/health{{ else }}/ready{{ end }}
+{{- end }}
+
+{{- define "dunlin.gateway.env" -}}
+{{- $gateway := .Values.gateway -}}
+{{ include "dunlin.env" (list . "gateway") }}
+- name: DUNLIN_LISTEN
+  value: {{ include "dunlin.listen" (list . 6001) | quote }}
+- name: DUNLIN_ADMIN
+  value: {{ include "dunlin.listen" (list . 9601) | quote }}
+- name: DUNLIN_DRAIN_DELAY_S
+  value: {{ $gateway.drain.delaySeconds | quote }}
+- name: DUNLIN_DRAIN_WINDOW_S
+  value: {{ $gateway.drain.windowSeconds | quote }}
+- name: DUNLIN_DRAIN_PER_S
+  value: {{ $gateway.drain.perSecond | int64 | quote }}
+{{- with $gateway.rebalance }}
+- { name: DUNLIN_REBALANCE, value: {{ quote . }} }
+{{- end }}
+{{- with $gateway.rebalancePerSecond }}
+- { name: DUNLIN_REBALANCE_PER_S, value: {{ int64 . | quote }} }
+{{- end }}
+{{- with $gateway.trustedProxies }}
+- name: DUNLIN_TRUSTED_PROXIES
+  value: {{ . | quote }}
+{{- end }}
+{{- if $gateway.tls.existingSecret }}
+- { name: DUNLIN_TLS_CERT, value: /tls/tls.crt }
+- { name: DUNLIN_TLS_KEY, value: /tls/tls.key }
+{{- end }}
 {{- end }}

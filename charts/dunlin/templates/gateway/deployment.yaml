@@ -1,15 +1,15 @@
 {{- $gateway := .Values.gateway }}
+{{- $replicas := include "dunlin.gateway.replicas" . }}
+{{- $references := dict }}
+{{- if not $gateway.existingSecret }}
+{{- include "dunlin.references" (list (deepCopy (list (.Values.apps | default list) ($gateway.config | default dict))) $references) }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
-metadata: {{- include "dunlin.metadata" (list . "gateway") | nindent 2 }}
+metadata: {{- include "dunlin.metadata" (list . "gateway" (dict "annotations" (empty $replicas | ternary (dict "dunlin/replicas" "autoscaler") dict))) | nindent 2 }}
 spec:
-  {{- if not $gateway.autoscaling.enabled }}
-  replicas: {{ $gateway.replicas }}
-  {{- else }}
-  {{- /* Without the field, an existing Deployment would go back to one gateway. */}}
-  {{- with lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-gateway" (include "dunlin.name" .)) }}
-  replicas: {{ .spec.replicas }}
-  {{- end }}
+  {{- with $replicas }}
+  replicas: {{ . }}
   {{- end }}
   # The next gateway begins to stop when the last one has disconnected its clients.
   minReadySeconds: {{ include "dunlin.gateway.drain" . }}
@@ -18,51 +18,20 @@ spec:
     matchLabels: {{- include "dunlin.selector" (list . "gateway") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "dunlin.selector" (list . "gateway") | nindent 8 }}
-        {{- with $gateway.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      annotations:
-        # Not of the apps and tokens: gateways read them again when they change.
-        checksum/config: {{ include "dunlin.gateway.config" . | sha256sum }}
-        {{- with $gateway.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- /* Not of the apps and tokens: gateways read them again when they change. */}}
+      {{- include "dunlin.pod.metadata" (list . "gateway" (dict "checksum/config" (include "dunlin.gateway.config" . | sha256sum))) | nindent 6 }}
     spec:
       {{- include "dunlin.pod" (list . "gateway") | nindent 6 }}
       # Accepting for a while, disconnecting all clients, and a reserve.
       terminationGracePeriodSeconds: {{ add $gateway.drain.delaySeconds (include "dunlin.gateway.drain" .) 15 }}
       containers:
         - name: gateway
-          {{- include "dunlin.container" . | nindent 10 }}
+          {{- include "dunlin.container" (list . .Values.image) | nindent 10 }}
           args: [gateway, --config, /config/gateway.toml{{ if (.Values.mastodon).enabled }}, --mastodon{{ end }}]
-          {{- with (.Values.mastodon).envFrom }}
+          {{- with concat ((.Values.mastodon).envFrom | default list) ($gateway.envFrom | default list) }}
           envFrom: {{- toYaml . | nindent 12 }}
           {{- end }}
-          env:
-            {{- include "dunlin.env" (list . "gateway") | nindent 12 }}
-            - name: DUNLIN_LISTEN
-              value: {{ include "dunlin.listen" (list . 6001) | quote }}
-            - name: DUNLIN_ADMIN
-              value: {{ include "dunlin.listen" (list . 9601) | quote }}
-            - name: DUNLIN_DRAIN_DELAY_S
-              value: {{ $gateway.drain.delaySeconds | quote }}
-            - name: DUNLIN_DRAIN_WINDOW_S
-              value: {{ $gateway.drain.windowSeconds | quote }}
-            - name: DUNLIN_DRAIN_PER_S
-              value: {{ $gateway.drain.perSecond | int64 | quote }}
-            {{- with $gateway.trustedProxies }}
-            - name: DUNLIN_TRUSTED_PROXIES
-              value: {{ . | quote }}
-            {{- end }}
-            {{- if $gateway.tls.existingSecret }}
-            - { name: DUNLIN_TLS_CERT, value: /tls/tls.crt }
-            - { name: DUNLIN_TLS_KEY, value: /tls/tls.key }
-            {{- end }}
-            {{- with $gateway.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          env: {{- include "dunlin.variables" (list (include "dunlin.gateway.env" .) $gateway) | nindent 12 }}
           ports:
             - { name: client, containerPort: 6001 }
             - { name: admin, containerPort: 9601 }
@@ -84,15 +53,30 @@ spec:
             {{- if $gateway.tls.existingSecret }}
             - { name: tls, mountPath: /tls, readOnly: true }
             {{- end }}
+            {{- if $references }}
+            - { name: referenced-secrets, mountPath: /secrets, readOnly: true }
+            {{- end }}
             {{- include "dunlin.volumeMounts" (list . "gateway") | nindent 12 }}
+        {{- with $gateway.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
           secret:
-            secretName: {{ include "dunlin.gateway.secret" . }}
+            secretName: {{ include "dunlin.gateway.secret" . | quote }}
             defaultMode: 0440
             items: [{ key: gateway.toml, path: gateway.toml }]
         {{- with $gateway.tls.existingSecret }}
         - name: tls
-          secret: { secretName: {{ . }}, defaultMode: 0440 }
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with $references }}
+        - name: referenced-secrets
+          projected:
+            defaultMode: 0440
+            sources:
+              {{- range $path, $reference := . }}
+              - secret: { name: {{ quote $reference.name }}, items: [{ key: {{ quote $reference.key }}, path: {{ quote $path }} }] }
+              {{- end }}
         {{- end }}
         {{- include "dunlin.volumes" (list . "gateway") | nindent 8 }}

@@ -2,7 +2,7 @@
 {{- if .enabled }}
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
-metadata: {{- include "dunlin.metadata" (list $ "gateway") | nindent 2 }}
+metadata: {{- include "dunlin.metadata" (list $ "gateway" (dict "annotations" .annotations)) | nindent 2 }}
 spec:
   parentRefs: {{- toYaml .parentRefs | nindent 4 }}
   {{- with .hostnames }}

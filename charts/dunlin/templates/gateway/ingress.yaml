@@ -11,30 +11,7 @@
     "alb.ingress.kubernetes.io/target-group-attributes" (printf "deregistration_delay.timeout_seconds=%s" (include "dunlin.gateway.drain" $)))
   "gce" dict
 }}
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  {{- include "dunlin.metadata" (list $ "gateway") | nindent 2 }}
-  {{- with merge (deepCopy .annotations) (get $presets .preset) }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  {{- with .className }}
-  ingressClassName: {{ . }}
-  {{- end }}
-  {{- with .tls }}
-  tls: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  rules:
-    {{- range .hosts | default (list "") }}
-    - http:
-        paths:
-          - path: /{{ if ($.Values.mastodon).enabled }}api/v1/streaming{{ end }}
-            pathType: Prefix
-            backend: { service: { name: {{ include "dunlin.name" $ }}-gateway, port: { name: client } } }
-      {{- with . }}
-      host: {{ . | quote }}
-      {{- end }}
-    {{- end }}
+{{- $path := .path | default (($.Values.mastodon).enabled | default false | ternary "/api/v1/streaming" "/") }}
+{{- include "dunlin.ingress" (dict "root" $ "name" "gateway" "port" "client" "path" $path "values" . "preset" (get $presets .preset)) }}
 {{- end }}
 {{- end }}

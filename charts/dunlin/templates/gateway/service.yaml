@@ -1,25 +1,33 @@
 {{- $service := .Values.gateway.service }}
 {{- $gce := and .Values.gateway.ingress.enabled (eq .Values.gateway.ingress.preset "gce") }}
+{{- $annotations := deepCopy ($service.annotations | default dict) }}
+{{- if $gce }}
+{{- $_ := set $annotations "cloud.google.com/neg" `{"ingress": true}` }}
+{{- $_ := set $annotations "cloud.google.com/backend-config" (printf `{"default": "%s-gateway"}` (include "dunlin.name" .)) }}
+{{- end }}
 apiVersion: v1
 kind: Service
-metadata:
-  {{- include "dunlin.metadata" (list . "gateway") | nindent 2 }}
-  {{- $annotations := deepCopy $service.annotations }}
-  {{- if $gce }}
-  {{- $_ := set $annotations "cloud.google.com/neg" `{"ingress": true}` }}
-  {{- $_ := set $annotations "cloud.google.com/backend-config" (printf `{"default": "%s-gateway"}` (include "dunlin.name" .)) }}
-  {{- end }}
-  {{- with $annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+metadata: {{- include "dunlin.metadata" (list . "gateway" (dict "annotations" $annotations "labels" $service.labels)) | nindent 2 }}
 spec:
   type: {{ $service.type }}
   {{- with $service.externalTrafficPolicy }}
   externalTrafficPolicy: {{ . }}
   {{- end }}
+  {{- with $service.loadBalancerClass }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
+  {{- with $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
+  {{- end }}
   selector: {{- include "dunlin.selector" (list . "gateway") | nindent 4 }}
   ports:
-    - { name: client, port: {{ $service.port }}, targetPort: client, appProtocol: {{ empty .Values.gateway.tls.existingSecret | ternary "http" "https" }} }
+    - name: client
+      port: {{ $service.port }}
+      targetPort: client
+      appProtocol: {{ empty .Values.gateway.tls.existingSecret | ternary "http" "https" }}
+      {{- with $service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
 {{- if $gce }}
 ---
 apiVersion: cloud.google.com/v1

@@ -2,13 +2,13 @@
 {{- $nats := .Values.nats }}
 {{- $name := printf "%s-nats" (include "dunlin.name" .) }}
 {{- if not $nats.existingSecret }}
-{{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
+{{- $old := (lookup "v1" "Secret" (include "dunlin.namespace" .) $name).data | default dict }}
 apiVersion: v1
 kind: Secret
 metadata: {{- include "dunlin.metadata" (list . "nats") | nindent 2 }}
 data:
   {{- range tuple "gateway-password" "node-password" "route-password" }}
-  {{- /* It begins with a letter, because nats-server would read 1e9 as a number. */}}
+  {{- /* It begins with a letter, which earlier revisions need after a rollback. */}}
   {{ . }}: {{ get $old . | default (printf "p%s" (randAlphaNum 31) | b64enc) }}
   {{- end }}
 ---
@@ -49,40 +49,19 @@ spec:
     matchLabels: {{- include "dunlin.selector" (list . "nats") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "dunlin.selector" (list . "nats") | nindent 8 }}
-        {{- with $nats.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      annotations:
-        checksum/config: {{ include "dunlin.nats.config" . | sha256sum }}
-        {{- with $nats.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- include "dunlin.pod.metadata" (list . "nats" (dict "checksum/config" (include "dunlin.nats.config" . | sha256sum))) | nindent 6 }}
     spec:
       {{- include "dunlin.pod" (list . "nats") | nindent 6 }}
       terminationGracePeriodSeconds: 10
       containers:
         - name: nats
-          image: {{ $nats.image.repository }}:{{ $nats.image.tag }}
-          imagePullPolicy: {{ $nats.image.pullPolicy }}
-          {{- include "dunlin.restricted" . | nindent 10 }}
+          {{- include "dunlin.container" (list . $nats.image) | nindent 10 }}
           args:
             - --config=/config/nats.conf
             {{- if gt (int $nats.replicas) 1 }}
-            - --routes={{ range $n := until (int $nats.replicas) }}{{ if $n }},{{ end }}nats://route:$(ROUTE_PASSWORD)@{{ include "dunlin.host" (list $ "nats" $n) }}:6222{{ end }}
+            - --routes={{ range $n := until (int $nats.replicas) }}{{ if $n }},{{ end }}nats://route:$(ROUTE_SECRET)@{{ include "dunlin.host" (list $ "nats" $n) }}:6222{{ end }}
             {{- end }}
-          env:
-            {{- range $variable, $key := dict "GATEWAY_PASSWORD" "gateway-password" "NODE_PASSWORD" "node-password" "ROUTE_PASSWORD" "route-password" }}
-            - name: {{ $variable }}
-              valueFrom: { secretKeyRef: { name: {{ $nats.existingSecret | default $name }}, key: {{ $key }} } }
-            {{- end }}
-            # Otherwise nats-server starts a thread for every core of the machine.
-            - name: GOMAXPROCS
-              valueFrom: { resourceFieldRef: { resource: requests.cpu } }
-            {{- with $nats.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          env: {{- include "dunlin.variables" (list (include "dunlin.nats.env" .) $nats) | nindent 12 }}
           ports:
             - { name: client, containerPort: 4222 }
             - { name: cluster, containerPort: 6222 }
@@ -96,6 +75,9 @@ spec:
             {{- with $nats.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+        {{- with $nats.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }

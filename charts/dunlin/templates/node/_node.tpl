@@ -26,3 +26,35 @@
 {{- define "dunlin.node.certificates" -}}
 {{- .Values.node.certificates.existingSecret | default (printf "%s-node-certificates" (include "dunlin.name" .)) -}}
 {{- end }}
+
+{{- define "dunlin.node.env" -}}
+{{- $node := .Values.node -}}
+{{ include "dunlin.env" (list . "node") }}
+- name: DUNLIN_ADMIN
+  value: {{ include "dunlin.listen" (list . 9611) | quote }}
+- name: DUNLIN_QUIC
+  value: {{ include "dunlin.listen" (list . 7601) | quote }}
+# A pod changes its address, but not its name.
+- name: DUNLIN_QUIC_ADVERTISE
+  value: $(DUNLIN_NAME).{{ include "dunlin.domain" (list . "node") }}:7601
+- name: DUNLIN_JOIN
+  value: {{ range $n := until (include "dunlin.node.founders" . | int) }}{{ if $n }},{{ end }}{{ include "dunlin.host" (list $ "node" $n) }}:7601{{ end }}
+- name: DUNLIN_BOOTSTRAP_EXPECT
+  value: {{ include "dunlin.node.founders" . | quote }}
+# Kubernetes 1.35 and newer fill in this label. Without it, only machines count.
+- name: DUNLIN_ZONE
+  valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+- name: DUNLIN_MACHINE
+  valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+# Replaced in statefulset.yaml.
+- { name: DUNLIN_REVISION, value: HASH_OF_THIS_TEMPLATE }
+- name: DUNLIN_DRAIN_TIMEOUT_S
+  value: {{ include "dunlin.node.drain" . | quote }}
+- { name: DUNLIN_CERTS, value: /certs }
+- { name: DUNLIN_DATA, value: /data }
+{{- end }}
+
+{{/* URL of the admin address of any ready node. */}}
+{{- define "dunlin.node.admin" -}}
+http://{{ include "dunlin.domain" (list . "admin") | trimSuffix "." }}:9611
+{{- end }}

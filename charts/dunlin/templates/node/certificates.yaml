@@ -2,7 +2,7 @@
 {{- $names := list "node.dunlin" "*.node.dunlin" }}
 {{- $name := include "dunlin.node.certificates" . }}
 {{- if eq .Values.node.certificates.source "generate" }}
-{{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data }}
+{{- $old := (lookup "v1" "Secret" (include "dunlin.namespace" .) $name).data }}
 apiVersion: v1
 kind: Secret
 type: kubernetes.io/tls
@@ -44,7 +44,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata: {{- include "dunlin.metadata" (list . "node" "certificates") | nindent 2 }}
 spec:
-  secretName: {{ $name }}
+  secretName: {{ quote $name }}
   dnsNames: {{- toYaml $names | nindent 4 }}
   # Renewed after two thirds of this time; nodes read the new files without a restart.
   duration: 8760h

@@ -1,20 +1,15 @@
 {{- /* A gateway with its own certificate has another name than its Service, so it cannot be tested in this way. */}}
-{{- if not (or (.Values.mastodon).enabled .Values.gateway.existingSecret .Values.gateway.tls.existingSecret) }}
+{{- if and .Values.apps (not (or (.Values.mastodon).enabled .Values.gateway.existingSecret .Values.gateway.tls.existingSecret)) }}
+{{- $app := first .Values.apps }}
+{{- $url := printf "http://%s-gateway:%v" (include "dunlin.name" .) .Values.gateway.service.port }}
+{{- $env := list (dict "name" "DUNLIN_APP" "valueFrom" (dict "secretKeyRef" (dict "name" (include "dunlin.gateway.secret" .) "key" (printf "app.%s" $app.id)))) }}
+{{- if kindIs "map" $app.secret }}
+{{- $env = list (dict "name" "APP_SECRET" "valueFrom" $app.secret) (dict "name" "DUNLIN_APP" "value" (printf "%s:%s:$(APP_SECRET)" $app.id $app.key)) }}
+{{- end }}
+{{- $pod := include "dunlin.hook.pod" (dict "root" . "name" "verify" "args" (list "verify" "--url" $url "--duration" "10s") "env" $env) | fromYaml }}
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 apiVersion: v1
 kind: Pod
-metadata:
-  {{- include "dunlin.metadata" (list . "verify") | nindent 2 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-spec:
-  {{- include "dunlin.pod" (list . "gateway") | nindent 2 }}
-  restartPolicy: Never
-  containers:
-    - name: verify
-      {{- include "dunlin.container" . | nindent 6 }}
-      args: [verify, --url, "http://{{ include "dunlin.name" . }}-gateway:{{ .Values.gateway.service.port }}", --duration, 10s]
-      env:
-        - name: DUNLIN_APP
-          valueFrom: { secretKeyRef: { name: {{ include "dunlin.gateway.secret" . }}, key: app.{{ (first .Values.apps).id }} } }
+metadata: {{- include "dunlin.metadata" (list . "verify" (dict "labels" $pod.metadata.labels "annotations" (merge $hook ($pod.metadata.annotations | default dict)))) | nindent 2 }}
+spec: {{- toYaml $pod.spec | nindent 2 }}
 {{- end }}

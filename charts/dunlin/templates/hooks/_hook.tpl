@@ -1,0 +1,50 @@
+{{/* Not empty unless a hook is turned off: (list $ "check"). */}}
+{{- define "dunlin.hook.isOn" -}}
+{{- if ne (get ((first .).Values.hooks | default dict) (last .) | toString) "false" }}true{{ end }}
+{{- end }}
+
+{{/* Metadata of a hook: (list $ "node" "check" "pre-upgrade" WEIGHT). */}}
+{{- define "dunlin.hook.metadata" -}}
+{{- $annotations := dict
+  "helm.sh/hook" (index . 3)
+  "helm.sh/hook-weight" (index . 4 | toString)
+  "helm.sh/hook-output-log-policy" "hook-failed"
+  "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
+{{- include "dunlin.metadata" (list (first .) (index . 1) (index . 2) (dict "annotations" $annotations)) -}}
+{{- end }}
+
+{{/*
+The pod of a hook, which runs where gateways run. Takes a map with `root`, `name`, `args`, and optionally
+`env`, `labels`, and a `serviceAccount` whose token it gets.
+*/}}
+{{- define "dunlin.hook.pod" -}}
+{{- $ := .root -}}
+{{- $hooks := $.Values.hooks | default dict -}}
+metadata:
+  labels: {{- merge (.labels | default dict) (include "dunlin.selector" (list $ .name) | fromYaml) ($hooks.podLabels | default dict) ($.Values.commonLabels | default dict) | toYaml | nindent 4 }}
+  {{- with $hooks.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- /* Argo CD runs hooks before its first sync too, when the chart's account does not exist. */}}
+  {{- if or .serviceAccount (eq (toString ($.Values.serviceAccount).create) "false") }}
+  serviceAccountName: {{ .serviceAccount | default (include "dunlin.serviceAccount" $) | quote }}
+  {{- end }}
+  automountServiceAccountToken: {{ not (empty .serviceAccount) }}
+  {{- include "dunlin.pod.basics" (list $ "gateway") | nindent 2 }}
+  {{- with ($.Values.gateway.affinity).nodeAffinity }}
+  affinity: {{- dict "nodeAffinity" . | toYaml | nindent 4 }}
+  {{- end }}
+  restartPolicy: Never
+  containers:
+    - name: {{ .name }}
+      {{- include "dunlin.container" (list $ $.Values.image) | nindent 6 }}
+      args: {{- toYaml .args | nindent 8 }}
+      {{- with .env }}
+      env: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      terminationMessagePolicy: FallbackToLogsOnError
+      {{- with $hooks.resources }}
+      resources: {{- toYaml . | nindent 8 }}
+      {{- end }}
+{{- end }}

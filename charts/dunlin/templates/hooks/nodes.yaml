@@ -1,0 +1,36 @@
+{{- /* These Jobs ask the nodes when they run, because a rollback and Argo CD apply manifests that were rendered without the cluster. */}}
+{{- $set := printf "%s-node" (include "dunlin.name" .) }}
+{{- $size := list (printf "--statefulset=%s" $set) (printf "--replicas=%d" (int .Values.node.replicas)) }}
+{{- $admin := printf "--admin=%s" (include "dunlin.node.admin" .) }}
+{{- $jobs := list }}
+
+{{- if include "dunlin.hook.isOn" (list . "check") }}
+{{- $args := concat (list "nodes" "check") $size (list (printf "--pod-admin=http://%s:9611" (include "dunlin.host" (list . "node" "{}"))) "--wait-s=60") }}
+{{- if ne (toString .Values.node.updateStrategy) "OnDelete" }}
+{{- $args = append $args (printf "--revision=%s" (include "dunlin.node.revision" .)) }}
+{{- end }}
+{{- $jobs = append $jobs (dict "name" "check" "events" "pre-upgrade,pre-rollback" "weight" 0 "args" $args) }}
+{{- end }}
+
+{{- /* Members that fewer nodes leave behind would still count as votes. No cluster can shrink to one node. */}}
+{{- if and (include "dunlin.hook.isOn" (list . "removeNodes")) (gt (int .Values.node.replicas) 1) }}
+{{- $args := concat (list "nodes" "remove") $size (list $admin (printf "--wait-s=%d" (add (include "dunlin.node.grace" .) 120))) }}
+{{- $jobs = append $jobs (dict "name" "remove" "events" "post-upgrade,post-rollback" "weight" 0 "args" $args) }}
+{{- end }}
+
+{{- if (.Values.hooks).finishUpgrade }}
+{{- $jobs = append $jobs (dict "name" "finish" "events" "post-upgrade" "weight" 1 "args" (list "upgrade" "--finish" "--yes" $admin "--wait-s=900")) }}
+{{- end }}
+
+{{- /* Optional, because the Secret does not exist before the first sync of Argo CD. */}}
+{{- $token := dict "secretKeyRef" (dict "name" (include "dunlin.tokens" .) "key" "admin-token" "optional" true) }}
+{{- range $jobs }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {{- include "dunlin.hook.metadata" (list $ "node" .name .events .weight) | nindent 2 }}
+spec:
+  # The commands try again by themselves.
+  backoffLimit: 0
+  template: {{- include "dunlin.hook.pod" (dict "root" $ "name" .name "args" .args "env" (list (dict "name" "DUNLIN_ADMIN_TOKEN" "valueFrom" $token))) | nindent 4 }}
+{{- end }}
