@@ -60,10 +60,10 @@ export const PROXIES = {
 export const program = (name) => ["/usr/sbin", "/usr/bin", "/usr/local/bin", tools].map((folder) => join(folder, name)).find(existsSync);
 
 /** Starts a proxy, waits until it reaches the server, and returns its address. */
-export async function start(t, name, page = "proxies") {
+export async function start(t, name, page = "proxies", configure = PROXIES[name]) {
   const folder = mkdtempSync(join(tmpdir(), `dunlin-${name}-`));
   const port = await freePort();
-  const [files, options] = PROXIES[name](port, folder, page);
+  const [files, options] = configure(port, folder, page);
   for (const [file, text] of Object.entries(files)) writeFileSync(join(folder, file), text);
   // The proxy writes only into this folder.
   const env = { PATH: process.env.PATH, HOME: folder, XDG_DATA_HOME: folder, XDG_CONFIG_HOME: folder };

@@ -129,6 +129,7 @@ async fn begin_gateway_of(
         namespaces: Namespaces::default(),
         drain_delay: Duration::ZERO,
         leaving: Pace::AT_ONCE,
+        rebalance: None,
         playground: None,
         mode: gateway::Mode::Gateway,
     };

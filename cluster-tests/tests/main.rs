@@ -52,6 +52,7 @@ mod parsers;
 mod permissions;
 mod prerequisites;
 mod publishing;
+mod rebalance;
 mod recovery;
 mod reloading;
 mod server_process;

@@ -58,6 +58,7 @@ async fn serve(
     let options = Options {
         drain_delay: config.drain_delay(),
         leaving: config.leaving(),
+        rebalance: Some(config.rebalance()),
         ..Options::new(me, config.namespaces())
     };
     let started = start(&host, &config.clients, source, options, shutdown.clone()).await?;

@@ -12,7 +12,7 @@ use proto::subject::ClusterName;
 use tokio::sync::watch;
 
 use crate::core::memory::Shares;
-use crate::core::{admission, connection, leaving};
+use crate::core::{admission, connection, leaving, rebalance};
 use crate::mastodon::Mastodon;
 use crate::tls;
 
@@ -47,6 +47,8 @@ pub struct Config {
     pub drain_delay: Duration,
     /// How fast clients are disconnected during the shutdown.
     pub leaving: leaving::Pace,
+    /// How the gateway shares its load with others. `None`: it is the only one.
+    pub rebalance: Option<rebalance::Settings>,
     /// The address of the dashboard, for the page at `/`. `None`: neither this page nor
     /// `POST /dev/publish` is served.
     pub playground: Option<SocketAddr>,

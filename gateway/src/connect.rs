@@ -3,22 +3,26 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::http::header::ORIGIN;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, Version};
 use axum::routing::any;
 use proto::app::App;
 use proto::outcome::{Operation, Outcome};
+use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::context::{Context, Slot};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
-use crate::door::Seat;
+use crate::core::rebalance::SendOn;
+use crate::door::{NotAdmitted, Seat};
 use crate::problem::Problem;
 use crate::protocol::Protocol;
+use crate::server::PAIR_FILES;
 
 mod event_stream;
 pub(crate) mod mastodon;
@@ -36,6 +40,8 @@ pub(crate) fn routes() -> Router<Context> {
     })
 }
 
+/// A client that is stuck at a full gateway returns within this time.
+const STUCK: Duration = Duration::from_secs(5);
 /// Characters of a refused origin that the response repeats.
 const ORIGIN_CHARS_SHOWN: usize = 200;
 
@@ -57,10 +63,39 @@ fn knock(context: &Context, request: &Parts) -> Result<(), Refusal> {
     knocked.inspect_err(|refusal| count_not_admitted(context, None, *refusal))
 }
 
-/// Admits a client of an app.
-fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<Seat, Refusal> {
-    let entered = context.door.enter(app, origin_address(context, request));
-    entered.inspect_err(|refusal| count_not_admitted(context, Some(app), *refusal))
+/// Admits a client of an app, or sends it on to another gateway.
+fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<Seat, NotAdmitted> {
+    let further_files = match request.version {
+        Version::HTTP_2 if context.config.tls.is_none() => PAIR_FILES,
+        _ => 0,
+    };
+    let from = origin_address(context, request);
+    let entered = context.door.arrive(app, from, further_files);
+    entered.inspect_err(|why| match why {
+        NotAdmitted::SentOn(why) => {
+            let sent_on = &context.metrics.clients_sent_on;
+            sent_on.with_label_values(&[why.as_str()]).inc();
+            if why.delay().is_some() {
+                let cause =
+                    "it sends new clients on, and the load balancer keeps bringing them back";
+                conditions::raise_for(STUCK, CLIENTS_STUCK, "", cause);
+            }
+        }
+        NotAdmitted::Refused(refusal) => count_not_admitted(context, Some(app), *refusal),
+    })
+}
+
+/// Delays a WebSocket that is sent on, if it should be delayed, because libraries reconnect at once
+/// after its close code. `false`: too many clients wait already.
+async fn delay(context: &Context, why: SendOn) -> bool {
+    let Some(delay) = why.delay() else {
+        return true;
+    };
+    let may_wait = context.door.may_delay_refused();
+    if may_wait {
+        tokio::time::sleep(delay).await;
+    }
+    may_wait
 }
 
 fn count_refused(context: &Context, kind: &str, result: &str) {

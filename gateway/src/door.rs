@@ -1,6 +1,8 @@
 //! Shell: [`Admission`] behind a lock, shared by all request handlers, and the guards that
 //! count clients until they disconnect.
 
+mod rebalancing;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,17 +13,22 @@ use proto::time::Timestamp;
 
 use crate::core::address::Origin;
 use crate::core::admission::{Admission, Limits, Refusal};
+use crate::core::rebalance::Rebalancer;
+pub(crate) use rebalancing::NotAdmitted;
 
 /// The admission of a gateway. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Door {
     admission: Arc<Mutex<Admission>>,
+    /// Locked before `admission`. `None`: the gateway is the only one.
+    rebalancer: Option<Arc<Mutex<Rebalancer>>>,
 }
 
 impl Door {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             admission: Arc::new(Mutex::new(Admission::new(limits))),
+            rebalancer: None,
         }
     }
 

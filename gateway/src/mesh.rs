@@ -36,6 +36,7 @@ use crate::metrics::Metrics;
 use crate::worker::Mailbox;
 
 mod handle;
+mod rebalancing;
 mod seeker;
 
 pub(crate) use handle::Handle;
@@ -121,6 +122,7 @@ impl Mesh {
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), Error> {
         let mut tick = ticks::every(TICK);
+        let (mut rebalance, mut turn) = (ticks::every(crate::core::rebalance::TICK), 0);
         let mut mail = Vec::with_capacity(ROUND);
         let mut effects = Vec::new();
         let mut map_version = self.edge.map_version();
@@ -139,6 +141,7 @@ impl Mesh {
                     let ours = Some(self.edge.cluster());
                     self.output.switcher.tick(Timestamp::now(), ours, || self.edge.owners());
                 }
+                _ = rebalance.tick(), if self.config.rebalance.is_some() => self.rebalance(&workers, &mut turn),
                 Some(bytes) = self.inboxes.inbox.next() => self.receive(bytes, Source::Inbox, &mut effects),
                 Some(bytes) = self.inboxes.links.next() => self.receive(bytes, Source::Links, &mut effects),
                 Some(bytes) = self.inboxes.shared.next() => self.receive(bytes, Source::Shared, &mut effects),

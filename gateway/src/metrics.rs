@@ -24,12 +24,18 @@ pub use tracer::Tracer;
 
 use crate::core::admission;
 use crate::core::limits::Limiter;
+use crate::core::rebalance::SendOn;
 use crate::protocol::CloseCode;
 
 /// The two kinds of client connection, as labels.
 pub(crate) const TYPES: [&str; 2] = ["websocket", "eventsource"];
 /// Reasons for the end of both kinds of connection.
-const ENDS: [&str; 3] = ["client_gone", "shutdown", CloseCode::OverCapacity.reason()];
+const ENDS: [&str; 4] = [
+    "client_gone",
+    "shutdown",
+    CloseCode::OverCapacity.reason(),
+    CloseCode::Rebalanced.reason(),
+];
 /// Further reasons for the end of WebSockets.
 const WEBSOCKET_ENDS: [&str; 7] = [
     "panic",
@@ -58,6 +64,8 @@ pub struct Metrics {
     live_gaps: Mutex<LiveGaps>,
     pub(crate) connects: IntCounterVec,
     pub(crate) disconnects: IntCounterVec,
+    pub(crate) clients_sent_on: IntCounterVec,
+    pub(crate) clients_moved: IntCounterVec,
     pub(crate) connection_duration: Histogram,
     pub(crate) handshake_duration: Histogram,
     pub(crate) runtime_lag_worker: Histogram,
@@ -259,6 +267,8 @@ impl Metrics {
             live_gaps: Mutex::default(),
             connects: r.counters("dunlin_connects_total", "Client connections, by type and result.", &["type", "result"])?,
             disconnects: r.counters("dunlin_disconnects_total", "Client connections ended, by type and reason.", &["type", "reason"])?,
+            clients_sent_on: r.counters("dunlin_clients_sent_on_total", "New clients that were asked to connect again because another gateway has more room, by reason: this one is far above its share (above_share), is full (full), or is full and sends on more clients than arrive at the others (full_delayed).", &["reason"])?,
+            clients_moved: r.counters("dunlin_clients_moved_total", "Clients that were disconnected so that they connect to a gateway with more room, by whether they can resume all their channels.", &["resumes"])?,
             connection_duration: r.histogram(
                 "dunlin_connection_duration_seconds",
                 "How long client connections lasted.",
@@ -419,6 +429,12 @@ impl Metrics {
             for reason in ENDS {
                 self.disconnects.with_label_values(&[kind, reason]);
             }
+        }
+        for why in SendOn::ALL {
+            self.clients_sent_on.with_label_values(&[why.as_str()]);
+        }
+        for resumes in ["true", "false"] {
+            self.clients_moved.with_label_values(&[resumes]);
         }
         for reason in WEBSOCKET_ENDS {
             self.disconnects.with_label_values(&["websocket", reason]);

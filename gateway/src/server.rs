@@ -36,6 +36,7 @@ use crate::metrics::Metrics;
 use crate::tls::{self, Tls};
 use crate::worker;
 use connection::{Connection, RoundRobin};
+pub(crate) use http2::PAIR_FILES;
 use idlers::Idlers;
 pub(crate) use listener::Bound;
 use listener::Listener;
@@ -201,7 +202,7 @@ impl Server {
             match (tls, spoken) {
                 (None, Spoken::Http1) => connection.serve(stream).await,
                 (None, Spoken::Http2) => {
-                    connection.serve_streams(stream, http2::PAIR_FILES).await;
+                    connection.serve_streams(stream, PAIR_FILES).await;
                 }
                 (Some(tls), Spoken::Tls) => match tls.accept(stream).await {
                     Some(stream) if http2::is_agreed(&stream) => {

@@ -27,6 +27,7 @@ use crate::door::Seat;
 use crate::load::Pending;
 use crate::mesh;
 use crate::metrics::Metrics;
+use crate::protocol::mastodon::message::Format;
 use crate::protocol::mastodon::session::Opening;
 use crate::protocol::{Close, CloseCode, Protocol};
 use mailbox::Inbox;
@@ -70,6 +71,8 @@ pub(crate) enum Client {
     Refused(Seat, Protocol, Close),
     /// A client of Mastodon.
     Mastodon(Seat, Box<Opening>),
+    /// A client of Mastodon that should connect again, after this delay.
+    MastodonSentOn(Seat, Format, Option<Duration>),
     /// An event stream of these channels, ordered by name.
     EventStream {
         seat: Seat,
@@ -99,6 +102,7 @@ impl Client {
             Self::WebSocket(seat, _)
             | Self::Refused(seat, ..)
             | Self::Mastodon(seat, _)
+            | Self::MastodonSentOn(seat, ..)
             | Self::EventStream { seat, .. } => seat,
         }
     }

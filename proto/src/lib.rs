@@ -26,6 +26,7 @@ pub mod format;
 pub mod id;
 pub mod inspection;
 pub mod link;
+pub mod load;
 pub mod mastodon;
 pub mod message;
 pub mod namespace;

@@ -136,6 +136,9 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                         reporter.report(now).await;
                     }
                 }
+                ToAll::Load(announcement) => if let Some(part) = &reporter.parts.gateway {
+                    part.door.hear(&announcement.load);
+                },
                 ToAll::Apps(envelope) => match envelope.open() {
                     FromGateway::Connections(from, counts) => {
                         reporter.tell_follower(Mail::Connections(from, counts));

@@ -318,6 +318,13 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             "at least 1",
         )?;
         within(
+            "rebalance_per_s",
+            self.gateway
+                .rebalance_per_s
+                .is_none_or(|clients| clients > 0),
+            "at least 1",
+        )?;
+        within(
             "workers",
             self.server
                 .workers

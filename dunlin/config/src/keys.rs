@@ -16,6 +16,7 @@ use super::app_argument::AppText;
 use super::values::{self, List, LogFormat};
 use super::{BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, written};
 use crate::metric_names::Names;
+use crate::rebalance::Rebalance;
 
 /// Keys of all servers.
 #[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
@@ -242,6 +243,17 @@ pub(crate) struct GatewayKeys {
     #[arg(long, env = "DUNLIN_DRAIN_PER_S", value_name = "N", value_parser = values::by(values::count::<u32>))]
     #[serde(deserialize_with = "written::count")]
     pub(crate) drain_per_s: Option<u32>,
+    /// Which clients connect again when other gateways have more room: `none`, `new`, `resuming` or `all` [default: resuming].
+    ///
+    /// With `new`, a gateway that is full or far above its share sends new clients on. With `resuming` it also moves connected clients that miss nothing by it. With `all` it also moves the others, which miss what is published while they reconnect.
+    #[arg(long, env = "DUNLIN_REBALANCE", value_name = "CLIENTS", value_parser = values::word::<Rebalance>(), ignore_case = true)]
+    #[serde(deserialize_with = "crate::rebalance::read")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) rebalance: Option<Rebalance>,
+    /// Maximum number of connected clients that a gateway moves to others per second, at least 1 [default: 100].
+    #[arg(long, env = "DUNLIN_REBALANCE_PER_S", value_name = "N", value_parser = values::by(values::count::<u32>))]
+    #[serde(deserialize_with = "written::count")]
+    pub(crate) rebalance_per_s: Option<u32>,
 }
 
 /// Keys of servers with a data directory.

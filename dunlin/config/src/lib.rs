@@ -56,6 +56,7 @@ pub mod metric_names;
 pub mod node_name;
 pub mod open_files;
 pub mod outgoing;
+mod rebalance;
 pub mod reference;
 pub mod reload;
 mod single;
@@ -168,6 +169,9 @@ pub struct Gateway {
     pub(crate) drain_delay_s: u64,
     pub(crate) drain_window_s: u64,
     pub(crate) drain_per_s: u32,
+    #[schemars(with = "String")]
+    pub(crate) rebalance: rebalance::Rebalance,
+    pub(crate) rebalance_per_s: u32,
     namespaces: Vec<NamespaceConfig>,
 }
 
@@ -559,6 +563,9 @@ impl Gateway {
             drain_delay_s: file.gateway.drain_delay_s.unwrap_or(5),
             drain_window_s: file.gateway.drain_window_s.unwrap_or(10),
             drain_per_s: file.gateway.drain_per_s.unwrap_or(1_000),
+            rebalance: file.gateway.rebalance.unwrap_or_default(),
+            rebalance_per_s: (file.gateway.rebalance_per_s)
+                .unwrap_or(gateway::core::rebalance::Settings::default().per_s),
             namespaces: file.sections.namespaces.clone(),
         })
     }

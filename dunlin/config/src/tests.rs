@@ -104,6 +104,8 @@ fn contradictions_are_found() {
     assert_eq!(zero.0, Some(3));
     assert!(zero.1.contains("limits.messages_per_s"), "{}", zero.1);
     assert!(problem("drain_per_s = 0").1.contains("at least 1"));
+    assert!(problem("rebalance_per_s = 0").1.contains("at least 1"));
+    assert!(problem("rebalance = 'some'").1.contains("`resuming`"));
     assert!(problem("workers = 65").1.contains("0 to 64"));
     assert!(problem("outbox_bytes_max = 1").1.contains("65536"));
     assert!(

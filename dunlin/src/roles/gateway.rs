@@ -26,6 +26,7 @@ pub(crate) struct Options {
     pub(crate) mode: Mode,
     pub(crate) drain_delay: Duration,
     pub(crate) leaving: Pace,
+    pub(crate) rebalance: Option<gateway::core::rebalance::Settings>,
     /// Adds the page of `dunlin dev`.
     pub(crate) has_playground: bool,
     /// A second id for the first app.
@@ -41,6 +42,7 @@ impl Options {
             mode: Mode::Gateway,
             drain_delay: Duration::ZERO,
             leaving: Pace::AT_ONCE,
+            rebalance: None,
             has_playground: false,
             alias: None,
         }
@@ -92,6 +94,7 @@ pub(crate) async fn start<C: WithApps>(
         namespaces: options.namespaces,
         drain_delay: options.drain_delay,
         leaving: options.leaving,
+        rebalance: options.rebalance,
         playground: options.has_playground.then_some(host.admin_address),
         mastodon: mastodon.clone(),
         mode: options.mode,

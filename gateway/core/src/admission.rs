@@ -168,8 +168,29 @@ impl Admission {
 
     /// Whether the gateway has room for another client.
     pub fn has_room(&self) -> bool {
-        let files = self.connections + self.further_files;
+        self.has_room_for(0)
+    }
+
+    /// Whether the gateway has room for another client that needs further files.
+    pub fn has_room_for(&self, further_files: usize) -> bool {
+        let files = self.connections + self.further_files + further_files;
         self.connections < self.limits.connections_max && files < self.limits.files_max
+    }
+
+    /// The connections that the gateway can have.
+    pub fn capacity(&self) -> usize {
+        let files = self.limits.files_max.saturating_sub(self.further_files);
+        files.min(self.limits.connections_max)
+    }
+
+    /// The connections of each app that count against its limit.
+    pub fn connections_of_apps(&self) -> BTreeMap<AppId, u32> {
+        let connected = self.apps.iter().filter(|(_, of)| of.connections > 0);
+        let with_others = |(id, of): (&AppId, &OfApp)| {
+            let elsewhere = self.elsewhere.get(id).copied().unwrap_or_default();
+            (id.clone(), of.connections.saturating_add(elsewhere))
+        };
+        connected.map(with_others).collect()
     }
 
     /// Counts further files of an admitted client, until [`Self::close`].
@@ -207,6 +228,13 @@ impl Admission {
             limiter: Limiter::ConnectIp,
             wait: of_address.connects.wait(limits.connects),
         })
+    }
+
+    /// The gateway has asked a client to connect again, so its attempt does not count.
+    pub fn forget_knock(&mut self, from: Option<Origin>) {
+        if let Some(of_address) = from.and_then(|origin| self.addresses.get_mut(&origin)) {
+            of_address.connects.give_back();
+        }
     }
 
     /// Admits a client of an app, and counts it until [`Self::leave`].
@@ -264,6 +292,11 @@ impl Admission {
         let has_room = self.refusals < self.limits.refusals_max;
         self.refusals += usize::from(has_room);
         has_room
+    }
+
+    /// Whether a refused client may wait for its answer. Half of the room stays for the others.
+    pub fn may_delay_refused(&self) -> bool {
+        self.refusals <= self.limits.refusals_max / 2
     }
 
     /// A refused client has disconnected.

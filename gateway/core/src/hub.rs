@@ -402,6 +402,22 @@ impl Hub {
         })
     }
 
+    /// The channels of a connection. `None`: it does not receive the positions of that channel, or
+    /// is not up to date in it.
+    pub fn positioned_channels_of(
+        &self,
+        connection: ConnectionIndex,
+    ) -> impl Iterator<Item = Option<(ChannelIndex, &ChannelKey)>> {
+        let links = self.connections.get(connection.0 as usize);
+        links.into_iter().flatten().map(|link| {
+            let channel = &self.channels[link.channel.0 as usize];
+            let is_positioned = link.list == List::Subscribers
+                && channel.position.is_some()
+                && channel.subscribers[link.slot as usize].positions;
+            is_positioned.then_some((link.channel, &channel.key))
+        })
+    }
+
     /// Whether a connection waits for the acknowledgement of a subscription.
     pub fn is_pending(&self, connection: ConnectionIndex) -> bool {
         let links = self.connections.get(connection.0 as usize);

@@ -37,6 +37,7 @@ pub mod limits;
 pub mod memory;
 pub mod outbox;
 pub mod protocol;
+pub mod rebalance;
 pub mod requests;
 pub mod shortcut;
 pub mod token;

@@ -98,6 +98,11 @@ impl Bucket {
         enough
     }
 
+    /// Returns a token that was taken.
+    pub fn give_back(&mut self) {
+        self.left += ONE;
+    }
+
     /// Whether the bucket is full again.
     pub fn is_full(&self, rate: Rate, now: Timestamp) -> bool {
         self.left_at(rate, now) == i64::from(rate.burst) * ONE

@@ -62,6 +62,7 @@ mod closing;
 mod counting;
 mod delivery;
 mod mastodon;
+mod moving;
 mod presence;
 mod receiving;
 mod reloading;
@@ -74,6 +75,7 @@ use client::Client;
 pub use client::{NewClient, Opening, Transport};
 pub use delivery::Counts;
 pub use mastodon::Lookup;
+pub use moving::MoveOrder;
 use reloading::Reloading;
 
 /// What a worker receives from the edge. The order matters within one channel.
@@ -89,6 +91,8 @@ pub enum Input {
     LookedUp(Lookup, Answer),
     /// These tokens of Mastodon are no longer valid. They are sorted.
     Revoked(Arc<[TokenId]>),
+    /// Move this many clients to other gateways, if there are so many that can be moved.
+    Move(usize, Arc<MoveOrder>),
 }
 
 /// What the driver does for a worker.
@@ -151,6 +155,11 @@ pub enum Count {
     Limited(Limiter),
     /// A client was disconnected because it reads too slowly.
     CutOff,
+    /// A client was disconnected so that it connects to another gateway.
+    Moved {
+        /// Whether it can resume all its channels. If not, it may miss publications.
+        resumes: bool,
+    },
     /// A client resumed a channel without a gap.
     Resumed {
         /// Whether it had missed publications.
@@ -226,6 +235,8 @@ pub struct Worker<S> {
     /// Set while the gateway disconnects its clients.
     leaving: Option<Leaving>,
     reloading: Reloading,
+    /// Set while the gateway moves clients.
+    traffic: Option<moving::Traffic>,
     /// A second, and the empty cache channels that were reported in it.
     misses: (u64, BTreeSet<ChannelKey>),
     /// Follows that the edge does not know yet. Bounded by the channels.
@@ -275,6 +286,7 @@ impl<S: io::Write> Worker<S> {
             dirty: Vec::new(),
             leaving: None,
             reloading: Reloading::among(1),
+            traffic: None,
             misses: Default::default(),
             pending_follows: BTreeMap::new(),
             memberships: VecDeque::new(),
@@ -297,6 +309,7 @@ impl<S: io::Write> Worker<S> {
             Input::Step(key, step) => self.step(&key, step),
             Input::LookedUp(lookup, answer) => self.looked_up(lookup, answer),
             Input::Revoked(tokens) => self.revoke(&tokens),
+            Input::Move(clients, order) => self.move_clients(clients, &order),
             Input::NotPublished(publisher, code) => self.not_published(&publisher, code),
         }
         effects.append(&mut self.effects);
@@ -342,6 +355,7 @@ impl<S: io::Write> Worker<S> {
         self.tell_waiting_members(&broadcast);
         self.take_count(&broadcast);
         if let Some(channel) = self.hub.live(&broadcast.key) {
+            self.measure(channel, &broadcast);
             let audience = self.hub.audience(channel);
             self.fanout.push(channel, broadcast, audience);
         }

@@ -17,9 +17,10 @@ use proto::time::UnixTime;
 
 use super::{count_outcome, count_refused, enter, foreign_origin, knock};
 use crate::context::{Context, Handover, Slot};
+use crate::core::rebalance::SendOn;
 use crate::core::token;
 use crate::cors::{allow_origin, preflight};
-use crate::door::Seat;
+use crate::door::{NotAdmitted, Seat};
 use crate::metrics::TYPES;
 use crate::problem::Problem;
 use crate::protocol::sse;
@@ -53,7 +54,14 @@ pub(super) async fn connect(
         return Problem::method_not_allowed("GET, OPTIONS").into_response();
     }
     let (seat, stream) = match admit(&context, &key, &parts, origin) {
-        Ok(admitted) => admitted,
+        Ok((Outcome::Admitted(seat), stream)) => (seat, stream),
+        Ok((Outcome::SentOn(app, why), stream)) => {
+            // An `EventSource` reconnects only after status 200.
+            let body = sse::send_on(why.delay(), &stream.cursor);
+            let mut response = (STREAM_HEAD, body).into_response();
+            allow_origin(response.headers_mut(), &app, origin);
+            return response;
+        }
         Err(problem) => {
             let (app, problem) = *problem;
             let result = match problem.code {
@@ -97,6 +105,12 @@ pub(super) async fn connect(
     slot.hand_over(handover).await
 }
 
+/// What happens to a client that is not refused.
+enum Outcome {
+    Admitted(Seat),
+    SentOn(Arc<App>, SendOn),
+}
+
 /// The app is missing if the page must not read the reason.
 type Refused = Box<(Option<Arc<App>>, Problem)>;
 
@@ -105,7 +119,7 @@ fn admit(
     key: &str,
     request: &Parts,
     origin: Option<&str>,
-) -> Result<(Seat, Stream), Refused> {
+) -> Result<(Outcome, Stream), Refused> {
     let unknown = || {
         Box::new((
             None,
@@ -129,9 +143,13 @@ fn admit(
         .map_err(|(code, message)| refuse(code, message))?;
     let grant = granted(context, app, &stream, &request.headers, UnixTime::now());
     stream.valid_for = grant.map_err(|(code, message)| refuse(code, message))?;
-    let seat = enter(context, app, request)
-        .map_err(|refusal| Box::new((Some(app.clone()), Problem::from(refusal))))?;
-    Ok((seat, stream))
+    match enter(context, app, request) {
+        Ok(seat) => Ok((Outcome::Admitted(seat), stream)),
+        Err(NotAdmitted::SentOn(why)) => Ok((Outcome::SentOn(app.clone(), why), stream)),
+        Err(NotAdmitted::Refused(refusal)) => {
+            Err(Box::new((Some(app.clone()), Problem::from(refusal))))
+        }
+    }
 }
 
 /// The parameters of an event stream.

@@ -11,8 +11,9 @@ use hyper::upgrade::OnUpgrade;
 use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::{count_outcome, count_refused, enter, knock};
+use super::{count_outcome, count_refused, delay, enter, knock};
 use crate::context::{Context, Handover, Slot};
+use crate::door::NotAdmitted;
 use crate::mastodon::Mastodon;
 use crate::metrics::TYPES;
 use crate::protocol::mastodon::message::Format;
@@ -251,8 +252,17 @@ impl Call {
     }
 
     async fn hand_over(&self, head: Response, opening: Opening) -> Result<Response, Refusal> {
-        let seat =
-            enter(&self.context, &self.instance.app, &self.request).map_err(|_| Refusal::FULL)?;
+        let client = match enter(&self.context, &self.instance.app, &self.request) {
+            Ok(seat) => Client::Mastodon(seat, Box::new(opening)),
+            Err(NotAdmitted::Refused(_)) => return Err(Refusal::FULL),
+            Err(NotAdmitted::SentOn(why)) => {
+                let seat = self.context.door.keep_refused().ok_or(Refusal::FULL)?;
+                if opening.format == Format::WebSocket && !delay(&self.context, why).await {
+                    return Err(Refusal::FULL);
+                }
+                Client::MastodonSentOn(seat, opening.format, why.delay())
+            }
+        };
         let extensions = &self.request.extensions;
         let upgrade = extensions
             .get::<OnUpgrade>()
@@ -260,7 +270,7 @@ impl Call {
             .cloned();
         let handover = Handover {
             head: head.map(drop),
-            client: Client::Mastodon(seat, Box::new(opening)),
+            client,
             upgrade,
         };
         Ok(extensions

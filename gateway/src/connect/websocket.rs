@@ -10,11 +10,12 @@ use proto::error::ErrorCode;
 use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::server::create_response;
 
-use super::{count_outcome, count_refused, enter, foreign_origin, knock};
+use super::{count_outcome, count_refused, delay, enter, foreign_origin, knock};
 use crate::context::{Context, Handover, Slot};
 use crate::core::admission::Whose;
 use crate::core::limits::Limiter;
-use crate::door::Seat;
+use crate::core::rebalance::SendOn;
+use crate::door::{NotAdmitted, Seat};
 use crate::metrics::TYPES;
 use crate::problem::{Problem, shown_path};
 use crate::protocol::{Close, CloseCode, Protocol};
@@ -83,6 +84,8 @@ enum Refused {
     ByClose(Close),
     /// By an HTTP status. This costs least, so it is for clients that connect too often.
     ByStatus(Problem),
+    /// Not for good: the client should connect again, to reach another gateway.
+    SentOn(SendOn),
 }
 
 impl From<Close> for Refused {
@@ -114,7 +117,11 @@ fn admit(
         let message = foreign_origin(&request.headers);
         return Err(refuse(CloseCode::Unauthorized, &message).into());
     }
-    enter(context, app, request).map_err(|refusal| {
+    enter(context, app, request).map_err(|why| {
+        let refusal = match why {
+            NotAdmitted::SentOn(why) => return Refused::SentOn(why),
+            NotAdmitted::Refused(refusal) => refusal,
+        };
         let problem = Problem::from(refusal);
         let code = match (refusal.of, refusal.limiter) {
             (Whose::App, Limiter::Connections) => CloseCode::OverQuota,
@@ -133,6 +140,7 @@ async fn refuse(
 ) -> Response {
     let close = match refused {
         Refused::ByClose(close) => close,
+        Refused::SentOn(why) => return send_on(context, protocol, request, why).await,
         Refused::ByStatus(problem) => {
             count_refused(context, TYPES[0], "rate_limited");
             return problem.into_response();
@@ -146,6 +154,18 @@ async fn refuse(
         Some(seat) => upgrade(request, Client::Refused(seat, protocol, close)).await,
         None => Problem::new(ErrorCode::OverCapacity, close.message).into_response(),
     }
+}
+
+async fn send_on(context: &Context, protocol: Protocol, request: Parts, why: SendOn) -> Response {
+    let mut close = Close::rebalanced();
+    let Some(seat) = context.door.keep_refused() else {
+        return Problem::new(ErrorCode::OverCapacity, close.message).into_response();
+    };
+    if !delay(context, why).await {
+        // After this code, the library waits.
+        close.code = CloseCode::Full;
+    }
+    upgrade(request, Client::Refused(seat, protocol, close)).await
 }
 
 async fn upgrade(mut request: Parts, client: Client) -> Response {

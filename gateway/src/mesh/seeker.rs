@@ -63,7 +63,7 @@ impl Seeker {
             publications.limit_to(shares.queue_bytes);
         }
         Ok(Self {
-            door: Door::new(config.limits.admission.clone()),
+            door: Door::new(config.limits.admission.clone()).rebalancing(&config),
             output: Output {
                 cluster: config.cluster.clone(),
                 switcher: Switcher::new(Split::default(), Arc::clone(&bus), config.cluster.clone()),

@@ -35,6 +35,10 @@ impl Outcomes {
         self.plain.fetch_add(1, Relaxed);
     }
 
+    pub(crate) fn count_interrupted(&self) {
+        self.plain_interrupted.fetch_add(1, Relaxed);
+    }
+
     /// `reason` is the label of `dunlin_disconnects_total`.
     pub(crate) fn count_disconnect(&self, app: &AppId, reason: &'static str, is_plain: bool) {
         let is_timeout = reason == CloseCode::Unacknowledged.reason();
@@ -50,7 +54,7 @@ impl Outcomes {
         if reason == CloseCode::OverCapacity.reason() {
             self.plain_slow.fetch_add(1, Relaxed);
         } else if is_timeout || [CloseCode::GoingAway.reason(), "panic"].contains(&reason) {
-            self.plain_interrupted.fetch_add(1, Relaxed);
+            self.count_interrupted();
         }
     }
 

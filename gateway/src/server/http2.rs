@@ -46,7 +46,7 @@ const SEND_BYTES: usize = 64 * 1_024;
 /// How often a client is pinged.
 const ASK_EVERY: Duration = Duration::from_secs(20);
 /// Open files of a pair of sockets.
-pub(super) const PAIR_FILES: usize = 2;
+pub(crate) const PAIR_FILES: usize = 2;
 /// The first bytes of an event stream from a worker: an empty comment.
 const BEGUN: Bytes = Bytes::from_static(b":\n\n");
 

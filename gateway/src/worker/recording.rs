@@ -73,6 +73,13 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             metrics.slow_disconnected.inc();
             metrics.deliveries_slow.inc();
         }
+        Count::Moved { resumes } => {
+            let label = if resumes { "true" } else { "false" };
+            metrics.clients_moved.with_label_values(&[label]).inc();
+            if !resumes {
+                metrics.outcomes.count_interrupted();
+            }
+        }
         Count::Resumed { missed } => metrics.count_recovery(!missed),
         Count::ResumedWithGap(reason) => {
             metrics.recoveries_gap.inc();

@@ -31,6 +31,7 @@ pub const APPS_MAX: usize = 16;
 pub enum ToAll {
     Apps(Envelope),
     Notice { notice: Notice },
+    Load(proto::load::Announcement),
     Watch(Watch),
 }
 
@@ -372,6 +373,11 @@ mod tests {
             };
             assert_eq!(envelope.open(), message);
         }
+        let load = r#"{"load":{"gateway":"g1","uptime_ms":1,"clients":2,"capacity":3,"arrivals":4,"state":"serving","sheds":false}}"#;
+        let Ok(ToAll::Load(announcement)) = serde_json::from_str(load) else {
+            panic!("the load of a gateway: {load}");
+        };
+        assert_eq!(serde_json::to_string(&announcement).unwrap(), load);
         let watch = serde_json::from_str(r#"{"first":true,"channels":[]}"#);
         assert!(matches!(watch, Ok(ToAll::Watch(_))));
     }

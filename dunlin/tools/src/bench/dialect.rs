@@ -23,6 +23,13 @@ pub(super) enum Dialect {
     MastodonFiltered,
 }
 
+/// The server has asked a new client to connect again at once.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the gateway keeps sending new clients on; start it with --rebalance none, or raise its connections_max"
+)]
+pub(super) struct SentOn;
+
 impl Dialect {
     pub(super) fn name(self) -> String {
         self.to_possible_value()
@@ -76,6 +83,9 @@ impl Dialect {
             match Frame::read(text)? {
                 Frame::Established(_) => return Ok(false),
                 Frame::Subscribed { .. } => return Ok(true),
+                Frame::Error(_) if parse(text)?["data"]["code"] == 4200 => {
+                    return Err(SentOn.into());
+                }
                 _ => {}
             }
         }

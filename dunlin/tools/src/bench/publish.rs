@@ -174,6 +174,7 @@ async fn join(
         namespaces: Namespaces::default(),
         drain_delay: Duration::ZERO,
         leaving: Pace::AT_ONCE,
+        rebalance: None,
         playground: None,
         mode: gateway::Mode::Gateway,
     };

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
-use super::dialect::Dialect;
+use super::dialect::{Dialect, SentOn};
 use super::frames::{Frames, channel, published_ns};
 use super::process::{check_file_limit, now_ns};
 use crate::cli::{ServerArguments, Target};
@@ -31,6 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const READ_BYTES: usize = 64 * 1_024;
 /// Maximum attempts for each connection.
 const ATTEMPTS: u32 = 5;
+/// The same if a gateway sends the client on. It admits at least every second one.
+const ATTEMPTS_IF_SENT_ON: u32 = 30;
 /// Pause after the first failed attempt, multiplied by the number of attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
@@ -208,16 +210,23 @@ async fn open_at_last(
     source: Source,
     retried: &Cell<u64>,
 ) -> anyhow::Result<TcpStream> {
-    for attempt in 1..ATTEMPTS {
-        match open(dialect, &opening, target, server, source).await {
+    let (mut failed, mut sent_on) = (0, 0);
+    loop {
+        let error = match open(dialect, &opening, target, server, source).await {
             Ok(stream) => return Ok(stream),
-            Err(_) => {
-                retried.set(retried.get() + 1);
-                tokio::time::sleep(RETRY_AFTER * attempt).await;
-            }
+            Err(error) => error,
+        };
+        if error.is::<SentOn>() {
+            sent_on += 1;
+        } else {
+            failed += 1;
         }
+        if failed == ATTEMPTS || sent_on == ATTEMPTS_IF_SENT_ON {
+            return Err(error);
+        }
+        retried.set(retried.get() + 1);
+        tokio::time::sleep(RETRY_AFTER * failed).await;
     }
-    open(dialect, &opening, target, server, source).await
 }
 
 async fn connect(server: SocketAddr, source: Source) -> anyhow::Result<TcpStream> {

@@ -223,7 +223,8 @@ impl Stream {
                         .await?;
                 }
                 // The cursor moves only after the report was passed on.
-                let (id, data) = (block.id, block.data);
+                let is_position = block.event.as_deref() == Some(gateway::protocol::sse::POSITION);
+                let (id, data) = (block.id, block.data.filter(|_| !is_position));
                 let Some(data) = data else {
                     self.last_event_id = id.or(self.last_event_id.take());
                     continue;

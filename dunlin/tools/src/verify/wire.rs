@@ -1,6 +1,7 @@
 //! The format of the published data, which identifies each publication, and the cursors of event
 //! streams. Pure.
 
+use gateway::protocol::sse;
 use proto::position::Position;
 
 use super::ledger::Number;
@@ -49,7 +50,7 @@ pub(super) enum What {
 pub(super) fn block(block: &Block, channels: &[String]) -> Result<Step, Invalid> {
     let cursor = block.id.as_deref().map(|id| cursor(id, channels.len()));
     let what = match (&block.data, block.event.as_deref(), channels) {
-        (None, _, _) => What::Nothing,
+        (None, _, _) | (_, Some(sse::POSITION), _) => What::Nothing,
         (Some(data), Some("gap"), _) => What::Gap(Gap::read(parse(data)?)?),
         (Some(data), _, [channel]) => What::Publication {
             channel: channel.clone(),

@@ -40,13 +40,15 @@ pub enum CloseCode {
     GoingAway,
     /// 4200: a subscription was not acknowledged. Reconnect at once.
     Unacknowledged,
+    /// 4200: another gateway has more room. Reconnect at once.
+    Rebalanced,
     /// 4201: no pong came. Reconnect at once.
     PongMissing,
 }
 
 impl CloseCode {
     /// All of them, for the reference page.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::ProtocolError,
         Self::Unsupported,
         Self::TooLarge,
@@ -65,6 +67,7 @@ impl CloseCode {
         Self::Restarting,
         Self::GoingAway,
         Self::Unacknowledged,
+        Self::Rebalanced,
         Self::PongMissing,
     ];
 
@@ -82,7 +85,7 @@ impl CloseCode {
             Self::UnsupportedVersion => 4007,
             Self::Unauthorized | Self::Terminated | Self::Unauthenticated => 4009,
             Self::OverCapacity | Self::TooManyMessages | Self::Full | Self::Restarting => 4100,
-            Self::GoingAway | Self::Unacknowledged => 4200,
+            Self::GoingAway | Self::Unacknowledged | Self::Rebalanced => 4200,
             Self::PongMissing => 4201,
         }
     }
@@ -108,6 +111,7 @@ impl CloseCode {
             Self::Restarting => "restarting",
             Self::GoingAway => "going_away",
             Self::Unacknowledged => "unacknowledged",
+            Self::Rebalanced => "rebalanced",
             Self::PongMissing => "pong_missing",
         }
     }
@@ -153,6 +157,9 @@ impl CloseCode {
             Self::Unacknowledged => {
                 "A subscription could not be acknowledged for 15 s, because the owner of the channel is not reachable. Reconnect at once."
             }
+            Self::Rebalanced => {
+                "The gateway is full or has more than its share of the clients, and another one has room. Reconnect at once."
+            }
             Self::PongMissing => {
                 "The client was silent and did not answer a ping. Reconnect at once."
             }
@@ -167,4 +174,14 @@ pub struct Close {
     pub code: CloseCode,
     /// The reason, for people who read the client's log.
     pub message: String,
+}
+
+impl Close {
+    /// The end of a client that is sent on or moved to another gateway.
+    pub fn rebalanced() -> Self {
+        Self {
+            code: CloseCode::Rebalanced,
+            message: "another gateway has more room; connect again".into(),
+        }
+    }
 }

@@ -8,6 +8,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Write;
+use std::time::Duration;
 
 use proto::position::{Gap, Position};
 
@@ -15,6 +16,15 @@ use crate::protocol::has_control;
 
 /// A comment that prevents proxies from closing a quiet stream.
 pub const KEEP_ALIVE: &str = ":\n\n";
+
+/// How long a client waits before it connects to another gateway.
+pub const RETRY_SOON: Duration = Duration::from_millis(250);
+
+/// How long browsers wait by default.
+pub const RETRY_USUAL: Duration = Duration::from_secs(3);
+
+/// The event that gives a client its position before it is moved.
+pub const POSITION: &str = "dunlin:position";
 
 /// Maximum number of channels of one stream. Each block contains the positions of all of them.
 pub const CHANNELS_MAX: usize = 64;
@@ -50,6 +60,22 @@ pub fn tail<'a>(cursor: impl IntoIterator<Item = &'a Option<Position>>) -> Strin
     }
     id.push_str("\n\n");
     id
+}
+
+/// The field that sets how long the client waits after the end of a stream, from now on.
+pub fn retry(pause: Duration) -> String {
+    format!("retry: {}\n", pause.as_millis())
+}
+
+/// A whole stream that only makes its client connect again. It repeats the cursor, because by the
+/// standard a block without an `id` at the beginning of a stream resets it.
+pub fn send_on(delay: Option<Duration>, cursor: &[Option<Position>]) -> String {
+    let retry = retry(delay.unwrap_or(RETRY_SOON));
+    if cursor.iter().any(Option::is_some) {
+        retry + &tail(cursor)
+    } else {
+        retry + "\n"
+    }
 }
 
 /// Parses the last `id` of a stream with this number of channels.

@@ -42,6 +42,8 @@ pub enum NewClient {
     Refused(Protocol, Close),
     /// A client of Mastodon.
     Mastodon(Arc<App>, Box<mastodon::session::Opening>),
+    /// A client of Mastodon that should connect again, after this delay.
+    MastodonSentOn(mastodon::message::Format, Option<Duration>),
     /// An event stream.
     EventStream {
         /// The app.
@@ -124,6 +126,8 @@ pub(super) struct EventStream {
     pub(super) cursor: Box<[Option<Position>]>,
     /// Channels that are not attached yet.
     pub(super) unattached: usize,
+    /// Whether the client has its position for certain. Some libraries ignore an `id` without data.
+    pub(super) knows_cursor: bool,
     pub(super) envelope: bool,
     /// When its token expires.
     pub(super) expires_at: Option<Timestamp>,

@@ -15,6 +15,7 @@ use crate::websocket::text_frame;
 /// Reasons for the end of a connection, as metrics name them.
 pub(super) const CLIENT_CLOSED: &str = "client_closed";
 pub(super) const CLIENT_GONE: &str = "client_gone";
+pub(super) const MOVED: &str = CloseCode::Rebalanced.reason();
 pub(super) const SHUTDOWN: &str = "shutdown";
 pub(super) const TOKEN_EXPIRED: &str = "token_expired";
 
@@ -117,7 +118,7 @@ impl<S: io::Write> Worker<S> {
 
     /// Ends the subscriptions and the session of a client.
     fn leave(&mut self, client: usize, reason: &'static str) {
-        self.exit_all(client);
+        self.exit_all(client, reason == MOVED);
         self.close_reader(client);
         self.recount_channels_of(client);
         let before = self.hub.subscriptions();

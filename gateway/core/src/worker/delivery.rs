@@ -163,6 +163,7 @@ impl<S: io::Write> Worker<S> {
                 }
                 Wire::EventStream(stream) => {
                     stream.set(&broadcast.key.channel, broadcast.position());
+                    stream.knows_cursor = true;
                     let written = if stream.channels.len() == 1 && !stream.envelope {
                         client.offer(broadcast.event_stream(), direct)
                     } else {

@@ -22,6 +22,8 @@ use crate::protocol::{Frame, Recover};
 /// How long a client that lost its connection may take to reconnect before others see that
 /// it has left.
 const GRACE: Duration = Duration::from_secs(1);
+/// The same for a client that the gateway has moved. It also has to get new signatures.
+const GRACE_OF_MOVED: Duration = Duration::from_secs(10);
 
 fn has_members(key: &ChannelKey) -> bool {
     matches!(
@@ -105,14 +107,15 @@ impl<S: std::io::Write> Worker<S> {
     }
 
     /// A client has lost its connection.
-    pub(super) fn exit_all(&mut self, client: usize) {
+    pub(super) fn exit_all(&mut self, client: usize, is_moved: bool) {
+        let grace = if is_moved { GRACE_OF_MOVED } else { GRACE };
         let of = self.hub.channels_of(index(client));
         let entered = of.filter(|(key, watches)| has_members(key) && !watches);
         let entered: Vec<ChannelKey> = entered.map(|(key, _)| key.clone()).collect();
         for channel in entered {
             // Members that are only counted leave without notice to others.
             let has_list = self.config.namespaces.presence(&channel) == Presence::List;
-            self.exit(client, &channel, has_list.then_some(GRACE));
+            self.exit(client, &channel, has_list.then_some(grace));
         }
     }
 

@@ -62,6 +62,11 @@ impl<S: io::Write> Worker<S> {
                     )
                 }
             },
+            NewClient::MastodonSentOn(format, delay) => {
+                let client = self.send_reader_on(socket, head, format, delay);
+                effects.append(&mut self.effects);
+                return index(client);
+            }
             NewClient::Refused(protocol, close) => {
                 spoken = protocol;
                 (websocket(), None, Some(close), head)
@@ -76,6 +81,7 @@ impl<S: io::Write> Worker<S> {
                 let stream = EventStream {
                     head: Some(head),
                     unattached: channels.len(),
+                    knows_cursor: cursor.iter().all(Option::is_some),
                     channels: channels.into(),
                     cursor: cursor.into(),
                     envelope,

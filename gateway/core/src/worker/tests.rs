@@ -14,6 +14,7 @@ use crate::workers::Workers;
 use proto::app::{App, Apps};
 
 mod crowd;
+mod moving;
 mod readers;
 
 const NOW: Timestamp = Timestamp(5_000_000);

@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use super::{Worker, read};
 use crate::core::hub::ConnectionIndex;
 use crate::core::worker::{NewClient, Opening};
+use crate::protocol::sse;
 use crate::worker::socket::Socket;
 use crate::worker::{Client, Takeover};
 
@@ -38,7 +39,7 @@ impl Worker {
     ) -> io::Result<(ConnectionIndex, Arc<TcpStream>, bytes::Bytes)> {
         let Takeover {
             stream,
-            head,
+            mut head,
             leftover,
             client,
             since,
@@ -58,6 +59,9 @@ impl Worker {
                 let app = seat.app().cloned().ok_or(io::ErrorKind::InvalidInput)?;
                 (NewClient::Mastodon(app, opening), seat)
             }
+            Client::MastodonSentOn(seat, format, delay) => {
+                (NewClient::MastodonSentOn(format, delay), seat)
+            }
             Client::Refused(seat, protocol, close) => (NewClient::Refused(protocol, close), seat),
             Client::EventStream {
                 seat,
@@ -66,6 +70,12 @@ impl Worker {
                 envelope,
                 valid_for,
             } => {
+                // A client keeps the short pause with which it was sent here, also for an outage.
+                if seat.may_have_been_shed() {
+                    head = [&head[..], sse::retry(sse::RETRY_USUAL).as_bytes()]
+                        .concat()
+                        .into();
+                }
                 let app = seat.app().cloned();
                 let client = NewClient::EventStream {
                     app: app.ok_or(io::ErrorKind::InvalidInput)?,

@@ -12,6 +12,14 @@ kinds! {
         "Look up the reason in docs/reference/errors.md.",
     )
     .depth(Depth::Symptom);
+    /// Another gateway has room, but clients do not get there. The subject is empty.
+    CLIENTS_STUCK = Kind::new(
+        "clients_stuck",
+        Impact::Risk,
+        "Clients wait at a full gateway",
+        "Let the load balancer reach all gateways, without sticky sessions.",
+    )
+    .grace_s(15);
     /// Many requests exceed a limit of their app or their address.
     REQUESTS_LIMITED = Kind::new(
         "requests_limited",

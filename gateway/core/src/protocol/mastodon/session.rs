@@ -236,7 +236,7 @@ pub fn close_frame(close: &Close) -> Option<(u16, &str)> {
             ));
         }
         CloseCode::ProtocolError | CloseCode::TooLarge => close.code.number(),
-        CloseCode::GoingAway | CloseCode::Restarting => 1001,
+        CloseCode::GoingAway | CloseCode::Restarting | CloseCode::Rebalanced => 1001,
         // "Try again later".
         _ => 1013,
     };

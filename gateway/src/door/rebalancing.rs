@@ -1,0 +1,99 @@
+//! Shell: the [`Rebalancer`] behind a lock. It sees each new client before the limits do.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use proto::app::App;
+use proto::id::AppId;
+use proto::load::{GatewayLoad, State};
+use proto::time::Timestamp;
+
+use super::{Door, Seat};
+use crate::config::Config;
+use crate::core::address::Origin;
+use crate::core::admission::Refusal;
+use crate::core::rebalance::{Decision, Own, Rebalancer, SendOn};
+
+/// Why a client gets no seat.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum NotAdmitted {
+    /// It should connect again, to reach another gateway. This is not a failure.
+    SentOn(SendOn),
+    /// It exceeds a limit.
+    Refused(Refusal),
+}
+
+impl Door {
+    /// Shares the load with other gateways, if the configuration has any.
+    pub(crate) fn rebalancing(self, config: &Config) -> Self {
+        let new = |settings| Rebalancer::new(config.gateway.id.clone(), settings);
+        let rebalancer = config.rebalance.map(new).map(Mutex::new).map(Arc::new);
+        Self { rebalancer, ..self }
+    }
+
+    /// Admits a client that needs further files, unless another gateway should have it.
+    pub(crate) fn arrive(
+        &self,
+        app: &Arc<App>,
+        from: Option<IpAddr>,
+        further_files: usize,
+    ) -> Result<Seat, NotAdmitted> {
+        // Held to the end, so that no other client takes the last seat meanwhile.
+        let mut rebalancer = self.rebalancer();
+        if let Some(rebalancer) = &mut rebalancer {
+            let mut admission = self.lock();
+            let has_room = admission.has_room_for(further_files);
+            if let Some(why) = rebalancer.arrive(Timestamp::now(), has_room) {
+                admission.forget_knock(from.map(Origin::of));
+                return Err(NotAdmitted::SentOn(why));
+            }
+        }
+        self.enter(app, from).map_err(NotAdmitted::Refused)
+    }
+
+    /// Takes the load that a gateway has announced.
+    pub fn hear(&self, load: &GatewayLoad) {
+        if let Some(mut rebalancer) = self.rebalancer() {
+            rebalancer.hear(Timestamp::now(), load);
+        }
+    }
+
+    /// Lets time pass for the rebalancer.
+    pub(crate) fn rebalance(&self, state: State, map_version: u64, moved: u64) -> Option<Decision> {
+        let mut rebalancer = self.rebalancer()?;
+        let narrow = |number| u32::try_from(number).unwrap_or(u32::MAX);
+        let admission = self.lock();
+        let own = Own {
+            clients: narrow(admission.connections()),
+            capacity: narrow(admission.capacity()),
+            state,
+            map_version,
+            moved,
+        };
+        Some(rebalancer.tick(Timestamp::now(), own))
+    }
+
+    /// The connections of each app that count against its limit.
+    pub(crate) fn connections_of_apps(&self) -> BTreeMap<AppId, u32> {
+        self.lock().connections_of_apps()
+    }
+
+    /// Whether a refused client may wait for its answer.
+    pub(crate) fn may_delay_refused(&self) -> bool {
+        self.lock().may_delay_refused()
+    }
+
+    fn rebalancer(&self) -> Option<MutexGuard<'_, Rebalancer>> {
+        let locked = self.rebalancer.as_ref()?.lock();
+        Some(locked.unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Seat {
+    /// Whether some gateway may have sent this client on, or moved it.
+    pub(crate) fn may_have_been_shed(&self) -> bool {
+        let rebalancer = self.door.rebalancer();
+        rebalancer.is_some_and(|rebalancer| rebalancer.may_have_been_shed(Timestamp::now()))
+    }
+}
