@@ -14,6 +14,8 @@ use cluster_tests::nats::{NatsServer, free_address};
 use cluster_tests::proxy::TcpProxy;
 use cluster_tests::traffic::{END, Follower, Publisher};
 
+use crate::node_conditions::status_says;
+
 /// Two servers, and the proxy that carries their only route.
 async fn routed_servers() -> Result<(NatsServer, NatsServer, TcpProxy)> {
     let listens = free_address()?;
@@ -125,6 +127,9 @@ async fn a_node_that_knows_no_other_server_hands_over_its_shards() -> Result<()>
         assert_eq!((reconnects, switches(admin).await?), (0.0, 0.0), "{name}");
     }
     assert_eq!(is_off_bus(&cluster, "n2").await, Some(false));
+    for name in ["n1", "n3"] {
+        status_says(&cluster.node(name).admin, &["n3 is off the bus"]).await;
+    }
     route.heal();
     eventually("n3 has the bus again", async || {
         (!is_off_bus(&cluster, "n3").await?).then_some(())

@@ -45,6 +45,7 @@ mod memory;
 mod memory_status;
 mod monitoring;
 mod moving;
+mod node_conditions;
 mod one_server;
 mod operations;
 mod outgoing;

@@ -1,19 +1,12 @@
 //! What an operator sees when the memory budget is used up.
 
 use anyhow::Result;
-use cluster_tests::client::get;
-use cluster_tests::eventually;
+
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
 
-async fn finds(server: &Dev, alert: &str) {
-    eventually(alert, async || {
-        let findings = get(&server.admin, "/admin/findings").await.ok()?;
-        findings.body.contains(alert).then_some(())
-    })
-    .await;
-}
+use crate::node_conditions::status_says;
 
 #[tokio::test]
 async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
@@ -25,16 +18,13 @@ async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
 
     let mut flood = Flood::new(&place.clients);
     assert!(flood.followed(16).await? > 0, "{flood:?}");
-    finds(&server, "DunlinMemoryFull").await;
-    let status = run(["status", "--admin", admin]).await?;
-    assert_eq!(status.status.code(), Some(1), "{status:?}");
-    for text in [
-        "A node refuses requests for lack of memory.",
+    let texts = [
+        "A node refuses requests for lack of memory",
         "with a budget of 16.0 MiB",
         "the app flood, with the kind \"repair\"",
-    ] {
-        assert!(status.stdout.contains(text), "{text}: {status:?}");
-    }
+    ];
+    let status = status_says(admin, &texts).await;
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
 
     // After ten seconds the publications leave the repair log, and can be evicted.
     let status = run(["status", "--admin", admin, "--wait-s", "18"]).await?;
@@ -42,13 +32,13 @@ async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
     let accepted = flood.accepted;
     flood.large(32).await?;
     assert!(flood.accepted > accepted, "{flood:?}");
-    finds(&server, "DunlinMemoryEvicting").await;
-    let status = run(["status", "--admin", admin]).await?;
-    for text in [
-        "History is shorter than configured.",
-        "The app flood has the most history.",
-    ] {
-        assert!(status.stdout.contains(text), "{text}: {status:?}");
-    }
+    status_says(
+        admin,
+        &[
+            "History is shorter than configured",
+            "the app flood has the most history",
+        ],
+    )
+    .await;
     Ok(())
 }

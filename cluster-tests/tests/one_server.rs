@@ -12,6 +12,7 @@ use cluster_tests::{eventually, skipped};
 use serde_json::json;
 
 use crate::clients::run_node_test;
+use crate::node_conditions::{status_drops, status_says};
 
 const DURABLE: &str = "durable = true\n";
 const ORDERS: &str = "[[namespaces]]\nmatch = 'order-*'\nack = 'disk'\n";
@@ -103,6 +104,11 @@ async fn a_full_disk_refuses_durable_publications_and_recovers() -> Result<()> {
     codes.dedup();
     assert_eq!(codes, ["", "disk_full"]);
     assert_eq!(metric(&server, "dunlin_disk_full", &[]).await?, 1.0);
+    let texts = ["A disk is full", "my data/log", "No space left on device"];
+    assert_eq!(
+        status_says(&server.admin, &texts).await.status.code(),
+        Some(1)
+    );
     publish(&server, "chat", "e", "not durable").await?;
     Pusher::connect(&server)
         .await?
@@ -118,6 +124,7 @@ async fn a_full_disk_refuses_durable_publications_and_recovers() -> Result<()> {
         })
         .await;
     }
+    status_drops(&server.admin, texts[0]).await;
     let after = Absent::from(&place.clients, "order-b").await?;
     server.kill().await?;
     let _server = start().await?;

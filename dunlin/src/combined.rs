@@ -21,6 +21,7 @@ use proto::random;
 use proto::shard::{SHARDS_DEFAULT, ShardMap};
 use proto::time::UnixTime;
 use proto_bus::MemoryBus;
+use proto_bus::conditions::{self, of_nodes};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
@@ -63,10 +64,11 @@ impl<C: WithApps> Combined<'_, C> {
             ..
         } = self;
         if data.is_none() && namespaces.has_durable() {
-            tracing::warn!(
-                "`dunlin {}` stores nothing, so ack = \"disk\" has no effect; use `dunlin server`",
+            let cause = format!(
+                "`dunlin {}` stores nothing, so ack = \"disk\" has no effect",
                 self.name
             );
+            conditions::raise(of_nodes::DURABILITY_IGNORED, "", cause);
         }
         let mut signals = Signals::listen()?;
         let (stop, shutdown) = watch::channel(false);

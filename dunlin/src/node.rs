@@ -21,6 +21,7 @@ use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
 use proto_bus::BusHandle;
+use proto_bus::conditions::{self, of_nodes};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
@@ -302,7 +303,20 @@ impl Inspect for Inside {
     }
 }
 
-/// A node is ready while it is connected to the bus, knows a leader and serves shards.
+/// Why the disk of this node cannot be used.
+fn disk_failure() -> Option<String> {
+    let kinds = [
+        of_nodes::LOG_UNWRITABLE,
+        of_nodes::LOG_HANGS,
+        of_nodes::DISK_HANGS,
+    ];
+    let mut current = conditions::current().into_iter();
+    let failure = current.find(|condition| kinds.iter().any(|kind| kind.name == condition.name))?;
+    Some(failure.summary.to_lowercase())
+}
+
+/// A node is ready while it is connected to the bus, can use its disk, knows a leader and serves
+/// shards.
 fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -> Readiness {
     let inside = inside.clone();
     Arc::new(move || {
@@ -316,6 +330,9 @@ fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -
             return Err(
                 "the bus refuses permissions that this process needs (the log names them)".into(),
             );
+        }
+        if let Some(why) = disk_failure() {
+            return Err(why);
         }
         inside.membership.readiness()?;
         match *inside.stopping.borrow() {

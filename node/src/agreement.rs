@@ -211,6 +211,12 @@ impl MapWatch {
         }
     }
 
+    /// Records whether this node can use the bus, for gossip and conditions.
+    pub(crate) fn set_has_bus(&self, has_bus: bool) {
+        let format = self.snapshot.borrow().cluster.format();
+        self.host.set_has_bus(has_bus, format);
+    }
+
     /// Sends a beat to all voters. Must be called on a runtime.
     pub(crate) fn beat(&self, beat: Beat) {
         let snapshot = Arc::clone(&self.snapshot.borrow());

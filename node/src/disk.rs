@@ -3,12 +3,15 @@
 
 pub(crate) mod compactor;
 mod end;
+mod identity;
+pub(crate) mod monitor;
 mod progress;
 mod reading;
 mod room;
 mod segments;
 mod writer;
 
+use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -42,6 +45,7 @@ struct Write {
 /// The way to the writer.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
+    folder: Arc<Path>,
     writes: mpsc::Sender<Write>,
     progress: Arc<Progress>,
     /// Why the writer has ended.
@@ -70,6 +74,7 @@ impl Log {
         let (fail, failure) = watch::channel(None);
         let (rules, is_awaited) = (namespaces.durable_digest(), namespaces.has_durable());
         let progress = Arc::new(Progress::default());
+        let folder = segments.folder().into();
         let mut writer = Writer {
             is_awaited,
             segments,
@@ -88,6 +93,7 @@ impl Log {
         };
         std::thread::Builder::new().name("log".into()).spawn(run)?;
         Ok(Self {
+            folder,
             writes,
             progress,
             failure,
@@ -103,11 +109,7 @@ impl Log {
             return self.send(entries, Box::new(|_| synced()));
         }
         synced();
-        if !self.progress.set_holes(true) {
-            tracing::warn!(
-                "the disk is too slow for the log: a crash before the next compaction may lose or repeat webhook jobs"
-            );
-        }
+        self.progress.set_holes(true);
     }
 
     /// The longer of the last completed sync and the age of the one in progress.

@@ -8,34 +8,34 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proto::pace::Pace;
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_nodes};
 
 use crate::core::cluster::detection::sync_time::SyncTime;
 
-/// How often a probe that fails is logged.
-const COMPLAIN: Duration = Duration::from_secs(60);
+/// For how long a probe that has failed is reported. They follow each other within a second.
+const FAILURE_LASTS: Duration = Duration::from_secs(3);
 
 /// The probes of one data directory. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct DiskProbe {
     file: PathBuf,
-    state: Arc<Mutex<(SyncTime, Pace)>>,
+    state: Arc<Mutex<SyncTime>>,
 }
 
 impl DiskProbe {
     pub(crate) fn new(data: &Path) -> Self {
         Self {
             file: data.join("probe"),
-            state: Arc::new(Mutex::new((SyncTime::default(), Pace::new(COMPLAIN)))),
+            state: Arc::default(),
         }
     }
 
     /// The sync time to report, given that of the node's real writes. Never waits for the disk.
     pub(crate) fn sync_time(&self, measured: Duration) -> Duration {
         let (now, mut state) = (Timestamp::now(), self.state());
-        let time = state.0.observe(now, measured);
-        let begins = state.0.begin_probe(now);
+        let time = state.observe(now, measured);
+        let begins = state.begin_probe(now);
         drop(state);
         if begins {
             let probe = self.clone();
@@ -48,18 +48,20 @@ impl DiskProbe {
     }
 
     fn end(&self, result: io::Result<()>) {
-        let (now, mut state) = (Timestamp::now(), self.state());
-        state.0.end_probe(now, result.is_ok());
-        if let Err(error) = result
-            && state.1.allows(now)
-        {
-            drop(state);
+        self.state().end_probe(Timestamp::now(), result.is_ok());
+        if let Err(error) = result {
             let error = proto_bus::permissions::explain(&self.file, error);
-            tracing::warn!(%error, file = %self.file.display(), "could not probe the disk after a slow sync, so it still counts as slow");
+            let cause = format!("{error}; without this probe the disk still counts as slow");
+            conditions::raise_for(
+                FAILURE_LASTS,
+                of_nodes::DATA_FILE_UNWRITABLE,
+                &self.file.to_string_lossy(),
+                cause,
+            );
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, (SyncTime, Pace)> {
+    fn state(&self) -> MutexGuard<'_, SyncTime> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

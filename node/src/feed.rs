@@ -1,6 +1,7 @@
 //! Shell: drives the [`Feed`] between Mastodon's Redis and the shards.
 
 mod address;
+mod conditions;
 mod connection;
 mod health;
 mod link;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use proto::pace::Pace;
 use proto::time::{Timestamp, UnixTime};
+use proto_bus::conditions::{of_nodes, raise};
 use redis::Msg;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -22,6 +24,7 @@ use crate::core::feed::envelope::Message;
 use crate::core::feed::{Fed, Feed, Input, Work};
 use crate::worker;
 pub use address::{Address, Login, Place, Server};
+use conditions::Outage;
 use connection::{Connection, Messages, Notices};
 use health::Health;
 pub use link::{Error, Link};
@@ -75,7 +78,7 @@ pub(crate) struct Driver {
     busy: JoinSet<Result<Done, Error>>,
     sentinels: Option<Sentinels>,
     health: Health,
-    connection_warnings: Pace,
+    outage: Outage,
     message_warnings: Pace,
 }
 
@@ -88,6 +91,7 @@ impl Driver {
     ) -> Self {
         let me = proto::random::number();
         Self {
+            outage: Outage::new(format!("{:?}", config.address)),
             config,
             feed: Feed::new(me),
             notices: cluster.map(|cluster| Notices::of(&cluster, me)),
@@ -99,7 +103,7 @@ impl Driver {
             busy: JoinSet::new(),
             sentinels: None,
             health: Health::default(),
-            connection_warnings: Pace::new(WARN),
+
             message_warnings: Pace::new(WARN),
         }
     }
@@ -108,8 +112,9 @@ impl Driver {
     pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
         let (mut tick, mut ends_at) = (interval(TICK), None);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for warning in &self.config.address.warnings {
-            tracing::warn!("{warning}");
+        let warnings = &self.config.address.warnings;
+        if !warnings.is_empty() {
+            raise(of_nodes::REDIS_SETTINGS, "", warnings.join("; "));
         }
         self.sentinels = Sentinels::start(&self.config.address);
         self.connect(Duration::ZERO);
@@ -143,6 +148,7 @@ impl Driver {
     }
 
     fn handle(&mut self, input: Input) {
+        self.outage.observe(&input);
         if self.notices.is_some() || !matches!(input, Input::Started(_)) {
             self.feed.handle(Timestamp::now(), input, &mut self.fed);
         }
@@ -175,11 +181,7 @@ impl Driver {
             match Message::parse(message.get_payload_bytes(), UnixTime::now()) {
                 Ok(message) => self.handle(Input::Message(channel.into(), message)),
                 Err(reason) => {
-                    self.config
-                        .metrics
-                        .dropped
-                        .with_label_values(&[reason])
-                        .inc();
+                    self.config.metrics.count_dropped(reason, 1);
                     if self.message_warnings.allows(Timestamp::now()) {
                         tracing::warn!(channel, reason, "dropped a message from Redis");
                     }
@@ -243,6 +245,7 @@ impl Driver {
             }
             Ok(Done::Worked(connection, receivers)) => {
                 self.health.worked();
+                self.outage.clear();
                 self.idle = Some(connection);
                 receivers
                     .into_iter()
@@ -254,9 +257,7 @@ impl Driver {
     }
 
     fn reconnect(&mut self, why: &str) {
-        if self.connection_warnings.allows(Timestamp::now()) {
-            tracing::warn!(redis = ?self.config.address, why, "no connection to Redis; what Mastodon publishes is lost until there is one");
-        }
+        self.outage.raise(why, self.feed.channels());
         // This empties the list of changes, which would grow during an outage.
         self.handle(Input::Connected);
         let pause = self.health.failed();

@@ -8,13 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::codec;
 use proto::deliveries::GatewayDeliveries;
-use proto::id::{GatewayRef, NodeId, NodeRef};
+use proto::format::Format;
+use proto::id::{ClusterUuid, GatewayRef, NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::message::{GatewayBeat, Message, NodeBeat, Reply, Request, Requests};
 use proto::namespace::Namespaces;
 use proto::shard::{ShardId, ShardMap};
 use proto::split::Split;
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_nodes};
 use proto_bus::{BusHandle, Subscription, Switcher, ticks};
 use tokio::sync::{mpsc, watch};
 
@@ -35,6 +37,10 @@ use crate::{Config, Error, View, inspect, worker};
 const TICK: Duration = Duration::from_millis(500);
 /// How often silent gateways are reported to the leader.
 const REPORT: Duration = Duration::from_millis(250);
+/// Time after the first map in which the first echo may still be on its way.
+const FIRST_ECHO: Duration = Duration::from_secs(3);
+/// For how long a process of another cluster is reported. The report is repeated every 10 s.
+const STRANGER_LASTS: Duration = Duration::from_secs(25);
 
 /// The receivers of the ingress.
 pub(crate) struct Inboxes {
@@ -55,6 +61,8 @@ pub(crate) struct Ingress {
     neighbours: Neighbours,
     /// `None`: the node has no cluster, so no other node can be missing.
     switcher: Option<Switcher>,
+    /// Since when this node has a map, without which it recognises no beats.
+    mapped_at: Option<Timestamp>,
     workers: Vec<mpsc::Sender<worker::Mail>>,
     /// The busiest channels of each worker.
     busiest: Vec<watch::Receiver<Arc<busiest::Period>>>,
@@ -94,6 +102,7 @@ impl Ingress {
             neighbours: Neighbours::new(config.node.clone(), namespaces.digest()),
             gateways: Gateways::default(),
             switcher: None,
+            mapped_at: None,
             live_gateways: Arc::default(),
             config,
             namespaces,
@@ -256,8 +265,7 @@ impl Ingress {
         if let gateways::SenderState::Stranger { log } = heard {
             self.metrics.stranger_gateways.inc();
             if log {
-                let (gateway, theirs, ours) = (&beat.from.id, beat.cluster, map.cluster);
-                tracing::error!(%gateway, %theirs, %ours, cluster = %self.config.cluster, "a gateway of another cluster uses this cluster's name on the bus; ignoring it");
+                self.report_stranger(&format!("gateway {}", beat.from.id), beat.cluster);
             }
         }
         if !self.met(now, &beat.from, heard).await? {
@@ -324,6 +332,14 @@ impl Ingress {
         }
     }
 
+    fn report_stranger(&self, process: &str, theirs: ClusterUuid) {
+        let (name, ours) = (&self.config.cluster, self.map().cluster);
+        let cause = format!(
+            "{process} of cluster {theirs} uses the name {name} of this cluster, {ours}, and is ignored"
+        );
+        conditions::raise_for(STRANGER_LASTS, of_nodes::STRANGERS, "", cause);
+    }
+
     /// Checks for a split of the bus, and reports silent gateways to the leader.
     fn report(&mut self) {
         let (now, ours) = (Timestamp::now(), self.map().cluster);
@@ -334,6 +350,14 @@ impl Ingress {
             self.gateways.take_side(now, switcher.split());
         }
         let silence = self.gateways.report(now);
+        if let Some(agreement) = &self.view.agreement
+            && !self.map().rows.is_empty()
+        {
+            let is_starting = now.since(*self.mapped_at.get_or_insert(now)) < FIRST_ECHO;
+            agreement.set_has_bus(
+                is_starting || silence.as_ref().is_none_or(|silence| silence.hears_echo),
+            );
+        }
         if let Some(silences) = self.silences.as_ref().filter(|_| silence.is_some()) {
             silences.send_replace(silence);
         }
@@ -366,8 +390,7 @@ impl Ingress {
             neighbours::BeatOutcome::Stranger { log } => {
                 self.metrics.stranger_nodes.inc();
                 if log {
-                    let (theirs, ours) = (beat.cluster, map.cluster);
-                    tracing::error!(%node, %theirs, %ours, cluster = %self.config.cluster, "a node of another cluster uses this cluster's name on the bus; ignoring it");
+                    self.report_stranger(&format!("node {node}"), beat.cluster);
                 }
             }
             neighbours::BeatOutcome::Superseded { newer } => {
@@ -384,6 +407,14 @@ impl Ingress {
         metrics.gateways.set(self.gateways.present(now) as i64);
         let differing = self.neighbours.differing(now);
         metrics.namespaces_differ.set(differing as i64);
+        let cause = (differing > 0).then(|| {
+            format!("{differing} of the other nodes differ from this one, and its log names them")
+        });
+        conditions::set(of_nodes::NAMESPACES_DIFFER, "", cause);
+        let (format, latest) = (self.view.snapshot.borrow().agreed.format, Format::LATEST);
+        let cause = (format < latest)
+            .then(|| format!("the format is still {format}, and this version has {latest}"));
+        conditions::set(of_nodes::UPGRADE_PENDING, "", cause);
         self.forget(now).await?;
         let live = self.gateways.around(now);
         if live != *self.live_gateways {

@@ -419,6 +419,13 @@ async fn start_tasks(
     };
     if let Some(log) = log {
         tasks.spawn(log.clone().watch(shutdown.clone()));
+        let (monitor, mut stop) = (disk::monitor::run(log.clone()), shutdown.clone());
+        tasks.spawn(without_failure(async move {
+            tokio::select! {
+                () = monitor => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }));
         let compactor = Compactor {
             log,
             workers: workers.clone(),

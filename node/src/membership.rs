@@ -4,6 +4,7 @@
 
 mod affiliation;
 mod certificates;
+mod conditions;
 mod config;
 mod drain;
 mod format;
@@ -31,6 +32,7 @@ use proto::pace::Pace;
 use proto::random;
 
 use proto::time::Timestamp;
+use proto_bus::conditions::{clear, of_nodes, raise};
 use tokio::sync::{mpsc, watch};
 
 use crate::View;
@@ -360,12 +362,14 @@ impl Driver {
             Err(error) => return error,
         };
         tracing::info!(node = %node.id, incarnation = node.incarnation.0, "registered");
+        clear(of_nodes::NODE_NOT_REGISTERED, "");
         self.spawn_gossip(datagrams, &node, shutdown);
         self.shown.phase.send_replace(Phase::Registered(node));
         std::future::pending().await
     }
 
     fn wait_for(&self, why: String) {
+        raise(of_nodes::NODE_NOT_REGISTERED, "", &why);
         self.shown.phase.send_if_modified(|phase| match phase {
             Phase::Starting(known) if *known == why => false,
             _ => {
@@ -394,7 +398,7 @@ impl Driver {
                 Err(why) => {
                     self.wait_for(format!("it is not registered yet: {why}"));
                     if log.allows(Timestamp::now()) {
-                        tracing::warn!(%why, "not registered yet; trying again");
+                        tracing::info!(%why, "not registered yet; trying again");
                     }
                 }
             }
@@ -434,6 +438,7 @@ impl Driver {
             zone: registration.zone,
             version: self.host.config.version.to_owned(),
             shards: 0,
+            has_bus: None,
         };
         let gossip = Gossip {
             peers: self.peers.clone(),
@@ -467,6 +472,7 @@ impl Driver {
         let mut gossip = self.host.gossip_states.subscribe();
         let mut tick = proto_bus::ticks::every(TICK);
         let (mut shown, mut leaderless) = (None, leaderless::Leaderless::default());
+        let mut checks = Pace::new(conditions::PERIOD);
         loop {
             let status = consensus.shown_status();
             leaderless.observe(&status);
@@ -488,6 +494,9 @@ impl Driver {
                 gossip: Arc::clone(&gossip.borrow_and_update()),
                 is_registered: matches!(*self.shown.phase.borrow(), Phase::Registered(_)),
             };
+            if checks.allows(Timestamp::now()) {
+                conditions::observe(&self.host, &sight, consensus.hang());
+            }
             // Only after a change, because publishing looks at every shard.
             if shown.as_ref() != Some(&sight) {
                 self.show(&sight);

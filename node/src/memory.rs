@@ -7,13 +7,18 @@ use std::time::Duration;
 
 use proto::pace::Pace;
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_nodes};
 
-use crate::core::budget::{Budget, Kind, Pressure, Refused, Schedule, Usage};
+use crate::core::budget::{Budget, Pressure, Schedule, Summary, Usage};
 use crate::metrics::MemoryMetrics;
 
-/// How often lasting evictions and refusals are logged.
-const LOG_EVERY: Duration = Duration::from_secs(60);
-
+/// How often the conditions of a lack of memory are raised again.
+const RAISE_EVERY: Duration = Duration::from_secs(1);
+/// For how long refusals are reported after their end.
+const REFUSALS_LAST: Duration = Duration::from_secs(3);
+/// For how long an eviction is reported. Evictions can be minutes apart, because each frees a tenth
+/// of the budget.
+const EVICTIONS_LAST: Duration = Duration::from_secs(600);
 /// How often the gauges are updated.
 const SHOW_EVERY: Duration = Duration::from_millis(500);
 
@@ -36,8 +41,8 @@ struct State {
     /// What the gauges show.
     shown: Usage,
     show: Pace,
-    log_evictions: Pace,
-    log_refusals: Pace,
+    raise_evictions: Pace,
+    raise_refusals: Pace,
 }
 
 /// The reports of one task.
@@ -58,8 +63,8 @@ impl Memory {
             tasks: 0,
             shown: Usage::default(),
             show: Pace::new(SHOW_EVERY),
-            log_evictions: Pace::new(LOG_EVERY),
-            log_refusals: Pace::new(LOG_EVERY),
+            raise_evictions: Pace::new(RAISE_EVERY),
+            raise_refusals: Pace::new(RAISE_EVERY),
         };
         Self(Arc::new(Shared {
             state: Mutex::new(state),
@@ -102,7 +107,7 @@ impl Reporter {
             shared.metrics.show(&state.shown, state.budget.usage());
             state.shown = state.budget.usage().clone();
         }
-        state.log(now);
+        state.raise_conditions(now, shared.metrics.budget.get() as usize);
         pressure
     }
 
@@ -112,37 +117,36 @@ impl Reporter {
 }
 
 impl State {
-    fn log(&mut self, now: Timestamp) {
+    fn raise_conditions(&mut self, now: Timestamp, budget_bytes: usize) {
         let usage = self.budget.usage();
-        if self.budget.is_evicting() && self.log_evictions.allows(now) {
-            let largest = usage
-                .accounts()
-                .max_by_key(|(_, account)| account.evictable());
-            let app = largest
-                .and_then(|(app, _)| app)
-                .map_or("", |app| app.as_str());
-            tracing::warn!(
-                app,
-                bytes = usage.total(),
-                "the memory budget is used up, so history is shorter than configured, and clients that resume may get a gap; raise --memory-budget, add nodes, or keep less history"
+        if self.budget.is_evicting() && self.raise_evictions.allows(now) {
+            let largest = Summary::of(usage).most_evictable;
+            let largest = largest.map(|app| format!("; the app {app} has the most history"));
+            let cause = format!(
+                "the budget of {} is used up, so clients that resume may get a gap{}",
+                mebibytes(budget_bytes),
+                largest.unwrap_or_default(),
             );
+            conditions::raise_for(EVICTIONS_LAST, of_nodes::MEMORY_EVICTING, "", cause);
         }
-        if *self.budget.refused() != Refused::None && self.log_refusals.allows(now) {
-            let largest = usage.accounts().max_by_key(|(_, account)| account.pinned());
-            let Some((app, account)) = largest else {
-                return;
-            };
-            let pinned = Kind::ALL.into_iter().filter(|kind| !kind.is_evictable());
-            let kind = pinned
-                .max_by_key(|kind| account.get(*kind))
-                .map_or("", Kind::as_str);
-            let app = app.map_or("", |app| app.as_str());
-            tracing::error!(
-                app,
-                kind,
-                bytes = usage.pinned(),
-                "state that cannot be evicted fills the memory budget, so the publishes, new channels and new members of the largest apps are refused; raise --memory-budget or add nodes"
+        if !self.budget.refused().is_none() && self.raise_refusals.allows(now) {
+            let largest = Summary::of(usage).most_pinned.map(|(app, kind)| {
+                format!(
+                    "; the largest user is the app {app}, with the kind \"{}\"",
+                    kind.as_str()
+                )
+            });
+            let cause = format!(
+                "{} cannot be evicted, with a budget of {}{}",
+                mebibytes(usage.pinned()),
+                mebibytes(budget_bytes),
+                largest.unwrap_or_default(),
             );
+            conditions::raise_for(REFUSALS_LAST, of_nodes::MEMORY_FULL, "", cause);
         }
     }
+}
+
+fn mebibytes(bytes: usize) -> String {
+    format!("{:.1} MiB", bytes as f64 / 1_048_576.0)
 }

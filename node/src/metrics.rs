@@ -402,6 +402,7 @@ pub struct ClusterMetrics {
     is_leader: IntGauge,
     term: IntGauge,
     voters: IntGauge,
+    voters_alive: IntGauge,
     stalled: IntGauge,
     last_log: IntGauge,
     applied: IntGauge,
@@ -462,6 +463,10 @@ impl ClusterMetrics {
             )?,
             term: gauge("dunlin_raft_term", "The term of Raft.")?,
             voters: gauge("dunlin_raft_voters", "Nodes that vote.")?,
+            voters_alive: gauge(
+                "dunlin_raft_voters_alive",
+                "Voters that are alive in the gossip of this node.",
+            )?,
             stalled: gauge(
                 "dunlin_nodes_disk_stalled",
                 "Nodes that get no shards because their disks are slow or full, as known to this node.",
@@ -545,6 +550,8 @@ impl ClusterMetrics {
         let stalled = members.values().filter(|member| member.is_stalled);
         self.stalled.set(stalled.count() as i64);
         let state_of = |raft_id: &u64| gossip.get(raft_id).map_or("unknown", |r| r.state);
+        let alive = status.voters.iter().filter(|id| state_of(id) == "alive");
+        self.voters_alive.set(alive.count() as i64);
         for state in GOSSIP_STATES {
             let count = members
                 .values()

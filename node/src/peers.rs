@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use proto::format::Format;
 use proto::id::NodeId;
+use proto_bus::conditions::{self, of_nodes};
 use quinn::{
     ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TokioRuntime,
     TransportConfig, VarInt,
@@ -432,6 +433,7 @@ impl Peers {
     }
 
     fn is_to_complain(&self, of: SocketAddr, reason: &str) -> bool {
+        report_rejection(&of.ip().to_string(), reason);
         let mut complaints = self
             .complaints
             .lock()
@@ -620,6 +622,12 @@ fn check_certificate(connection: &Connection, name: &NodeId) -> Result<(), Strin
             "it claims to be {name}, but its certificate is not for that name"
         ))
     }
+}
+
+/// Raises a condition, which is shown if the rejections repeat.
+pub(crate) fn report_rejection(address: &str, reason: &str) {
+    const LASTS: Duration = Duration::from_secs(10);
+    conditions::raise_for(LASTS, of_nodes::PEER_REJECTED, address, reason);
 }
 
 #[cfg(test)]

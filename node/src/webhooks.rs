@@ -1,10 +1,12 @@
 //! Shell: drives the [`Dispatcher`], and sends its requests.
 
 mod answer;
+mod conditions;
 mod connector;
 mod proxy;
 mod sender;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::core::serving::shards;
-use crate::core::webhooks::dispatcher::{Dispatcher, Effect, Input};
+use crate::core::webhooks::dispatcher::{Dispatcher, Effect, Input, Loss};
 use crate::metrics::Metrics;
 use crate::replicator::ShardAssignment;
 pub use proxy::Proxies;
@@ -98,7 +100,9 @@ impl Webhooks {
             self.perform(&mut effects, &sender, &mut requests);
             if now.since(measured_at) >= MEASURE {
                 measured_at = now;
-                self.metrics.jobs.observe(dispatcher.describe(now));
+                let endpoints: Vec<_> = dispatcher.describe(now).collect();
+                conditions::observe(&endpoints);
+                self.metrics.jobs.observe(endpoints.into_iter());
             }
             tokio::time::sleep(ROUND).await;
         }
@@ -111,6 +115,7 @@ impl Webhooks {
         requests: &mut JoinSet<Mail>,
     ) {
         let mut settled = vec![Vec::new(); self.workers.len()];
+        let mut dropped = BTreeMap::new();
         for effect in effects.drain(..) {
             match effect {
                 Effect::Settle(it) => {
@@ -120,7 +125,12 @@ impl Webhooks {
                     app,
                     endpoint,
                     loss,
-                } => self.metrics.jobs.lose(&app, &endpoint, loss),
+                } => {
+                    let total = self.metrics.jobs.lose(&app, &endpoint, loss);
+                    if loss == Loss::Overflow {
+                        dropped.insert((app, endpoint), total);
+                    }
+                }
                 Effect::Send(request) => {
                     let (sender, metrics) = (Arc::clone(sender), Arc::clone(&self.metrics));
                     requests.spawn(async move {
@@ -137,6 +147,9 @@ impl Webhooks {
                     });
                 }
             }
+        }
+        for ((app, endpoint), total) in dropped {
+            conditions::overflowed(&app, &endpoint, total);
         }
         for (worker, settled) in self
             .workers

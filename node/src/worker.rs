@@ -15,6 +15,7 @@ use proto::message::{Published, Reply, ShardCounts};
 use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_nodes};
 use proto_bus::ticks;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -46,7 +47,11 @@ const TURN: Duration = Duration::from_millis(50);
 const RECRUIT: Duration = Duration::from_millis(250);
 /// After this time, the worker logs what a blocked shard waits for.
 const BLOCKED: Duration = Duration::from_secs(1);
-/// After this number of ticks, the worker logs that shards lack a standby.
+/// After this time, a blocked shard is a condition.
+const BLOCKED_LONG: Duration = Duration::from_secs(5);
+/// For how long a condition lasts that each tick raises again.
+const RAISED: Duration = Duration::from_millis(2_500);
+/// After this number of ticks, the worker reports that shards lack a standby.
 const LACKS_STANDBY: u32 = 10;
 /// Most shards that get new standbys at a time. Each new standby receives the whole
 /// shard.
@@ -330,9 +335,8 @@ impl Worker {
             // The receiver has ended if the node stops.
             (Some(feed), input) => drop(feed.send(input)),
             (None, feed::Input::Demand(_)) => COMPLAINT.call_once(|| {
-                tracing::error!(
-                    "clients of Mastodon get no events from this node; start it with --mastodon"
-                );
+                let cause = "gateways follow its channels, but it has no Redis";
+                conditions::raise(of_nodes::REDIS_NOT_CONFIGURED, "", cause);
             }),
             (None, _) => {}
         }
@@ -370,8 +374,8 @@ impl Worker {
 
     fn tick(&mut self) -> Vec<ToEgress> {
         let effects = self.handle([Input::Tick]);
-        self.log_blocked();
-        self.log_lacking();
+        self.report_blocked();
+        self.report_lacking();
         for (id, shard) in self.shards.served() {
             if let Some(metrics) = self.by_shard.get_mut(&id) {
                 metrics.set_work(shard.work().units());
@@ -442,8 +446,8 @@ impl Worker {
         }
     }
 
-    /// Logs, once, that shards have lacked a standby for long.
-    fn log_lacking(&mut self) {
+    /// Reports that shards have lacked a standby for long.
+    fn report_lacking(&mut self) {
         let targets = &self.known.snapshot.targets;
         let lacking = &mut self.lacking;
         let mut first = None;
@@ -456,36 +460,40 @@ impl Worker {
             if is_wanted && !standbys.any(|(_, counts)| counts) {
                 let ticks = before.get(&id).copied().unwrap_or_default() + 1;
                 all.insert(id, ticks);
-                if ticks == LACKS_STANDBY {
+                if ticks >= LACKS_STANDBY {
                     first.get_or_insert_with(|| (id, shard.replication().progress()));
                 }
             }
         }
         *lacking = all;
         if let Some((shard, standbys)) = first {
-            let shards = self.lacking.len();
-            tracing::warn!(
-                shards,
-                "shards have lacked a standby for {LACKS_STANDBY} s; standbys of shard {shard}: {standbys}"
-            );
+            let cause = format!("the standbys of shard {shard}, for example: {standbys}");
+            conditions::raise_for(RAISED, of_nodes::STANDBY_LATE, "", cause);
         }
     }
 
-    /// Logs what blocked shards wait for.
-    fn log_blocked(&self) {
+    /// Reports what blocked shards wait for.
+    fn report_blocked(&self) {
         let now = Timestamp::now();
         let leases = &self.known.leases;
-        let mut reasons: BTreeMap<String, u32> = BTreeMap::new();
+        let mut reasons: BTreeMap<String, (u32, Duration)> = BTreeMap::new();
         for (_, shard) in self.shards.served() {
             let replication = shard.replication();
-            if replication.waiting_time(now) >= BLOCKED
+            let waited = replication.waiting_time(now);
+            if waited >= BLOCKED
                 && let Some(reason) = replication.waits_for(now, leases)
             {
-                *reasons.entry(reason).or_default() += 1;
+                let (shards, longest) = reasons.entry(reason).or_default();
+                (*shards, *longest) = (*shards + 1, waited.max(*longest));
             }
         }
-        for (reason, shards) in &reasons {
-            tracing::warn!(shards, "requests are blocked, waiting for {reason}");
+        for (reason, (shards, longest)) in &reasons {
+            if *longest < BLOCKED_LONG {
+                tracing::warn!(shards, "requests are blocked, waiting for {reason}");
+            } else {
+                let cause = format!("shards have waited for it for {} s", longest.as_secs());
+                conditions::raise_for(RAISED, of_nodes::REQUESTS_BLOCKED, reason, cause);
+            }
         }
     }
 

@@ -12,6 +12,8 @@ use cluster_tests::traffic::Publisher;
 use cluster_tests::{SETTLES, eventually, eventually_within};
 use rustix::process::Signal;
 
+use crate::node_conditions::{status_drops, status_says};
+
 /// Longest delay of a publication when a zone dies.
 const ZONE_DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -164,8 +166,20 @@ async fn a_node_with_a_hung_disk_is_no_standby_until_the_disk_has_recovered() ->
     let node = Cluster::inspect_one(&admin, "nodes", "n3").await?;
     assert_eq!(node["role"], "voter, disk stalled");
 
+    status_says(
+        &admin,
+        &["The disk of a node hangs", "a write of n3", "data-n3"],
+    )
+    .await;
+    let ready = get(&cluster.node("n3").admin, "/readyz").await?;
+    assert!(
+        ready.status == 503 && ready.body.contains("disk"),
+        "{ready:?}"
+    );
+
     disk.heal();
     becomes("dunlin_nodes_disk_stalled", 0.0).await;
+    status_drops(&admin, "data-n3").await;
     let events = Cluster::inspect(&admin, "events").await?.to_string();
     assert!(events.contains("disk_usable"), "{events}");
     assert!(!events.contains("began_anew"), "{events}");

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{DELETE, Instance, STATUS, follow, listened, passes};
+use crate::node_conditions::{status_drops, status_says};
 
 async fn headline(server: &Dev, expected: &str) {
     eventually(expected, async || {
@@ -64,7 +65,14 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
     let mut late = follow(&server, 3, "user").await?;
     lasts(Duration::from_secs(times(1, 30) as u64)).await;
     assert_eq!(metric(&server, "dunlin_redis_connected", &[]).await?, 0.0);
-    headline(&server, "A node has no connection to Redis.").await;
+    let texts = [
+        "A node has no connection to Redis",
+        "Events of Mastodon may be lost",
+    ];
+    assert_eq!(
+        status_says(&server.admin, &texts).await.status.code(),
+        Some(1)
+    );
     assert_eq!(get(&server.clients, "/ready").await?.status, 200);
     it.redis.restart().await?;
     assert_eq!([home.closed().await?, late.closed().await?], [1001; 2]);
@@ -74,6 +82,13 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
         "update"
     );
 
+    status_drops(&server.admin, texts[0]).await;
+    it.redis.ask(&["PUBLISH", "timeline:1", "no JSON"])?;
+    status_says(
+        &server.admin,
+        &[texts[1], "Events of Mastodon were dropped", "malformed"],
+    )
+    .await;
     let log = server.log();
     assert!(
         log.contains("no connection to Redis")

@@ -16,6 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::{DELETE, Instance, follow, listened, passes};
+use crate::node_conditions::{status_drops, status_says};
 
 async fn logs(server: &Dev, text: &str) {
     eventually(text, async || server.log().contains(text).then_some(())).await;
@@ -33,7 +34,8 @@ async fn a_frozen_redis_delays_events_and_each_subscription_sets_its_key() -> Re
     let mut rails = TcpStream::connect(format!("127.0.0.1:{}", it.redis.port)).await?;
     it.redis.send(Signal::STOP)?;
     lasts(Duration::from_secs(7)).await;
-    logs(&server, "Redis is stalled").await;
+    let status = status_says(&server.admin, &["Redis is stalled", "colour has no effect"]).await;
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
     assert_eq!(metric(&server, "dunlin_redis_connected", &[]).await?, 0.0);
     rails
         .write_all(
@@ -45,7 +47,7 @@ async fn a_frozen_redis_delays_events_and_each_subscription_sets_its_key() -> Re
         .await?;
     it.redis.send(Signal::CONT)?;
     assert_eq!(client.frame().await?["event"], "delete");
-    logs(&server, "Redis answers again").await;
+    status_drops(&server.admin, "Redis is stalled").await;
     assert_eq!(
         metric(&server, "dunlin_redis_connects_total", &[]).await?,
         1.0
@@ -133,7 +135,7 @@ async fn the_user_of_the_guide_works_with_tls_and_sentinels_of_which_one_hangs()
         .await?;
     logs(&insecure, "connected to Redis").await;
 
-    logs(&server, "a sentinel does not name the master").await;
+    logs(&server, "A sentinel does not name the master").await;
     let clients = sentinel.ask(&["CLIENT", "LIST"])?;
     let asking = clients
         .lines()

@@ -20,6 +20,7 @@ pub mod lease;
 pub mod neighbours;
 pub mod placement;
 pub mod raft_status;
+pub mod risks;
 mod rows;
 pub mod stopping;
 pub mod sync_times;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use proto::shard::ShardId;
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_nodes};
 use tokio::sync::{oneshot, watch};
 
 use super::{GROUP_BYTES, Log, Segments};
@@ -18,6 +19,8 @@ use crate::{MapSnapshot, Workers, directory, replicator, worker};
 
 /// How often the size of the log is checked.
 const CHECK: Duration = Duration::from_secs(1);
+/// For how long a failure is reported, unless a later compaction succeeds.
+const FAILURE_LASTS: Duration = Duration::from_secs(120);
 
 /// A request for the state of a shard.
 #[derive(Debug)]
@@ -60,9 +63,17 @@ impl Compactor {
             tokio::select! {
                 _ = shutdown.wait_for(|stop| *stop) => return,
                 result = round => if let Err(error) = result {
-                    tracing::warn!(%error, "the log was not compacted");
+                    self.report(&error);
                 }
             }
+        }
+    }
+
+    fn report(&self, error: &io::Error) {
+        // The monitor reports files that are missing.
+        if error.kind() != io::ErrorKind::NotFound {
+            let folder = self.log.folder.to_string_lossy();
+            conditions::raise_for(FAILURE_LASTS, of_nodes::LOG_NOT_COMPACTED, &folder, error);
         }
     }
 
@@ -94,6 +105,10 @@ impl Compactor {
             self.log.with(forget).await?;
         }
         self.metrics.compactions.inc();
+        conditions::clear(
+            of_nodes::LOG_NOT_COMPACTED,
+            &self.log.folder.to_string_lossy(),
+        );
         Ok(())
     }
 

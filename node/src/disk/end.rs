@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use proto_bus::conditions::{self, of_nodes};
+
 use crate::core::disk::format::end::EndMark;
 use crate::directory;
 
@@ -14,7 +16,7 @@ pub(super) struct EndFile {
     pub(super) path: PathBuf,
     /// Opened by the first write.
     file: Option<File>,
-    has_warned: bool,
+    has_failed: bool,
 }
 
 impl EndFile {
@@ -22,7 +24,7 @@ impl EndFile {
         Self {
             path: data.join("log-end"),
             file: None,
-            has_warned: false,
+            has_failed: false,
         }
     }
 
@@ -42,12 +44,17 @@ impl EndFile {
     /// Overwrites the mark without a sync. After an error the earlier mark stays, which is true
     /// as well.
     pub(super) fn write(&mut self, mark: EndMark) {
-        if let Err(error) = self.overwrite(mark)
-            && !std::mem::replace(&mut self.has_warned, true)
-        {
-            let error = proto_bus::permissions::explain(&self.path, error);
-            let file = self.path.display();
-            tracing::warn!(%file, %error, "could not write the file, so the next start may not notice a lost end of the log");
+        let error = self.overwrite(mark).err();
+        if std::mem::replace(&mut self.has_failed, error.is_some()) != error.is_some() {
+            let cause = error.map(|error| {
+                let error = proto_bus::permissions::explain(&self.path, error);
+                format!("{error}; the next start may not notice a lost end of the log")
+            });
+            conditions::set(
+                of_nodes::DATA_FILE_UNWRITABLE,
+                &self.path.to_string_lossy(),
+                cause,
+            );
         }
     }
 

@@ -40,9 +40,8 @@ impl Progress {
         self.has_holes.load(SeqCst)
     }
 
-    /// Returns the previous value.
-    pub(super) fn set_holes(&self, has_holes: bool) -> bool {
-        self.has_holes.swap(has_holes, SeqCst)
+    pub(super) fn set_holes(&self, has_holes: bool) {
+        self.has_holes.store(has_holes, SeqCst);
     }
 
     /// Measures a sync. One that fails does not count as completed.

@@ -14,6 +14,7 @@ use proto::time::{Timestamp, UnixTime};
 use rustix::fs::statvfs;
 
 use super::end::EndFile;
+use super::identity::{Identity, mismatch};
 use super::reading::{self, Extent};
 use super::room::{self, Spare};
 use crate::core::disk::Entry;
@@ -22,7 +23,7 @@ use crate::core::disk::format::end::{End, EndMark};
 use crate::core::disk::format::{self, Stamp};
 use crate::core::disk::recovery::{Recovered, Recovery};
 use crate::directory;
-use crate::raft::store::Error;
+use crate::raft::store::{self, Error};
 
 /// A longer segment is followed by a new one.
 const SEGMENT_BYTES: u64 = 64 * 1_024 * 1_024;
@@ -39,6 +40,8 @@ pub(crate) struct Segments {
     /// The format of new segments. It never falls.
     format: Format,
     end_file: EndFile,
+    /// The file of the [store], without which the log cannot be used.
+    data_file: Option<Identity>,
     pub(super) spare: Spare,
     /// Whether the log lacks entries that were synced, so that they may have been acknowledged.
     /// It stays true across starts, until [`Log::forget_lost_end`](super::Log::forget_lost_end).
@@ -72,6 +75,10 @@ impl Segments {
             last: None,
             format: Format::One,
             end_file: EndFile::new(data),
+            data_file: fs::metadata(data.join(store::FILE))
+                .ok()
+                .as_ref()
+                .map(Identity::of),
             spare: Spare::new(&data.join("log")),
             has_lost_end: false,
         };
@@ -333,6 +340,21 @@ impl Segments {
             has_holes,
             free: free.saturating_add(reserve + self.spare.bytes()),
         })
+    }
+
+    /// What is wrong with the first file that the next start would not find.
+    pub(super) fn missing_file(&self) -> Option<String> {
+        let data_file = self
+            .data_file
+            .map(|identity| (self.folder.with_file_name(store::FILE), Some(identity)));
+        let closed = self.closed.keys().map(|number| (self.path(*number), None));
+        let last = self.last.iter().map(|last| {
+            let identity = last.file.metadata().ok().as_ref().map(Identity::of);
+            (self.path(last.number), identity)
+        });
+        // A compaction deletes the oldest segment before the writer learns of it.
+        let mut files = data_file.into_iter().chain(closed.skip(1)).chain(last);
+        files.find_map(|(path, identity)| mismatch(&path, identity))
     }
 
     pub(super) fn bytes(&self) -> u64 {

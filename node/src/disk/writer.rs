@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use proto::id::Incarnation;
 use proto::time::UnixTime;
+use proto_bus::conditions::{self, of_nodes};
 use tokio::sync::watch;
 
 use super::progress::Progress;
@@ -130,12 +131,14 @@ impl Writer {
         }
         self.is_full.send_replace(shortage.is_some());
         self.metrics.full.set(shortage.is_some().into());
-        let folder = self.segments.folder().display();
-        match shortage {
-            None => tracing::info!(%folder, "the log can be written again"),
-            Some(error) => {
-                tracing::error!(%folder, %error, "the log cannot grow: publications to durable channels are refused until the disk has room")
-            }
+        if self.is_awaited {
+            let folder = self.segments.folder().to_string_lossy();
+            let cause = shortage.map(|error| {
+                format!(
+                    "{error}; publications to durable channels are refused until the disk has room"
+                )
+            });
+            conditions::set(of_nodes::LOG_UNWRITABLE, &folder, cause);
         }
     }
 }

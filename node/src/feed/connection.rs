@@ -50,8 +50,6 @@ pub(super) struct Connection {
     commands: Link,
     /// Ends the messages when the sentinels name another master.
     _failover: JoinSet<()>,
-    /// Redis has refused the last keys, for example because it is full.
-    lacks_keys: bool,
 }
 
 impl Connection {
@@ -95,7 +93,6 @@ impl Connection {
             subscriber,
             commands,
             _failover: failover,
-            lacks_keys: false,
         };
         Ok((connection, messages))
     }
@@ -144,14 +141,10 @@ impl Connection {
                 3 * REFRESH.as_secs(),
             ));
         }
-        let result = self.commands.run(&pipe).await;
-        let lacked = std::mem::replace(&mut self.lacks_keys, result.is_err());
-        match result {
+        match self.commands.run(&pipe).await {
             // After a failover, the address may lead to the new master, so `READONLY` ends the connection.
             Err(error @ Error::Refused { .. }) if !error.is_one_of(&["READONLY"]) => {
-                if !lacked {
-                    tracing::error!(%error, "Redis refuses the keys subscribed:…, so Mastodon publishes no home timelines and notifications");
-                }
+                super::conditions::keys_refused(error);
                 Ok(())
             }
             result => result,

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use proto_bus::conditions::{self, of_nodes};
+
 use super::link::PATIENCE;
 
 /// Ticks without an answer after which Redis counts as stalled. Ticks are counted instead of
@@ -26,17 +28,22 @@ impl Health {
     pub(super) fn tick(&mut self) {
         self.silent_ticks += 1;
         if self.silent_ticks == STALLED {
-            tracing::warn!(
-                patience_s = PATIENCE.as_secs(),
-                "Redis is stalled; its events are delayed, and the connection is kept"
+            let cause = format!(
+                "its events are delayed, and the connection is kept for {} s",
+                PATIENCE.as_secs()
             );
+            conditions::raise(of_nodes::REDIS_STALLED, "", cause);
         }
     }
 
     /// A message has arrived.
     pub(super) fn heard(&mut self) {
+        self.end_silence();
+    }
+
+    fn end_silence(&mut self) {
         if self.is_stalled() {
-            tracing::info!(after_s = self.silent_ticks, "Redis answers again");
+            conditions::clear(of_nodes::REDIS_STALLED, "");
         }
         self.silent_ticks = 0;
     }
@@ -49,7 +56,7 @@ impl Health {
 
     /// There is no connection. Returns the pause before the next attempt.
     pub(super) fn failed(&mut self) -> Duration {
-        self.silent_ticks = 0;
+        self.end_silence();
         self.pause = (2 * self.pause).clamp(RECONNECT, RECONNECT_MAX);
         self.pause
     }

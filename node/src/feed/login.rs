@@ -1,6 +1,7 @@
 //! The first commands of a link. As with ioredis, which Mastodon's server uses, a login that
 //! the server does not need is no error.
 
+use proto_bus::conditions::{self, of_nodes};
 use redis::cmd;
 
 use super::address::{Login, Server};
@@ -50,7 +51,10 @@ pub(super) async fn log_in(
     if refusal.is_some() {
         server.login.warned.call_once(|| {
             let kind = if is_sentinel { "sentinel" } else { "Redis" };
-            tracing::warn!(server = %server.place, "this {kind} needs no login and refuses the configured one; going on without it");
+            let cause = format!(
+                "this {kind} needs no login and refuses the configured one, so none is used"
+            );
+            conditions::raise(of_nodes::REDIS_SETTINGS, &server.place.to_string(), cause);
         });
     }
     if server.database != 0 {

@@ -2,6 +2,7 @@
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
+use super::conditions;
 use crate::core::feed::{Cause, Feed};
 use crate::metrics::add;
 
@@ -9,7 +10,7 @@ use crate::metrics::add;
 #[derive(Debug, Clone)]
 pub struct Metrics {
     pub(super) received: IntCounter,
-    pub(super) dropped: IntCounterVec,
+    dropped: IntCounterVec,
     pub(super) connects: IntCounter,
     gaps: IntCounterVec,
     connected: IntGauge,
@@ -65,6 +66,12 @@ impl Metrics {
         self.connected.get() > 0
     }
 
+    pub(super) fn count_dropped(&self, reason: &str, count: u64) {
+        let dropped = self.dropped.with_label_values(&[reason]);
+        dropped.inc_by(count);
+        conditions::dropped(reason, dropped.get());
+    }
+
     pub(super) fn observe(&self, is_connected: bool, feed: &mut Feed) {
         self.connected.set(is_connected.into());
         self.subscriptions.set(if is_connected {
@@ -74,11 +81,10 @@ impl Metrics {
         });
         for (cause, count) in feed.take_gaps() {
             self.gaps.with_label_values(&[cause.as_str()]).inc_by(count);
+            conditions::missed(cause);
         }
         if feed.dropped > 0 {
-            self.dropped
-                .with_label_values(&["overflow"])
-                .inc_by(std::mem::take(&mut feed.dropped));
+            self.count_dropped("overflow", std::mem::take(&mut feed.dropped));
         }
     }
 }

@@ -9,8 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::pace::Pace;
-use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_nodes};
 use redis::cmd;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -21,8 +20,6 @@ use super::link::{Error, Link, OPENING, Role, within};
 
 /// How often each sentinel is asked.
 const PERIOD: Duration = Duration::from_millis(500);
-/// How often the warning about one sentinel is repeated.
-const WARN: Duration = Duration::from_secs(600);
 
 /// The last answer of a sentinel. `None` until its first attempt has ended.
 type Answer = Option<Result<Place, String>>;
@@ -80,21 +77,20 @@ impl Sentinels {
 }
 
 async fn follow(sentinel: Server, master: String, report: impl Fn(Result<Place, String>)) {
-    let mut warnings = Pace::new(WARN);
+    let place = sentinel.place.to_string();
     loop {
         let asked: Result<Infallible, Error> = async {
             let mut link = Link::open_as(Role::Sentinel, &sentinel).await?;
             loop {
                 report(Ok(ask(&mut link, &master).await?));
+                conditions::clear(of_nodes::SENTINEL_FAILS, &place);
                 sleep(PERIOD).await;
             }
         }
         .await;
         let Err(why) = asked;
-        if warnings.allows(Timestamp::now()) {
-            tracing::warn!(sentinel = %sentinel.place, %why, "a sentinel does not name the master");
-        }
-        report(Err(format!("sentinel {}: {why}", sentinel.place)));
+        conditions::raise(of_nodes::SENTINEL_FAILS, &place, &why);
+        report(Err(format!("sentinel {place}: {why}")));
         sleep(PERIOD).await;
     }
 }

@@ -3,14 +3,22 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::id::NodeId;
+use proto::time::UnixTime;
+use proto_bus::conditions::{self, of_nodes};
 use proto_bus::files::Watched;
 use tokio::sync::watch;
 
 use crate::metrics::ClusterMetrics;
 use crate::peers::Peers;
 use crate::peers::tls::{self, Tls};
+
+/// How often the expiry is checked.
+const CHECK: Duration = Duration::from_secs(60);
+/// An expiry within this number of days is a condition, as for the alert.
+const EXPIRES_SOON_DAYS: u64 = 14;
 
 /// The certificates of a node.
 pub(super) struct Certificates {
@@ -48,23 +56,45 @@ impl Certificates {
     /// files cannot be used, the current certificates stay.
     pub(super) async fn keep_fresh(mut self, peers: Peers, mut shutdown: watch::Receiver<bool>) {
         let [ok, failed] = self.metrics.certificate_reloads.clone();
+        let directory = self.directory.display().to_string();
+        let mut checks = proto_bus::ticks::every(CHECK);
         loop {
+            conditions::set(
+                of_nodes::NODE_CERTIFICATE_EXPIRES,
+                &directory,
+                self.expiry(),
+            );
             tokio::select! {
-                _ = shutdown.wait_for(|stop| *stop) => return,
-                () = self.files.changed() => {}
+                        _ = shutdown.wait_for(|stop| *stop) => return,
+                        _ = checks.tick() => continue,
+                        () = self.files.changed() => {}
             }
-            let directory = self.directory.display();
             match self.read() {
                 Ok(tls) => {
                     peers.renew(tls);
+                    conditions::clear(of_nodes::NODE_CERTIFICATE_REJECTED, &directory);
                     ok.inc();
                     tracing::info!(%directory, "reloaded the certificates for connections to other nodes");
                 }
                 Err(error) => {
+                    let cause = format!("{error}; keeping the current ones");
+                    conditions::raise(of_nodes::NODE_CERTIFICATE_REJECTED, &directory, cause);
                     failed.inc();
-                    tracing::error!(%error, "the new certificates cannot be used; keeping the current ones");
                 }
             }
         }
+    }
+
+    /// When the certificate in use expires, if that is soon.
+    fn expiry(&self) -> Option<String> {
+        let expires =
+            Some(self.metrics.certificate_expiry.get() as u64).filter(|secs| *secs > 0)?;
+        let name = &self.name;
+        let Some(left) = expires.checked_sub(UnixTime::now().secs()) else {
+            return Some(format!("that of {name} has expired"));
+        };
+        let days = left / 86_400 + 1;
+        let unit = if days == 1 { "day" } else { "days" };
+        (days <= EXPIRES_SOON_DAYS).then(|| format!("that of {name} expires within {days} {unit}"))
     }
 }

@@ -5,11 +5,12 @@ mod calls;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use proto::format::Format;
 use proto::id::{ClusterUuid, Incarnation, NodeId};
 use proto::inspection::{Answer, Question};
 use proto::random;
@@ -62,6 +63,8 @@ pub(crate) struct Host {
     identity: Identity,
     /// Random, one per start of the process.
     start: AtomicU64,
+    /// Whether the beats of this node come back from the bus, and no split cuts it off.
+    has_bus: AtomicBool,
     origin: Mutex<Option<Origin>>,
     address: OnceLock<String>,
     inspect: OnceLock<Inspect>,
@@ -109,6 +112,7 @@ impl Host {
             monitor: Monitor::new(identity.raft_id),
             identity,
             start: random::number().into(),
+            has_bus: true.into(),
             address: OnceLock::new(),
             inspect: OnceLock::new(),
             ways: OnceLock::new(),
@@ -221,6 +225,21 @@ impl Host {
             let shards = owned.count() as u32;
             report
                 .send_if_modified(|report| std::mem::replace(&mut report.shards, shards) != shards);
+        }
+    }
+
+    pub(super) fn has_bus(&self) -> bool {
+        self.has_bus.load(Ordering::Relaxed)
+    }
+
+    /// `format` is that of the cluster. Nodes of format 1 cannot decode a report with this field.
+    pub(crate) fn set_has_bus(&self, has_bus: bool, format: Format) {
+        self.has_bus.store(has_bus, Ordering::Relaxed);
+        let has_bus = (!format.is_one()).then_some(has_bus);
+        if let Some(report) = self.report.get() {
+            report.send_if_modified(|report| {
+                std::mem::replace(&mut report.has_bus, has_bus) != has_bus
+            });
         }
     }
 

@@ -81,6 +81,7 @@ async fn greet(
         if copy {
             return Err(Error::Refused(reason));
         }
+        peers::report_rejection(&address, &reason);
         if said.insert(format!("{address} {reason}")) {
             tracing::error!(%address, %reason, "this node and another one cannot be in the same cluster");
         }

@@ -274,7 +274,7 @@ impl Leader {
             if hears {
                 tracing::info!(node = %node.id, "the node receives its own beats from the bus again, so it gets shards again");
             } else {
-                tracing::warn!(node = %node.id, "the node is alive but does not receive its own beats from the bus, while most others do: its shards move to other nodes until it does");
+                tracing::info!(node = %node.id, "the node is alive but does not receive its own beats from the bus, while most others do: its shards move to other nodes until it does");
             }
             consensus.propose(Command::Bus { node, hears }).await?;
         }
@@ -289,7 +289,7 @@ impl Leader {
     ) -> Result<(), raft::Error> {
         for (node, is_stalled) in self.host.monitor.disk_changes(cluster) {
             if is_stalled {
-                tracing::warn!(node = %node.id, "the disk of the node is full or needs a second or more for a sync: other nodes take over its shards and replicas until it has recovered");
+                tracing::info!(node = %node.id, "the disk of the node is full or needs a second or more for a sync: other nodes take over its shards and replicas until it has recovered");
             } else {
                 tracing::info!(node = %node.id, "the disk of the node has recovered, or fewer than two other nodes have a fast one, so the node gets shards again");
             }

@@ -127,10 +127,13 @@ impl JobMetrics {
         }
     }
 
-    pub(crate) fn lose(&self, app: &AppId, endpoint: &str, loss: Loss) {
-        self.lost
-            .with_label_values(&[app.as_str(), endpoint, loss.as_str()])
-            .inc();
+    /// Returns how many jobs the endpoint has lost for this reason.
+    pub(crate) fn lose(&self, app: &AppId, endpoint: &str, loss: Loss) -> u64 {
+        let lost = self
+            .lost
+            .with_label_values(&[app.as_str(), endpoint, loss.as_str()]);
+        lost.inc();
+        lost.get()
     }
 
     /// The jobs that were given up, and whether the last request to any endpoint has failed.
@@ -143,24 +146,15 @@ impl JobMetrics {
         (given_up.sum(), known.values().any(|fails| *fails))
     }
 
-    /// Sets the gauges, and logs endpoints that begin or cease to fail.
+    /// Sets the gauges.
     pub(crate) fn observe(&self, endpoints: impl Iterator<Item = (EndpointInfo, Duration)>) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *known);
         for (info, age) in endpoints {
             let labels = [info.app.to_string(), info.name];
             let [app, endpoint] = &labels;
-            let failed = before.remove(&labels);
-            if failed.is_none() {
+            if before.remove(&labels).is_none() {
                 self.add_endpoint(app, endpoint);
-            }
-            match (&info.response, failed.unwrap_or_default()) {
-                (Some(response), false) => {
-                    let why = response.brief();
-                    tracing::warn!(%app, %endpoint, %why, "a webhook has failed; see `dunlin jobs list`");
-                }
-                (None, true) => tracing::info!(%app, %endpoint, "webhooks no longer fail"),
-                _ => {}
             }
             let values = [
                 info.waiting,

@@ -64,7 +64,7 @@ impl Consensus {
     pub(crate) async fn supervise(&self) -> Infallible {
         let mut tick = ticks::every(TICK);
         let mut rounds = FuturesUnordered::new();
-        let (mut sent_at, mut hung) = (Timestamp(0), false);
+        let mut sent_at = Timestamp(0);
         loop {
             tokio::select! {
                 _ = tick.tick() => {}
@@ -77,10 +77,6 @@ impl Consensus {
                 (activity.disk, may_elect)
             };
             self.raft.runtime_config().elect(may_elect);
-            let hangs = disk.hangs(now);
-            if hangs != std::mem::replace(&mut hung, hangs) {
-                log_hang(hangs, self.sync_time());
-            }
             let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
             let is_needed = disk.is_writing() || acked.is_none_or(|ago| ago >= UNANSWERED_MS);
             if is_needed
@@ -91,6 +87,12 @@ impl Consensus {
                 rounds.push(self.round(vote, Receivers::Members));
             }
         }
+    }
+
+    /// For how long the write in progress has taken, if it hangs.
+    pub(crate) fn hang(&self) -> Option<Duration> {
+        let (now, disk) = (Timestamp::now(), self.activity.lock().disk);
+        disk.hangs(now).then(|| disk.sync_time(now))
     }
 
     fn leading_vote(&self) -> Option<Vote<RaftId>> {
@@ -126,17 +128,6 @@ impl Consensus {
             activity.confirmed_at = activity.confirmed_at.max(Some(began));
         }
         still_leads
-    }
-}
-
-fn log_hang(hangs: bool, took: Duration) {
-    if hangs {
-        tracing::warn!(
-            ?took,
-            "a write to the data directory has not finished; until it does, this node cannot lead or follow new decisions"
-        );
-    } else {
-        tracing::info!(?took, "the write to the data directory has finished");
     }
 }
 

@@ -23,7 +23,7 @@ use crate::core::wire::unpack;
 use crate::directory;
 
 /// The name of the file in the data directory.
-const FILE: &str = "dunlin.redb";
+pub(crate) const FILE: &str = "dunlin.redb";
 /// The highest format of the file. A new file has format 1, until its cluster has another.
 const FORMAT: u32 = proto::format::Format::LATEST as u32;
 

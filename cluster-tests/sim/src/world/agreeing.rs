@@ -482,6 +482,7 @@ impl World {
             zone: String::new(),
             version: String::new(),
             shards: 0,
+            has_bus: None,
         };
         self.trace.add(Fact::Started {
             process: slot.process,

@@ -20,7 +20,6 @@ mod alerts;
 pub(crate) mod gateways;
 mod memory;
 pub(crate) mod missed;
-mod services;
 mod serving;
 pub(crate) mod slow;
 
@@ -167,8 +166,6 @@ fn served(seen: &Seen<'_>, members: &Members, shards: Answer, problems: &[Proble
         .then(|| shards.clone())
         .or(cause)
         .or_else(no_room)
-        .or_else(|| services::mastodon(seen, members))
-        .or_else(|| memory::refusing(seen))
         .or_else(|| (shards.state == State::Wait).then(|| shards.clone()))
         .or(symptom)
         .or_else(|| gateways::silent(seen).filter(|_| shards.state == State::Good))
@@ -292,7 +289,6 @@ fn headline(seen: &Seen<'_>, answers: &[Answer; 4], problems: &[Problem]) -> Str
         .or_else(|| not_good(restart).filter(|_| !is_alone))
         .or_else(|| not_good(missed))
         .or_else(|| not_good(slow))
-        .or_else(|| services::webhooks(seen))
         .or_else(lost_gateways)
         .unwrap_or_else(|| "Nothing needs attention.".into())
 }

@@ -20,6 +20,7 @@ pub mod journal;
 pub mod messages;
 pub mod meter;
 pub mod notices;
+mod older;
 pub mod outages;
 pub mod outcomes;
 pub mod overview;

@@ -47,6 +47,9 @@ pub struct NodeReport {
     pub version: String,
     /// Number of shards that it owns.
     pub shards: u32,
+    /// Whether it can use the bus. `None` in format 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_bus: Option<bool>,
 }
 
 /// What gossip knows of a node.
@@ -471,6 +474,7 @@ mod tests {
             zone: String::new(),
             version: String::new(),
             shards: 0,
+            has_bus: None,
         }
     }
 
@@ -487,6 +491,22 @@ mod tests {
         assert!(is_taken(1, 2));
         assert!(!is_taken(2, 1));
         assert_eq!(handler.heard().latest.len(), 1);
+    }
+
+    #[test]
+    fn a_report_of_format_1_has_the_eight_fields_of_earlier_releases() {
+        let earlier = rmp_serde::to_vec(&(1, 1, 2, "a", "", "", "", 0)).unwrap();
+        assert_eq!(rmp_serde::to_vec(&report(1, 2)).unwrap(), earlier);
+        let later = NodeReport {
+            has_bus: Some(false),
+            ..report(1, 2)
+        };
+        for (bytes, report) in [
+            (earlier, report(1, 2)),
+            (rmp_serde::to_vec(&later).unwrap(), later),
+        ] {
+            assert_eq!(rmp_serde::from_slice::<NodeReport>(&bytes).unwrap(), report);
+        }
     }
 
     #[test]

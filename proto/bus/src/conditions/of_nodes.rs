@@ -1,9 +1,9 @@
 //! Conditions of nodes: disks, memory, membership, webhooks and Redis.
 
-use proto::condition::{Impact, Kind};
+use proto::condition::{Depth, Impact, Kind};
 
 kinds! {
-    /// The log of durable channels cannot be written. The subject is the data directory.
+    /// The log of durable channels cannot be written. The subject is its folder.
     LOG_UNWRITABLE = Kind::new(
         "log_unwritable",
         Impact::Outage,
@@ -11,4 +11,285 @@ kinds! {
         "Free space on the disk, or replace it.",
     )
     .alert("DunlinLogFull");
+    /// The writer of the log of durable channels does not return. The subject is its folder.
+    LOG_HANGS = Kind::new(
+        "log_hangs",
+        Impact::Outage,
+        "The disk of durable channels hangs",
+        "Check the disk. In a cluster, stop the node if the disk does not recover.",
+    );
+    /// A log for which nothing waits is not written. The subject is its folder.
+    LOG_INCOMPLETE = Kind::new(
+        "log_incomplete",
+        Impact::Risk,
+        "A crash would lose or repeat webhook jobs",
+        "Free space on the disk, or find out why it is slow.",
+    )
+    .grace_s(10);
+    /// A compaction has failed. The subject is the folder of the log.
+    LOG_NOT_COMPACTED = Kind::new(
+        "log_not_compacted",
+        Impact::Risk,
+        "The log cannot be compacted, so it keeps growing",
+        "Check the free space and the permissions of the folder.",
+    );
+    /// The subject is the file.
+    DATA_FILE_UNWRITABLE = Kind::new(
+        "data_file_unwritable",
+        Impact::Risk,
+        "A file in the data directory cannot be written",
+        "Check the free space and the permissions of the directory.",
+    );
+    /// Files are not where the next start looks for them. The subject is the data directory.
+    DATA_MISSING = Kind::new(
+        "data_missing",
+        Impact::PossibleLoss,
+        "The data directory was deleted or replaced, so what is stored is lost with the process",
+        "If the files were moved, move them back. Otherwise empty the directory and restart: a node gets its shards from the other nodes, and a single server begins without history.",
+    );
+    /// A write of Raft does not return. The subject is the data directory.
+    DISK_HANGS = Kind::new(
+        "disk_hangs",
+        Impact::Risk,
+        "The disk of a node hangs",
+        "Check the disk, and stop the node if it does not recover.",
+    );
+    /// The cluster has agreed that the disk is stalled. The subject is the data directory.
+    DISK_STALLED = Kind::new(
+        "disk_stalled",
+        Impact::Risk,
+        "A node gets no shards, because its disk is slow or full",
+        "Free space on the disk, or find out what else writes to it.",
+    );
+    /// A process without a data directory has durable namespaces.
+    DURABILITY_IGNORED = Kind::new(
+        "durability_ignored",
+        Impact::Risk,
+        "Channels are not durable",
+        "Use `dunlin server`, or remove the setting.",
+    );
+
+    /// State that cannot be evicted fills the memory budget.
+    MEMORY_FULL = Kind::new(
+        "memory_full",
+        Impact::Outage,
+        "A node refuses requests for lack of memory",
+        "Raise --memory-budget or add nodes.",
+    )
+    .alert("DunlinMemoryFull");
+    /// History was evicted lately.
+    MEMORY_EVICTING = Kind::new(
+        "memory_evicting",
+        Impact::PossibleLoss,
+        "History is shorter than configured",
+        "Raise --memory-budget or add nodes, or keep less history.",
+    )
+    .alert("DunlinMemoryEvicting");
+
+    /// Most nodes cannot use the bus. Every node raises it.
+    BUS_DOWN = Kind::new(
+        "nats_down",
+        Impact::Outage,
+        "NATS is down",
+        "Check the NATS servers, and the network between them and the nodes.",
+    )
+    .alert("DunlinBusDown")
+    .depth(Depth::Root)
+    .grace_s(2);
+    /// The subject is the node. Every node raises it.
+    NODE_OFF_BUS = Kind::new(
+        "node_off_bus",
+        Impact::Risk,
+        "A node is off the bus",
+        "Check its connection to NATS, and the routes between the NATS servers.",
+    )
+    .grace_s(3);
+    /// The subject is the zone or the machine. Every node raises it.
+    VOTERS_CONCENTRATED = Kind::new(
+        "voters_concentrated",
+        Impact::Risk,
+        "The loss of one zone or machine stops the cluster",
+        "Add a node or a witness in a third place, and give each node its --zone.",
+    )
+    .grace_s(5);
+    /// Every node raises it. A cluster that grows has two nodes for a while.
+    TWO_NODES = Kind::new(
+        "two_nodes",
+        Impact::Risk,
+        "The cluster has two nodes and no witness",
+        "Add a third node, for example with --witness.",
+    )
+    .grace_s(600);
+    /// This node has lost its leader. The other nodes may have one.
+    LEADER_UNKNOWN = Kind::new(
+        "leader_unknown",
+        Impact::Risk,
+        "A node knows no leader",
+        "A majority of the voters must run and reach each other.",
+    )
+    .depth(Depth::Symptom)
+    .alert("DunlinNotReady");
+    /// The start of this node does not end.
+    NODE_NOT_REGISTERED = Kind::new(
+        "node_not_registered",
+        Impact::Risk,
+        "A node has not joined its cluster",
+        "Check --join, --bootstrap-expect, and that the nodes reach each other over UDP.",
+    )
+    .alert("DunlinNotReady")
+    .grace_s(120);
+    /// Connections between nodes are rejected again and again. The subject is the other address.
+    PEER_REJECTED = Kind::new(
+        "peer_rejected",
+        Impact::Risk,
+        "Nodes reject each other",
+        "Compare the certificates and the cluster names of both nodes.",
+    )
+    .grace_s(30);
+    /// Beats of another cluster arrive.
+    STRANGERS = Kind::new(
+        "strangers_at_node",
+        Impact::Risk,
+        "Two clusters have the same name on one NATS",
+        "Set another `cluster` name for one of them.",
+    )
+    .alert("DunlinClusterNameTaken");
+    /// They also differ while a new configuration is rolled out.
+    NAMESPACES_DIFFER = Kind::new(
+        "namespaces_differ",
+        Impact::Risk,
+        "Nodes have different namespaces",
+        "Compare the output of `dunlin config node` on all nodes.",
+    )
+    .alert("DunlinNamespacesDiffer")
+    .grace_s(900);
+    /// A node that could be a standby does not become one.
+    STANDBY_LATE = Kind::new(
+        "standby_late",
+        Impact::Risk,
+        "Shards do not get their standby",
+        "Check the disk and the memory of the standby, and the network between the nodes.",
+    )
+    .alert("DunlinNoStandby")
+    .depth(Depth::Symptom)
+    .grace_s(20);
+    /// The subject is what they wait for. It is no outage by itself, because a node that is cut off
+    /// does not learn that others serve its shards.
+    REQUESTS_BLOCKED = Kind::new(
+        "requests_blocked",
+        Impact::Risk,
+        "Requests wait at a node",
+        "`dunlin inspect nodes` shows which nodes are down or stalled.",
+    )
+    .depth(Depth::Symptom);
+    /// The subject is the directory of the certificates.
+    NODE_CERTIFICATE_EXPIRES = Kind::new(
+        "node_certificate_expires",
+        Impact::Risk,
+        "The certificate of a node expires",
+        "Renew it, because new connections between nodes fail without it.",
+    )
+    .alert("DunlinCertificateExpires");
+    /// The subject is the directory of the certificates.
+    NODE_CERTIFICATE_REJECTED = Kind::new(
+        "node_certificate_rejected",
+        Impact::Risk,
+        "The new certificates of a node cannot be used",
+        "Correct the files before the node restarts.",
+    )
+    .alert("DunlinCertificateRejected");
+    /// The grace leaves a day for the upgrade and for the way back.
+    UPGRADE_PENDING = Kind::new(
+        "upgrade_pending",
+        Impact::Risk,
+        "An upgrade is not finished",
+        "When all processes run this version, run `dunlin upgrade --finish`.",
+    )
+    .grace_s(86_400);
+
+    /// Jobs wait for an endpoint that fails or is slow. The subject is the endpoint with its app.
+    WEBHOOK_FAILS = Kind::new(
+        "webhook_fails",
+        Impact::Risk,
+        "A webhook endpoint fails",
+        "Repair the endpoint; its jobs are retried, and `dunlin jobs list` shows them.",
+    )
+    .alert("DunlinWebhooksLate");
+    /// Jobs were given up, and wait for an operator. The subject is the endpoint with its app.
+    JOBS_FAILED = Kind::new(
+        "webhook_jobs_failed",
+        Impact::Loss,
+        "Webhook jobs have failed for good",
+        "Retry or delete them; `dunlin jobs --state failed` shows them.",
+    )
+    .alert("DunlinWebhooksGivenUp");
+    /// A queue has overflowed lately. The subject is the endpoint with its app.
+    JOBS_DROPPED = Kind::new(
+        "webhook_jobs_dropped",
+        Impact::Loss,
+        "Webhook jobs were dropped and are lost",
+        "Repair the endpoint or make it faster; dropped jobs cannot be retried.",
+    )
+    .alert("DunlinWebhooksGivenUp");
+
+    /// Gateways follow channels of Mastodon at a node without Redis.
+    REDIS_NOT_CONFIGURED = Kind::new(
+        "redis_not_configured",
+        Impact::Outage,
+        "Clients of Mastodon get no events from a node",
+        "Start the node with --mastodon.",
+    );
+    /// The subject is the address of Redis.
+    REDIS_DOWN = Kind::new(
+        "redis_down",
+        Impact::Outage,
+        "A node has no connection to Redis",
+        "Check Redis and the variables REDIS_*; what Mastodon publishes is lost until then.",
+    )
+    .alert("DunlinRedisDown");
+    /// Like [`REDIS_DOWN`], at a node that no client needs now.
+    REDIS_DOWN_WITHOUT_SHARDS = Kind::new(
+        "redis_down_without_shards",
+        Impact::Risk,
+        "A node without shards has no connection to Redis",
+        "Check Redis and the variables REDIS_* before the node gets shards.",
+    )
+    .alert("DunlinRedisDown");
+    /// The connection is open, and Redis does not answer.
+    REDIS_STALLED = Kind::new(
+        "redis_stalled",
+        Impact::Outage,
+        "Redis is stalled",
+        "Check the CPU and the slow log of Redis.",
+    )
+    .alert("DunlinRedisDown");
+    /// The subject is the sentinel.
+    SENTINEL_FAILS = Kind::new(
+        "redis_sentinel_fails",
+        Impact::Risk,
+        "A sentinel does not name the master of Redis",
+        "Start the sentinel, or correct the variables REDIS_SENTINEL*.",
+    )
+    .grace_s(3);
+    /// The subject is the server, or empty for what the variables alone show.
+    REDIS_SETTINGS = Kind::new(
+        "redis_settings",
+        Impact::Risk,
+        "Settings for Redis have no effect or are unsafe",
+        "Correct the variables REDIS_*, and restart.",
+    );
+    /// Messages of Redis were not published lately. The subject is the reason.
+    EVENTS_DROPPED = Kind::new(
+        "mastodon_events_dropped",
+        Impact::Loss,
+        "Events of Mastodon were dropped",
+        "For `overflow`, raise --memory-budget or add nodes; otherwise the log names the channel.",
+    );
+    /// Nothing shows whether Mastodon has published meanwhile. The subject is the reason.
+    EVENTS_MISSED = Kind::new(
+        "mastodon_events_missed",
+        Impact::PossibleLoss,
+        "Events of Mastodon may be lost",
+        "If this repeats, read the log of Redis and the events of the cluster.",
+    );
 }

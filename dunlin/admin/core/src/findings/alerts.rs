@@ -25,14 +25,6 @@ pub(super) const HISTORY_LOST: Alert =
     alert("DunlinHistoryLost", "Channels have lost their history");
 pub(super) const REPLICATION_SLOW: Alert =
     alert("DunlinReplicationSlow", "Standbys confirm slowly");
-pub(super) const MEMORY_EVICTING: Alert =
-    alert("DunlinMemoryEvicting", "History is shorter than configured");
-pub(super) const MEMORY_FULL: Alert = alert(
-    "DunlinMemoryFull",
-    "A node refuses requests for lack of memory",
-);
-pub(super) const REDIS_DOWN: Alert = alert("DunlinRedisDown", "A node has no connection to Redis");
-pub(super) const POSTGRES_FAILS: Alert = alert("DunlinPostgresFails", "Queries to PostgreSQL fail");
 
 #[cfg(test)]
 mod tests {
@@ -49,10 +41,6 @@ mod tests {
             QUORUM_AT_RISK,
             HISTORY_LOST,
             REPLICATION_SLOW,
-            MEMORY_EVICTING,
-            MEMORY_FULL,
-            REDIS_DOWN,
-            POSTGRES_FAILS,
         ] {
             let rule = rules
                 .split("- alert: ")

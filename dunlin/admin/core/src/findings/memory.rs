@@ -1,67 +1,49 @@
-//! Nodes whose memory budget is used up: they evict history first, and refuse requests later.
+//! Whether the other nodes have room for the shards of a node that restarts.
 
-use proto::id::NodeId;
-
-use super::{Answer, State, alerts};
+use super::{Answer, State};
 use crate::messages::MemoryVitals;
-use crate::seen::Seen;
-use crate::words::{counted, list, mebibytes};
+use crate::seen::{Members, Seen};
+use crate::words::mebibytes;
 
-const REMEDY: &str = "Raise --memory-budget or add nodes";
+/// The pinned part of its budget at which a node refuses requests.
+const REFUSES_AT_PERCENT: u64 = 80;
 
-/// The nodes with current figures.
-fn nodes<'a>(seen: &Seen<'a>) -> Vec<(&'a NodeId, &'a MemoryVitals)> {
-    let board = seen.board;
-    board
-        .nodes
-        .iter()
-        .filter_map(|(name, heard)| Some((name, heard.fresh()?.memory.as_ref()?)))
-        .collect()
+/// The copies of a node that leaves are spread evenly over the other nodes. Of two nodes, each has
+/// all shards already.
+pub(super) fn lack_of_room(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+    let holders = members.nodes.iter().filter(|node| seen.can_own(node));
+    let others = (holders.clone().count() as u64)
+        .checked_sub(1)
+        .filter(|others| *others > 1)?;
+    let nodes: Vec<_> = holders
+        .filter_map(|node| Some((&node.name, seen.board.node(&node.name)?.memory.as_ref()?)))
+        .collect();
+    let exceeds = |bytes: fn(&MemoryVitals) -> u64, percent: u64, result: &str| {
+        let mut budgeted = nodes.iter().filter(|(_, memory)| memory.budget_bytes > 0);
+        budgeted.find_map(|(name, memory)| {
+            let rest = nodes.iter().filter(|(other, _)| other != name);
+            let (leaving, largest) = rest.max_by_key(|(_, other)| bytes(other))?;
+            let needed = bytes(memory).saturating_add(bytes(largest) / others);
+            (needed > memory.budget_bytes / 100 * percent).then(|| format!(
+                "The nodes have no room for the shards of another. Without {leaving}, {name} would need {} of its budget of {}, and {result}. Raise --memory-budget or add a node.",
+                mebibytes(needed),
+                mebibytes(memory.budget_bytes),
+            ))
+        })
+    };
+    let why = exceeds(
+        |memory| memory.pinned_bytes,
+        REFUSES_AT_PERCENT,
+        "refuse requests",
+    )
+    .or_else(|| exceeds(used_bytes, 100, "evict history"))?;
+    Some(Answer::new(State::Bad, "No", why))
 }
 
-/// An owner also refuses for its standby, so the answer names the fullest node.
-pub(super) fn refusing(seen: &Seen<'_>) -> Option<Answer> {
-    let nodes = nodes(seen);
-    let refusals = nodes.iter().map(|(_, memory)| memory.refusals);
-    let refusals = refusals.fold(0, u64::saturating_add);
-    if refusals == 0 {
-        return None;
-    }
-    let (name, memory) = nodes.into_iter().max_by_key(|(_, memory)| {
-        let pinned = memory.pinned_bytes.saturating_mul(1_000);
-        pinned.checked_div(memory.budget_bytes)
-    })?;
-    let largest = match &memory.most_pinned {
-        Some((app, kind)) => {
-            format!(" The largest user is the app {app}, with the kind \"{kind}\".")
-        }
-        None => String::new(),
-    };
-    let why = format!(
-        "{name} has {} that cannot be evicted, with a budget of {}.{largest} {} in the last 10 seconds. {REMEDY}.",
-        mebibytes(memory.pinned_bytes),
-        mebibytes(memory.budget_bytes),
-        counted(refusals, "refusal"),
-    );
-    Some(Answer::new(State::Bad, "No", why).like(alerts::MEMORY_FULL))
-}
-
-pub(super) fn evicting(seen: &Seen<'_>) -> Option<Answer> {
-    let mut nodes = nodes(seen);
-    nodes.retain(|(_, memory)| memory.evicted_bytes > 0);
-    let (_, most) = nodes
-        .iter()
-        .max_by_key(|(_, memory)| memory.evicted_bytes)?;
-    let largest = match &most.most_evictable {
-        Some(app) => format!(" The app {app} has the most history."),
-        None => String::new(),
-    };
-    let names: Vec<&str> = nodes.iter().map(|(name, _)| name.as_str()).collect();
-    let evicted = nodes.iter().map(|(_, memory)| memory.evicted_bytes);
-    let why = format!(
-        "{} evicted {} in the last 10 minutes, so clients that resume may get a gap.{largest} {REMEDY}, or keep less history.",
-        list(&names),
-        mebibytes(evicted.fold(0, u64::saturating_add)),
-    );
-    Some(Answer::new(State::Bad, "Possibly", why).like(alerts::MEMORY_EVICTING))
+fn used_bytes(memory: &MemoryVitals) -> u64 {
+    memory
+        .used_bytes
+        .values()
+        .copied()
+        .fold(0, u64::saturating_add)
 }

@@ -8,7 +8,7 @@ use proto::condition::Impact;
 use proto::inspection::EventKind;
 
 use super::gateways::{Ended, ended};
-use super::{Answer, State, alerts, memory};
+use super::{Answer, State, alerts};
 use crate::messages::Troubles;
 use crate::problems::Problem;
 use crate::seen::{Members, Seen};
@@ -40,7 +40,7 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -
         .collect();
     all.extend(unexplained);
     all.extend(of(Impact::PossibleLoss, MAY_HAVE));
-    all.extend(memory::evicting(seen));
+
     all.extend(cut_off(seen, &ended, true));
     all.extend(losses_of_ended(&ended));
     all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {

@@ -124,6 +124,9 @@ pub(super) fn restart(seen: &Seen<'_>, members: &Members, served: &Answer) -> An
     if !doubtful.is_empty() {
         return Answer::unknown(format!("{} may be down.", list(&doubtful)));
     }
+    if let Some(answer) = super::memory::lack_of_room(seen, members) {
+        return answer;
+    }
     let why = "Every shard has two copies, and the other voters are a majority.";
     Answer::new(State::Good, "Yes, any one", why)
 }

@@ -134,41 +134,37 @@ fn slow_clients_are_reported_with_their_gateways() {
     world.expect(Slow, Good, "No: Nothing was delivered in the last 10 seconds. 3 clients of g2 read too slowly in the last hour; the log there has the channels of those that were disconnected.");
 }
 
-fn memory_of(pinned_mib: u64, budget_mib: u64) -> MemoryVitals {
-    MemoryVitals {
-        budget_bytes: budget_mib << 20,
-        pinned_bytes: pinned_mib << 20,
-        most_evictable: Some("chat".parse().unwrap()),
-        most_pinned: Some(("shop".parse().unwrap(), "keys".to_owned())),
-        ..MemoryVitals::default()
-    }
-}
-
-#[test]
-fn refusals_of_an_owner_name_the_standby_that_is_full() {
-    let mut world = World::new(3, 2);
-    world.node("n2").memory = Some(memory_of(13, 16));
-    world.node("n3").memory = Some(memory_of(90, 0));
-    assert_eq!(world.states(), [Good; 4]);
-    world.node("n1").memory = Some(MemoryVitals {
-        refusals: 7,
-        ..memory_of(20, 64)
-    });
-    world.expect(Served, Bad, "No: A node refuses requests for lack of memory. n2 has 13.0 MiB that cannot be evicted, with a budget of 16.0 MiB. The largest user is the app shop, with the kind \"keys\". 7 refusals in the last 10 seconds. Raise --memory-budget or add nodes.");
-    assert_eq!(world.states(), [Bad, Good, Good, Good]);
-}
-
-#[test]
-fn evictions_name_their_nodes_and_the_largest_app() {
-    let mut world = World::new(3, 2);
-    for name in ["n1", "n3"] {
-        world.node(name).memory = Some(MemoryVitals {
-            evicted_bytes: 3 << 20,
-            ..memory_of(1, 16)
+/// The answer about a restart, when each node has this many MiB of a budget of 100.
+fn restart_with(nodes: u16, history_mib: u64, pinned_mib: u64) -> (State, String) {
+    let mut world = World::new(nodes, 1);
+    let used = [("history", history_mib), ("keys", pinned_mib)];
+    for number in 1..=nodes {
+        world.node(&format!("n{number}")).memory = Some(MemoryVitals {
+            budget_bytes: 100 << 20,
+            used_bytes: used.map(|(kind, mib)| (kind.to_owned(), mib << 20)).into(),
+            pinned_bytes: pinned_mib << 20,
+            ..MemoryVitals::default()
         });
     }
-    world.expect(Missed, Bad, "Possibly: History is shorter than configured. n1 and n3 evicted 6.0 MiB in the last 10 minutes, so clients that resume may get a gap. The app chat has the most history. Raise --memory-budget or add nodes, or keep less history.");
-    assert_eq!(world.headline(), "History is shorter than configured.");
+    let findings = Findings::of(&world.seen());
+    let answer = findings.answer(Restart).unwrap();
+    (answer.state, answer.why.clone())
+}
+
+#[test]
+fn a_restart_needs_room_for_the_shards_of_the_node() {
+    let refusal = |needed: &str, result: &str| {
+        (
+            Bad,
+            format!(
+                "The nodes have no room for the shards of another. Without n3, n1 would need {needed} MiB of its budget of 100.0 MiB, and {result}. Raise --memory-budget or add a node."
+            ),
+        )
+    };
+    assert_eq!(restart_with(3, 70, 10), refusal("120.0", "evict history"));
+    assert_eq!(restart_with(3, 0, 60), refusal("90.0", "refuse requests"));
+    assert_eq!(restart_with(3, 16, 50).0, Good);
+    assert_eq!(restart_with(6, 70, 10).0, Good);
 }
 
 #[test]
@@ -340,21 +336,4 @@ fn numbers_and_names_are_readable() {
         "a, b, c, d and 2 more"
     );
     assert_eq!(ago(before(0), before(7_300)), "2 h ago");
-}
-
-#[test]
-fn failures_of_webhooks_and_of_mastodons_databases_need_attention() {
-    let mut world = World::new(3, 2);
-    world.node("n1").webhooks_fail = true;
-    assert_eq!(
-        world.headline(),
-        "A webhook endpoint fails. Its jobs are retried."
-    );
-    world.node("n2").jobs_failed = 2;
-    assert_eq!(world.headline(), "2 webhook jobs failed for good.");
-    world.gateway("g1").lacks_postgres = true;
-    assert_eq!(world.headline(), "Queries to PostgreSQL fail.");
-    world.node("n2").lacks_redis = true;
-    assert_eq!(world.headline(), "A node has no connection to Redis.");
-    assert_eq!(world.states(), [Bad, Good, Good, Good]);
 }

@@ -1,0 +1,207 @@
+//! What `dunlin status` says about the disks, the bus, the voters and the webhooks of nodes.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use cluster_tests::bad_disk::BadDisk;
+use cluster_tests::client::{Pusher, metric, metric_at, post_event, publish};
+use cluster_tests::cluster::Cluster;
+use cluster_tests::flood::{self, Flood};
+use cluster_tests::member::ask_to_enter;
+use cluster_tests::process::{Dev, Ended, run};
+use cluster_tests::receiver::{Behaviour, Receiver};
+use cluster_tests::single::Single;
+use cluster_tests::{PATIENCE, eventually, pace};
+use serde_json::json;
+use tokio::time::Instant;
+
+/// Repeats `dunlin status` until its result is the expected one.
+async fn status_until(admin: &str, expected: &str, is_expected: impl Fn(&Ended) -> bool) -> Ended {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let status = run(["status", "--admin", admin])
+            .await
+            .expect("status ends");
+        if is_expected(&status) {
+            return status;
+        }
+        assert!(
+            Instant::now() < deadline,
+            "{expected}:\n{}{}",
+            status.stdout,
+            status.stderr
+        );
+        pace(Duration::from_millis(200)).await;
+    }
+}
+
+/// Waits until `dunlin status` contains all texts.
+pub(crate) async fn status_says(admin: &str, texts: &[&str]) -> Ended {
+    let has_all = |status: &Ended| texts.iter().all(|text| status.stdout.contains(text));
+    status_until(admin, &format!("status says {texts:?}"), has_all).await
+}
+
+/// Waits until everything is served, and `dunlin status` does not contain the text.
+pub(crate) async fn status_drops(admin: &str, text: &str) {
+    let lacks = |status: &Ended| status.status.success() && !status.stdout.contains(text);
+    status_until(admin, &format!("status drops {text:?}"), lacks).await;
+}
+
+#[tokio::test]
+async fn status_names_a_disk_that_hangs_and_data_that_is_gone() -> Result<()> {
+    const HANGS: &str = "The disk of durable channels hangs";
+    const GONE: &str = "The data directory was deleted or replaced";
+    let (place, disk) = (Single::new()?, BadDisk::new()?);
+    let mut command = place.command("")?;
+    command.arg("--durable").envs(disk.env());
+    let server = Dev::start_command(command).await?;
+    let (admin, data) = (&server.admin, place.data.to_str().context("a path")?);
+    publish(&server, "orders", "e", "stored").await?;
+    status_says(admin, &["Nothing needs attention"]).await;
+
+    disk.hang();
+    let event = json!({ "name": "e", "channel": "orders", "data": "waits" });
+    let (_, status) = tokio::join!(post_event(&server, &event), async {
+        let status = status_says(admin, &[HANGS, data]).await;
+        disk.heal();
+        status
+    });
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
+    status_drops(admin, HANGS).await;
+
+    // As by the restore of a backup, which is then undone.
+    let (segment, kept) = (
+        place.data.join("log/0000000001.log"),
+        place.data.join("kept"),
+    );
+    fs::rename(&segment, &kept)?;
+    fs::copy(&kept, &segment)?;
+    status_says(admin, &[GONE, "0000000001.log is another file now"]).await;
+    fs::rename(&kept, &segment)?;
+    status_drops(admin, GONE).await;
+
+    fs::remove_dir_all(&place.data)?;
+    status_says(admin, &[GONE, data, "dunlin.redb is missing"]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_names_a_failing_endpoint_and_counts_its_dropped_jobs() -> Result<()> {
+    const FAILS: &str = "A webhook endpoint fails";
+    let receiver = Receiver::start(Behaviour::Answers500).await?;
+    let config = format!(
+        "[limits]\nmessages_per_s = 10000\n\
+         [[apps]]\nid = 'app-id'\nkey = 'app-key'\nsecret = 'app-secret'\n\
+         client_events = true\nclient_events_per_s = 0\n\
+         [[apps.webhooks]]\nurl = '{}hooks/Hunter2Hunter2?token=Hunter2'\n",
+        receiver.url
+    );
+    let place = Single::new()?;
+    let mut command = place.command(&config)?;
+    command.args(["--memory-budget", "32MiB"]);
+    let server = Dev::start_command(command).await?;
+    let mut client = Pusher::connect(&server).await?;
+    ask_to_enter(&mut client, "presence-board", &json!({ "user_id": "a" })).await?;
+    client.frame().await?;
+    let endpoint = format!(
+        "endpoint {}hooks/***",
+        receiver.url.trim_start_matches("http://")
+    );
+    let status = status_says(&server.admin, &[FAILS, &endpoint, "status 500"]).await;
+    assert!(
+        status.status.success() && !status.stdout.contains("dropped"),
+        "{status:?}"
+    );
+
+    // Jobs that wait may take 6 MiB of this budget.
+    let event =
+        json!({ "event": "client-drawn", "channel": "presence-board", "data": "x".repeat(40_000) });
+    for _ in 0..200 {
+        client.send(&event).await?;
+        pace(Duration::from_millis(4)).await;
+    }
+    let status = eventually("status has the number of dropped jobs", async || {
+        let dropped = metric(&server, "dunlin_jobs_final_failures_total", &["overflow"])
+            .await
+            .ok()?;
+        let status = run(["status", "--admin", &server.admin]).await.ok()?;
+        status
+            .stdout
+            .contains(&format!(" {dropped} jobs dropped"))
+            .then_some(status)
+    })
+    .await;
+    assert!(
+        !status.stdout.contains("Hunter2") && !server.log().contains("Hunter2"),
+        "{status:?}"
+    );
+
+    receiver.seen().behaviour = Behaviour::Accepts;
+    status_drops(&server.admin, FAILS).await;
+    status_says(&server.admin, &["Webhook jobs were dropped and are lost"]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_names_the_risks_of_a_cluster_and_the_loss_of_nats() -> Result<()> {
+    let nodes = ["a1", "a2", "b1"];
+    let mut cluster = Cluster::empty(&nodes).await?;
+    let certs = cluster.certs().display().to_string();
+    let made = run(["certs", "node", &certs, "b1", "--valid-days", "5"]).await?;
+    assert!(made.status.success(), "{made:?}");
+    for name in nodes {
+        cluster
+            .add_node(name, &["--zone", &name[..1], "--memory-budget", "16MiB"])
+            .await?;
+    }
+    cluster.add_gateway("g1", &["--app", flood::APP]).await?;
+    cluster.ready().await;
+    cluster.protected().await;
+    let admin = cluster.node("a1").admin.clone();
+    let risks = [
+        "zone a",
+        "2 of the 3 voters (a1, a2)",
+        "that of b1 expires within",
+    ];
+    status_says(&admin, &risks).await;
+    let restart = run([
+        "status",
+        "--can-restart",
+        "--wait-s",
+        "10",
+        "--admin",
+        &admin,
+    ])
+    .await?;
+    assert!(restart.status.success(), "{restart:?}");
+
+    // Each node has two thirds of it.
+    Flood::new(&cluster.gateway("g1").clients).large(20).await?;
+    status_says(
+        &admin,
+        &["no room for the shards of another", "evict history"],
+    )
+    .await;
+    let restart = run(["status", "--can-restart", "--admin", &admin]).await?;
+    assert_eq!(restart.status.code(), Some(1), "{restart:?}");
+
+    cluster.nats.kill();
+    let status = status_says(&admin, &["NATS is down", "3 of 3 nodes cannot use it"]).await;
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
+    cluster.nats.restart().await?;
+    status_drops(&admin, "nodes cannot use it").await;
+
+    let alive = async || {
+        metric_at(&admin, "dunlin_raft_voters_alive", &[])
+            .await
+            .ok()
+    };
+    assert_eq!(alive().await, Some(3.0));
+    cluster.kill_node("b1").await?;
+    eventually("two voters are alive", async || {
+        (alive().await? == 2.0).then_some(())
+    })
+    .await;
+    Ok(())
+}
