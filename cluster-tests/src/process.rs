@@ -14,6 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
+use crate::nats::Folder;
 use crate::{PATIENCE, repository};
 
 /// Path of the binary, which is built once with the profile of the tests, unless
@@ -213,6 +214,8 @@ impl Drop for Running {
 #[derive(Debug)]
 pub struct Dev {
     process: Running,
+    /// A configuration file that disappears is a condition.
+    _config: Option<Folder>,
     /// Address for clients: `127.0.0.1:PORT`.
     pub clients: String,
     /// Admin address, for health and metrics.
@@ -236,18 +239,17 @@ impl Dev {
 
     /// Starts `dunlin dev` with this configuration file and more arguments.
     pub async fn start_configured(text: &str, arguments: &[&str]) -> Result<Self> {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let file = format!("dunlin-config-{}-{number}.toml", std::process::id());
-        let file = std::env::temp_dir().join(file);
-        std::fs::write(&file, text)?;
+        let folder = Folder::new()?;
+        let file = folder.file("dunlin.toml", text)?;
         let config = [
             "--config",
             file.to_str().context("the path is not valid UTF-8")?,
         ];
-        let server = Self::start_with(config.iter().chain(arguments)).await;
-        std::fs::remove_file(file)?;
-        server
+        let server = Self::start_with(config.iter().chain(arguments)).await?;
+        Ok(Self {
+            _config: Some(folder),
+            ..server
+        })
     }
 
     /// Starts `dunlin dev` with a limit on open files.
@@ -268,6 +270,7 @@ impl Dev {
         crate::referee::add_gateway(&clients, &admin);
         Ok(Self {
             process,
+            _config: None,
             clients,
             admin,
         })

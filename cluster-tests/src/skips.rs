@@ -6,9 +6,10 @@ use std::io::Write;
 use crate::repository;
 
 /// The beginnings of the reasons for which a test may be skipped in CI.
-const ALLOWED: [&str; 6] = [
+const ALLOWED: [&str; 7] = [
     // Many containers forbid namespaces.
     "tests may not mount a small disk",
+    "tests may not mount /proc",
     "tests may not create network namespaces",
     // `make soak` runs these.
     "OLDER_BINARY names no earlier version",

@@ -866,10 +866,10 @@ async fn roles_are_kept_apart_by(binary: &Path) -> Result<()> {
     for (address, writers, readers) in ADDRESSES {
         let name = subject(address);
         if writers.len() < ROLES.len() {
-            refusals.insert(format!("Publish to \"{name}\""));
+            refusals.insert(format!("publishing to {name}"));
         }
         if readers.len() < ROLES.len() {
-            refusals.insert(format!("Subscription to \"{name}\""));
+            refusals.insert(format!("subscribing to {name}"));
         }
     }
     for refusal in &refusals {
@@ -878,10 +878,9 @@ async fn roles_are_kept_apart_by(binary: &Path) -> Result<()> {
         } else {
             ["ERROR", "refuses permissions", "docs/operating/bus.md"]
         };
-        log.line(&[&words[..], &[&refusal.replace('"', "\\\"")]].concat())
-            .await;
+        log.line(&[&words[..], &[refusal]].concat()).await;
     }
-    let others = "Subscription to \\\"dunlin.c.beat.node";
+    let others = "subscribing to dunlin.c.beat.node";
     assert!(
         !log.text().contains(others),
         "both roles receive node beats"
@@ -911,12 +910,13 @@ async fn other_subjects_are_out_of_reach_for_both_roles() -> Result<()> {
     );
     let server = NatsServer::start_with(&config).await?;
     for role in ["gateway", "node"] {
-        let log = Log::new();
         let bus = reach(options(&format!("nats://{role}:x@{}", server.address()))).await?;
         bus.publish(&subject("beat.gw"), Bytes::from_static(b"x"))?;
         bus.publish(&subject("map"), Bytes::from_static(b"x"))?;
-        log.line(&["Publish to", "dunlin.c.beat.gw"]).await;
-        log.line(&["Publish to", "dunlin.c.map"]).await;
+        eventually("both subjects are refused", async || {
+            (bus.stats().refused == 2).then_some(())
+        })
+        .await;
     }
     Ok(())
 }

@@ -597,11 +597,7 @@ async fn a_node_cannot_run_with_the_gateways_user() -> Result<()> {
     }
     let options = [founds, ("--bus", &user("gateway"))];
     let wrong = NodeProcess::start(place.node("n2", &options).await?).await?;
-    logs(
-        &wrong,
-        "the bus refuses permissions that this process needs",
-    )
-    .await;
+    logs(&wrong, "NATS refuses permissions that a process needs").await;
     logs(&wrong, "docs/operating/bus.md").await;
     Ok(())
 }

@@ -176,7 +176,7 @@ async fn apps_with_flawed_webhooks_are_served_through_pgbouncer() -> Result<()> 
     let mut client = greeted(&server, "one", ADMITTED).await;
     client.subscribe("a").await?;
     receiver.expect(&["a".into()], &["occupied"]).await;
-    logs(&server, "served without it", "webhooks[0].url").await;
+    logs(&server, "served without a webhook", "webhooks[0].url").await;
     database.ask(&["UPDATE apps SET key = 'two', webhooks = '1'"])?;
     greeted(&server, "two", ADMITTED).await;
     Ok(())

@@ -52,6 +52,7 @@ mod outgoing;
 mod parsers;
 mod permissions;
 mod prerequisites;
+mod process_conditions;
 mod publishing;
 mod rebalance;
 mod recovery;

@@ -131,8 +131,11 @@ async fn apps_and_tokens_change_while_clients_are_connected() -> Result<()> {
         "the log names the setting that needs a restart",
         async || {
             let log = server.log();
-            let restart = log.lines().find(|line| line.contains("restarted"))?;
-            assert!(restart.ends_with(": activity_timeout_s"), "{restart}");
+            let restart = log.lines().find(|line| line.contains("restart_needed"))?;
+            assert!(
+                restart.contains("differs in activity_timeout_s. "),
+                "{restart}"
+            );
             assert!(
                 log.contains("added new; changed app-id; removed gone"),
                 "{log}"
@@ -154,5 +157,14 @@ async fn apps_and_tokens_change_while_clients_are_connected() -> Result<()> {
     assert_eq!(post_event(&server, &event).await?.status, 200);
     assert_eq!(kept.frame().await?["event"], "e");
     assert_eq!(server.log().matches("stay as they are").count(), 2);
+
+    files.replace(&after.replace("activity_timeout_s = 60", ""), &new_line)?;
+    for condition in ["config_rejected", "token_file_rejected", "restart_needed"] {
+        let ends = |line: &str| line.contains("has ended") && line.contains(condition);
+        eventually(condition, async || {
+            server.log().lines().any(ends).then_some(())
+        })
+        .await;
+    }
     Ok(())
 }

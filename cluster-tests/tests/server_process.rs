@@ -11,6 +11,8 @@ use cluster_tests::process::Dev;
 use cluster_tests::single::Single;
 use rustix::process::Signal;
 
+use crate::process_conditions::status_names;
+
 const ORDERS: &str = "[[namespaces]]\nmatch = 'order-*'\nack = 'disk'\n";
 
 fn mode(path: &Path) -> u32 {
@@ -60,9 +62,23 @@ async fn a_server_logs_sighup_and_goes_on() -> Result<()> {
 async fn settings_beyond_the_limits_of_the_machine_are_warned_about() -> Result<()> {
     let server = Dev::start_with(["--send-buffer-bytes=16M", "--memory-budget=100000G"]).await?;
     let log = server.log();
-    assert!(log.contains("above the memory limit"), "{log}");
+    status_names(&server.admin, &["above the memory limit"]).await;
     let wmem_max = fs::read_to_string("/proc/sys/net/core/wmem_max").unwrap_or_default();
     let is_cut = wmem_max.trim().parse().is_ok_and(|max: u64| max < 16 << 20);
     assert_eq!(log.contains("net.core.wmem_max"), is_cut, "{log}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_limit_of_open_files_below_the_settings_is_a_condition() -> Result<()> {
+    let place = Single::new()?;
+    let server = place
+        .start("[limits]\nconnections_max = 2000000000\n")
+        .await?;
+    status_names(
+        &server.admin,
+        &["open files is too low", "of 2000000000 clients"],
+    )
+    .await;
     Ok(())
 }

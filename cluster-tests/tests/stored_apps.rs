@@ -12,6 +12,8 @@ use cluster_tests::single::Single;
 use proto::time::UnixTime;
 use tokio::time::Instant;
 
+use crate::process_conditions::{has_subjects, status_names};
+
 /// The code of a client that is admitted.
 const ADMITTED: u64 = 0;
 
@@ -181,14 +183,16 @@ async fn follows_a_table(mut database: Service, key: &str, flag: &str) -> Result
     greeted(&server, "invalid", 4001).await;
 
     database.kill();
-    eventually("a warning", async || {
-        server.log().contains("cannot be read").then_some(())
-    })
+    status_names(
+        &server.admin,
+        &["The table of apps cannot be read", &database.port],
+    )
     .await;
     greeted(&server, "one", ADMITTED).await;
     database.restart().await?;
     database.ask(&["UPDATE apps SET enabled = 1; DELETE FROM apps WHERE id = '1'"])?;
     greeted(&server, "two", ADMITTED).await;
     greeted(&server, "one", 4001).await;
+    has_subjects(&server.admin, "apps_table_away", 0).await;
     Ok(())
 }

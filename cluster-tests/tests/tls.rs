@@ -28,6 +28,8 @@ use tokio_rustls::client::TlsStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 
+use crate::process_conditions::{has_subjects, status_names};
+
 type Client = WebSocketStream<TlsStream<TcpStream>>;
 
 async fn follow(stream: TlsStream<TcpStream>, channel: &str) -> Result<Client> {
@@ -124,6 +126,7 @@ async fn the_certificate_is_replaced_while_the_server_runs() -> Result<()> {
         (reloads("failed").await.ok()? > 0.0).then_some(())
     })
     .await;
+    status_names(&server.admin, &["A renewed certificate", "tls.crt"]).await;
     publish(&certificate, &server, "as before").await?;
     assert_eq!(frame(&mut client).await?["data"], "as before");
 
@@ -137,6 +140,7 @@ async fn the_certificate_is_replaced_while_the_server_runs() -> Result<()> {
     })
     .await;
     assert!(reloads("ok").await? > 0.0);
+    has_subjects(&server.admin, "client_port_certificate_rejected", 0).await;
     publish(&certificate, &server, "under the new one").await?;
     // Present clients stay connected.
     assert_eq!(frame(&mut client).await?["data"], "under the new one");

@@ -136,7 +136,7 @@ fn readiness(
         } else if bus.stats().hindered {
             "the bus refuses permissions that this process needs (the log names them)"
         } else if !*ready.borrow() {
-            "no node has sent a shard map yet, or no apps are known (see the log)"
+            "no node has sent a shard map yet, or no apps are known"
         } else {
             return Ok(());
         };

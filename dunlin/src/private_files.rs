@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use proto_bus::conditions::{self, of_processes::FILE_NOT_PRIVATE};
 use rustix::fs::Mode;
 
 /// What earlier versions have created in a data directory.
@@ -32,7 +33,8 @@ pub(crate) fn restrict(data: &Path) {
             Ok(true) => tracing::info!(path = %path.display(), "removed the access of other users"),
             Err(error) => {
                 let error = proto_bus::permissions::explain(&path, error);
-                tracing::warn!(path = %path.display(), %error, "all users have access, and the mode could not be changed; use chmod go=");
+                let cause = format!("its mode could not be changed: {error}");
+                conditions::raise(FILE_NOT_PRIVATE, &path.to_string_lossy(), cause);
             }
         }
     }

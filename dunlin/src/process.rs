@@ -11,6 +11,9 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::open_files;
 use dunlin_config::tokens::{TokenFile, Tokens};
 use futures_util::FutureExt;
+use proto_bus::conditions::of_gateways::FEW_OPEN_FILES;
+use proto_bus::conditions::of_processes::MEMORY_NEAR_LIMIT;
+use proto_bus::{conditions, outgoing};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -18,6 +21,9 @@ use tokio::time::{Instant, sleep_until};
 
 /// Maximum time between a signal and the end of the process.
 pub(crate) const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(5);
+
+/// How often files and memory are checked.
+const REVIEW_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs a server until it stops. `threads` is the size of the main runtime; the server
 /// can start more threads.
@@ -66,6 +72,7 @@ where
         signal(SignalKind::hangup()).map_err(|error| Exit::Software.with(error))?
     };
     runtime.spawn(log_hangups(hangups));
+    runtime.spawn(review());
     let tokens = token_file.as_ref().map(TokenFile::tokens);
     if let Some(file) = token_file {
         runtime.spawn(file.follow());
@@ -81,6 +88,19 @@ where
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
+}
+
+/// Keeps the conditions up to date that no event announces.
+async fn review() {
+    let review = || {
+        outgoing::review();
+        let used = telemetry::process::resident_bytes() as usize;
+        let pressure = dunlin_config::memory_limit().and_then(|limit| limit.pressure(used));
+        conditions::set(MEMORY_NEAR_LIMIT, "", pressure);
+    };
+    while tokio::task::spawn_blocking(review).await.is_ok() {
+        tokio::time::sleep(REVIEW_EVERY).await;
+    }
 }
 
 /// SIGHUP comes from a closed terminal, from logrotate, or as a request to reload.
@@ -189,16 +209,18 @@ impl Signals {
 /// Warn if the limit of open files allows fewer clients.
 const CLIENTS_WANTED: usize = 10_000;
 
-/// Warns if the limit of open files is low. Each client needs at least one file
-/// descriptor.
+/// Each client needs at least one file descriptor. A low limit is a condition only if the settings
+/// ask for more, because a small server may never reach it.
 pub(crate) fn warn_about_file_limit(config: &dunlin_config::Clients) {
     if let Some(limit) = open_files::raise_limit() {
         let clients = config.room(limit as usize).clients;
-        let wanted = match config.limits.connections_max as usize {
-            0 => CLIENTS_WANTED,
-            most => most,
-        };
+        let wanted = config.limits.connections_max as usize;
         if clients < wanted {
+            let cause = format!(
+                "the limit of open files is {limit}, enough for about {clients} of {wanted} clients"
+            );
+            conditions::raise(FEW_OPEN_FILES, "", cause);
+        } else if wanted == 0 && clients < CLIENTS_WANTED {
             tracing::warn!(
                 "the limit of open files is {limit}, enough for about {clients} clients; raise it with LimitNOFILE or ulimit -Hn"
             );

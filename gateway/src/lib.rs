@@ -93,6 +93,7 @@ use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::inspection::{Answer, Question};
 use proto_bus::BusHandle;
+use proto_bus::conditions::{self, of_gateways::WAITING_FOR_APPS};
 pub use publisher::Publisher;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -205,12 +206,16 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
     const PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
     let mut apps = config.apps.clone();
     let known = async {
+        let cause = "it has no app, and the stored apps or the table of apps have not arrived";
+        conditions::raise(WAITING_FOR_APPS, "", cause);
         let _ = tokio::time::timeout(PATIENCE, apps.wait_for(|apps| !apps.is_partial)).await;
         let _ = apps
             .wait_for(|apps| !apps.is_partial || apps.iter().next().is_some())
             .await;
         let mut undeclared = apps.borrow().undeclared;
         while undeclared > 0 {
+            let cause = format!("the cluster has not stored the webhooks of {undeclared} apps yet");
+            conditions::raise(WAITING_FOR_APPS, "", cause);
             let patience = PATIENCE + std::time::Duration::from_millis(2 * undeclared as u64);
             let progress = async {
                 apps.wait_for(|apps| apps.undeclared < undeclared)
@@ -227,11 +232,13 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
             undeclared = apps.borrow().undeclared;
         }
     };
-    tokio::select! {
+    let may_serve = tokio::select! {
         () = known => true,
         () = async {}, if config.mastodon.is_some() => true,
         _ = shutdown.wait_for(|stop| *stop) => false,
-    }
+    };
+    conditions::clear(WAITING_FOR_APPS, "");
+    may_serve
 }
 
 /// The signals that end a gateway.

@@ -18,6 +18,7 @@ use proto::message::{GatewayBeat, Message, Request, Requests};
 use proto::outcome::{Operation, Outcome};
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::{Timestamp, UnixTime};
+use proto_bus::conditions::{self, of_gateways::FOREIGN_NODES};
 use proto_bus::ticks;
 use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::{mpsc, watch};
@@ -46,6 +47,9 @@ pub(crate) use seeker::Seeker;
 const ROUND: usize = 256;
 /// How often time passes for the edge.
 const TICK: Duration = ticks::STEP;
+
+/// For how long foreign nodes are shown. The edge reports them every 10 s.
+const FOREIGN_SHOWN: Duration = Duration::from_secs(25);
 
 /// All sources of messages and inputs.
 struct Inboxes {
@@ -377,13 +381,17 @@ impl Mesh {
     }
 
     fn complain(&self, from: Option<NodeId>, cluster: ClusterUuid) {
-        let node = from.as_ref().map(NodeId::as_str);
-        let ours = self.edge.cluster();
-        if cluster == ours {
-            tracing::error!(node, cluster = %ours, "a map of this cluster has other shards than ours; it is ignored. Shards never change: was the cluster formed twice?");
+        let node = from.as_ref().map_or("a node", NodeId::as_str);
+        let cause = if cluster == self.edge.cluster() {
+            format!(
+                "{node} sends a map with other shards, which is ignored; was the cluster formed twice?"
+            )
         } else {
-            tracing::error!(node, %cluster, %ours, "a node of another cluster uses our cluster's name on this bus; it is ignored. Give one of the clusters another name");
-        }
+            format!(
+                "{node} belongs to another cluster with the same name on this bus, and is ignored"
+            )
+        };
+        conditions::raise_for(FOREIGN_SHOWN, FOREIGN_NODES, &cluster.to_string(), cause);
     }
 }
 

@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use proto_bus::conditions::{self, of_gateways::ACCEPT_FAILS};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -49,8 +50,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 const HEAD_BYTES_MAX: usize = 16 * 1_024;
 /// How long the server waits when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often it logs that.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(5);
+/// Accepting works again after this time without a failure.
+const ACCEPT_RECOVERS: Duration = Duration::from_secs(2);
 /// How often the server checks for room while it is full.
 const LOOK_FOR_ROOM: Duration = Duration::from_millis(20);
 /// How long pending requests can take at shutdown.
@@ -91,7 +92,7 @@ pub(crate) async fn run(
         idlers: Idlers::new(requests_max),
         with_streams: Arc::new(AtomicUsize::new(0)),
     };
-    let mut complained = None;
+
     loop {
         let is_full = server.others() >= requests_max;
         let accepted = tokio::select! {
@@ -111,10 +112,7 @@ pub(crate) async fn run(
             Ok((stream, peer)) => server.serve(stream, peer),
             Err(error) => {
                 server.metrics.accept_errors.inc();
-                if complained.is_none_or(|at: Instant| at.elapsed() >= COMPLAIN_EVERY) {
-                    complained = Some(Instant::now());
-                    tracing::warn!(%error, "could not accept a connection; raise the limit of open files?");
-                }
+                conditions::raise_for(ACCEPT_RECOVERS, ACCEPT_FAILS, "", error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -5,8 +5,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use proto::time::UnixTime;
+use proto_bus::conditions;
+use proto_bus::conditions::of_gateways::{
+    CLIENT_PORT_CERTIFICATE_INVALID, CLIENT_PORT_CERTIFICATE_REJECTED,
+};
+use proto_bus::conditions::of_processes::CERTIFICATE_EXPIRES_SOON;
 use proto_bus::files::Watched;
-use proto_bus::pem::{Contents, Identity, expiry, untimely};
+use proto_bus::pem::{Contents, Identity, expiry, renewal_due, untimely};
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -20,6 +25,8 @@ use crate::metrics::Metrics;
 
 /// Timeout of a handshake.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How often the dates of the certificate are compared with the clock.
+const REVIEW_EVERY: Duration = Duration::from_secs(5);
 /// The name of HTTP/2 in TLS (RFC 9113, 3.2).
 pub(crate) const HTTP2: &[u8] = b"h2";
 
@@ -77,13 +84,6 @@ impl Files {
             .map_err(|why| unreadable("a private key", &self.key, why))?;
         let Identity { chain, key } =
             Identity::new(certificates, keys).map_err(|why| self.unusable(&why))?;
-        for certificate in &chain {
-            if let Some(why) = untimely(certificate, UnixTime::now()) {
-                let file = self.certificate.display();
-                tracing::warn!(%file, "clients will refuse the certificate: {why}");
-                break;
-            }
-        }
         CertifiedKey::from_der(chain, key, &default_provider()).map_err(|why| self.unusable(&why))
     }
 
@@ -152,25 +152,40 @@ impl Tls {
     ) {
         let [ok, failed] = metrics.certificate_reloads();
         loop {
-            if let Some(expiry) = expiry(&self.current.get().cert) {
-                metrics.certificate_expires_at(expiry);
-            }
+            self.review(&metrics);
             tokio::select! {
                 _ = shutdown.wait_for(|stop| *stop) => return,
                 () = self.watched.changed() => {}
+                () = tokio::time::sleep(REVIEW_EVERY) => continue,
             }
             match self.files.read() {
                 Ok(key) => {
                     self.current.replace(key);
                     ok.inc();
+                    conditions::clear(CLIENT_PORT_CERTIFICATE_REJECTED, "");
                     tracing::info!(file = %self.files.certificate.display(), "reloaded the certificate");
                 }
                 Err(error) => {
                     failed.inc();
-                    tracing::error!(%error, "the new certificate cannot be used; keeping the current one");
+                    let cause = format!("{error}; the previous one stays in use");
+                    conditions::raise_again(CLIENT_PORT_CERTIFICATE_REJECTED, "", cause);
                 }
             }
         }
+    }
+
+    /// Reports the dates of the current certificate.
+    fn review(&self, metrics: &Metrics) {
+        let (current, now) = (self.current.get(), UnixTime::now());
+        if let Some(expiry) = expiry(&current.cert) {
+            metrics.certificate_expires_at(expiry);
+        }
+        // Clients ignore an expired certificate in the chain if they have another path to an authority.
+        let invalid = current.cert.first().and_then(|own| untimely(own, now));
+        let due = renewal_due(&current.cert, now).filter(|_| invalid.is_none());
+        let file = self.files.certificate.to_string_lossy();
+        conditions::set(CLIENT_PORT_CERTIFICATE_INVALID, &file, invalid);
+        conditions::set(CERTIFICATE_EXPIRES_SOON, &file, due);
     }
 
     /// Does the TLS handshake. `None`: it failed or timed out.

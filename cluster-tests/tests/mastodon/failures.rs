@@ -54,7 +54,7 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
         500
     );
 
-    headline(&server, "Queries to PostgreSQL fail.").await;
+    headline(&server, "Queries to PostgreSQL fail").await;
     it.database.restart().await?;
     for event in ["update", "delete"] {
         assert_eq!(public.frame().await?["event"], event);
@@ -92,7 +92,7 @@ async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Resul
     let log = server.log();
     assert!(
         log.contains("no connection to Redis")
-            && log.contains("PostgreSQL answers again")
+            && log.contains("postgres_fails")
             && !log.contains("bench-"),
         "{log}"
     );

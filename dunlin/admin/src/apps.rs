@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use dunlin_apps::CLUSTER;
+use dunlin_apps::{CLUSTER, Listing};
 use dunlin_config::app::AppConfig;
 use proto::catalog::{Catalog, Change, Entry};
 use proto::id::AppId;
@@ -34,12 +34,13 @@ async fn list(State(admin): State<Admin>) -> Response {
     let catalog = admin.tenants.as_ref().and_then(node::Tenants::catalog);
     let listed = match (&admin.apps, catalog) {
         (Some(listed), _) => listed.borrow().clone(),
-        (None, Some(catalog)) => {
-            dunlin_apps::list([(CLUSTER, &stored(&catalog).collect::<Vec<_>>())])
-        }
+        (None, Some(catalog)) => Listing {
+            apps: dunlin_apps::list([(CLUSTER, &stored(&catalog).collect::<Vec<_>>())]),
+            problems: Vec::new(),
+        },
         (None, None) => return problem(StatusCode::SERVICE_UNAVAILABLE, STARTING.into()),
     };
-    Json(json!({ "apps": listed })).into_response()
+    Json(json!(listed)).into_response()
 }
 
 async fn add(request: Submitted) -> Response {
@@ -76,7 +77,7 @@ async fn perform(id: &str, verb: &str, request: &Submitted) -> Result<Value, Ref
             .admin
             .apps
             .iter()
-            .flat_map(|listed| listed.borrow().clone());
+            .flat_map(|listed| listed.borrow().apps.clone());
         let is_overridden = own.any(|it| {
             it.source != CLUSTER
                 && (it.app.id == id || app.as_ref().is_some_and(|app| app.key == it.app.key))

@@ -14,6 +14,7 @@ use proto::id::NodeId;
 use proto::id::NodeRef;
 use proto::subject::Address;
 use proto::time::UnixTime;
+use proto_bus::conditions::{self, of_processes::EVENTS_NOT_STORED};
 use proto_bus::permissions;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -43,7 +44,7 @@ pub fn load(data: &Path) -> Journal {
     journal
 }
 
-/// Writes the journal after each change, and for the last time at shutdown.
+/// Writes the journal after each change or failure, and for the last time at shutdown.
 pub async fn store(
     mut journal: watch::Receiver<Journal>,
     data: PathBuf,
@@ -52,7 +53,7 @@ pub async fn store(
     let (mut pause, mut has_failed) = (Duration::ZERO, false);
     loop {
         let is_last = tokio::select! {
-            changed = async { sleep(pause).await; journal.changed().await } => changed.is_err(),
+            is_closed = async { sleep(pause).await; !has_failed && journal.changed().await.is_err() } => is_closed,
             _ = shutdown.wait_for(|stop| *stop) => true,
         };
         if is_last && !journal.borrow().has_changed() {
@@ -64,9 +65,7 @@ pub async fn store(
         })
         .await;
         let error = written.ok().and_then(Result::err);
-        if let Some(error) = error.as_ref().filter(|_| !has_failed) {
-            tracing::warn!(%error, "could not store the events for the dashboard");
-        }
+        conditions::set(EVENTS_NOT_STORED, "", error.as_ref());
         (pause, has_failed) = (PERIOD, error.is_some());
     }
 }

@@ -20,7 +20,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use dunlin_apps::Listed;
+use dunlin_apps::Listing;
 use dunlin_apps::relay::Relay;
 use dunlin_config::Clients;
 use dunlin_config::exit::{Exit, Failure};
@@ -178,7 +178,7 @@ pub struct Admin {
     /// `None` if this process has no node.
     pub tenants: Option<node::Tenants>,
     /// The apps of all sources. `None` if this process has no gateway.
-    pub apps: Option<watch::Receiver<Vec<Listed>>>,
+    pub apps: Option<watch::Receiver<Listing>>,
     /// The format in which the gateway writes. `None` if this process has no gateway.
     pub gateway_format: Option<watch::Receiver<Format>>,
 }

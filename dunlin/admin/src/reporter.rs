@@ -261,8 +261,7 @@ impl Reporter {
         if !self.demand.is_watched(now) {
             return;
         }
-        let memory = procfs::process::Process::myself().and_then(|process| process.statm());
-        let bytes = memory.map_or(0, |memory| memory.resident * procfs::page_size());
+        let bytes = crate::telemetry::process::resident_bytes();
         self.process.memory_mb = (bytes >> 20) as u32;
         if let Some(part) = &self.parts.gateway {
             let mut vitals = self.gateway.vitals.clone();

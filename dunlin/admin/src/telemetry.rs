@@ -3,6 +3,7 @@
 mod aliases;
 mod conditions;
 mod lag;
+pub mod process;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -15,7 +16,6 @@ use dunlin_config::environment;
 use dunlin_config::metric_names::Names;
 use dunlin_config::values::LogFormat;
 use prometheus::core::Collector;
-use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::{Metric, MetricFamily};
 use prometheus::{
     Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
@@ -128,7 +128,7 @@ impl Exporter {
         commit: &str,
     ) -> Result<Self, prometheus::Error> {
         let registry = Registry::new();
-        registry.register(Box::new(ProcessCollector::for_self()))?;
+        registry.register(Box::new(process::Metrics::new()?))?;
         let build = IntGaugeVec::new(
             Opts::new(
                 "dunlin_build_info",

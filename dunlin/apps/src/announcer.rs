@@ -13,6 +13,7 @@ use proto::pace::Pace;
 use proto::subject::Address;
 use proto::time::Timestamp;
 use proto::webhook::Webhooks;
+use proto_bus::conditions::{self, of_gateways::WEBHOOKS_NOT_STORED};
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -27,6 +28,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 const COLLECT: Duration = Duration::from_millis(10);
 /// Most declarations that wait. Gateways repeat the others.
 const DECLARED_MAX: usize = 65_536;
+/// For how long a refusal is shown. Gateways repeat their declarations sooner.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(20);
 
 /// The declarations that wait to be stored. The latest one of each app counts.
 #[derive(Default)]
@@ -120,11 +123,6 @@ async fn announce(tenants: Tenants, relay: Relay, wanted: Arc<Notify>) {
 
 async fn store(tenants: Tenants, declarations: Arc<Declarations>) {
     let mut log = Pace::new(Duration::from_secs(30));
-    let mut warn = |app: &AppId, apps: usize, why: &str| {
-        if log.allows(Timestamp::now()) {
-            tracing::warn!(%app, apps, %why, "the webhooks of an app are not in force yet");
-        }
-    };
     loop {
         let declared = declarations.take().await;
         let catalog = tenants.catalog();
@@ -133,7 +131,8 @@ async fn store(tenants: Tenants, declarations: Arc<Declarations>) {
         };
         let (changes, refused) = catalog.declare(declared);
         if let Some((app, why)) = refused.first() {
-            warn(app, refused.len(), why);
+            let cause = format!("{why} (app {app}, and {} more)", refused.len() - 1);
+            conditions::raise_for(REFUSAL_SHOWN, WEBHOOKS_NOT_STORED, "", cause);
         }
         let Some(app) = changes.first().map(|change| change.id.clone()) else {
             continue;
@@ -141,9 +140,11 @@ async fn store(tenants: Tenants, declarations: Arc<Declarations>) {
         let apps = changes.len();
         match tenants.change_all(changes).await {
             Ok(true) => tracing::info!(%app, apps, "a gateway has changed the webhooks of an app"),
+            Err(why) if log.allows(Timestamp::now()) => {
+                tracing::warn!(%app, apps, %why, "could not store the webhooks of an app");
+            }
             // The gateway repeats the declarations that are not stored.
-            Ok(false) => {}
-            Err(why) => warn(&app, apps, &why),
+            Ok(false) | Err(_) => {}
         }
     }
 }

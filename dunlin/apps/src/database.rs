@@ -2,6 +2,7 @@
 //! client waits for the database, and the apps stay while it is away.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use config_core::import::Verdict;
@@ -9,6 +10,8 @@ use dunlin_config::app::AppConfig;
 use dunlin_config::database::server;
 use dunlin_config::webhook::SecretUrl;
 use gateway::database::{Connection, Connector, explain};
+use proto_bus::conditions;
+use proto_bus::conditions::of_gateways::{APPS_TABLE_AWAY, APPS_TABLE_NEVER_READ};
 use serde_json::Value;
 use sqlx::mysql::MySqlRow;
 use sqlx::postgres::PgRow;
@@ -16,36 +19,60 @@ use sqlx::{AssertSqlSafe, Column, Row, TypeInfo};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::{Mail, row};
+use super::problems::{Problem, State};
+use super::{DATABASE, Mail, row};
 
 const POLL: Duration = Duration::from_secs(2);
 /// Longest time to connect and to read the table.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// A first reading that takes longer is reported, because the apps are not served meanwhile.
+const SLOW: Duration = Duration::from_secs(4);
 
 /// Runs until the process ends. The configuration has checked the URL and the name of the table.
 pub(super) async fn follow(url: SecretUrl, table: String, follower: mpsc::Sender<Mail>) {
     let (mut connection, mut known, mut apps) = (None, None, Vec::<AppConfig>::new());
     let mut failure = None;
-    if let Ok(server) = server(&url) {
-        server.warn();
-    }
+    let database = server(&url).map_or_else(
+        |_| String::new(),
+        |server| {
+            server.warn();
+            server.to_string()
+        },
+    );
     loop {
-        let read = timeout(PATIENCE, read(connection.take(), &url, &table)).await;
+        let kind = if known.is_some() {
+            APPS_TABLE_AWAY
+        } else {
+            APPS_TABLE_NEVER_READ
+        };
+        let mut reading = pin!(timeout(PATIENCE, read(connection.take(), &url, &table)));
+        let read = match timeout(SLOW, &mut reading).await {
+            Ok(read) => read,
+            Err(_) => {
+                if known.is_none() && failure.is_none() {
+                    conditions::raise(kind, &database, format!("no answer within {SLOW:?}"));
+                }
+                reading.await
+            }
+        };
         match read.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}"))) {
             Ok((open, rows)) => {
                 connection = Some(open);
-                if failure.take().is_some() {
-                    tracing::info!(database = ?url, "the table of apps can be read again");
-                }
+                failure = None;
+                conditions::clear(kind, &database);
                 if known.as_ref() != Some(&rows) {
                     let before = apps.iter().map(|app| (app.id.as_str(), app)).collect();
-                    apps = rows.iter().filter_map(|row| app(row, &before)).collect();
+                    let mut problems = Vec::new();
+                    let numbered = rows.iter().zip(1..);
+                    apps = numbered
+                        .filter_map(|row| app(row, &before, &mut problems))
+                        .collect();
                     known = Some(rows);
-                    let _ = follower.send(Mail::Database(apps.clone())).await;
+                    let _ = follower.send(Mail::Database(apps.clone(), problems)).await;
                 }
             }
             Err(error) if failure.as_ref() != Some(&error) => {
-                tracing::warn!(database = ?url, %error, "the table of apps cannot be read; the apps stay as they are");
+                conditions::raise_again(kind, &database, &error);
                 failure = Some(error);
             }
             Err(_) => {}
@@ -113,15 +140,31 @@ fn of_mysql(row: &MySqlRow, at: usize) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// The app of a row. If the row has become invalid, the app stays as it was.
-fn app(row: &Value, before: &HashMap<&str, &AppConfig>) -> Option<AppConfig> {
-    let id = row["id"].as_str().unwrap_or_default();
+/// The app of a row with its number. If the row has become invalid, the app stays as it was.
+fn app(
+    (row, number): (&Value, usize),
+    before: &HashMap<&str, &AppConfig>,
+    problems: &mut Vec<Problem>,
+) -> Option<AppConfig> {
+    let mut columns = row.as_object().into_iter().flatten();
+    let id = columns.find(|(name, _)| name.eq_ignore_ascii_case("id"));
+    let id = id
+        .and_then(|(_, id)| id.as_str())
+        .unwrap_or_default()
+        .trim();
     let known = before.get(id).copied();
+    let id = match id {
+        "" => format!("in row {number}"),
+        id => id.to_owned(),
+    };
     match row::read(row) {
         Ok(row::Read { app, import, flaws }) => {
-            for why in flaws {
-                tracing::error!(app = %id, %why, "a webhook in the table of apps is not valid, so the app is served without it");
-            }
+            problems.extend(flaws.into_iter().map(|reason| Problem {
+                id: id.clone(),
+                source: DATABASE,
+                state: State::Incomplete,
+                reason,
+            }));
             for (column, (verdict, why)) in import.notes {
                 if known != Some(&app)
                     && matches!(verdict, Verdict::Different | Verdict::NotSupported)
@@ -132,7 +175,7 @@ fn app(row: &Value, before: &HashMap<&str, &AppConfig>) -> Option<AppConfig> {
             Some(app)
         }
         Err(why) => {
-            tracing::error!(app = %id, %why, "a row in the table of apps is not valid, so it is ignored");
+            problems.push(Problem::invalid(id, DATABASE, why, known.is_some()));
             known.cloned()
         }
     }

@@ -8,10 +8,11 @@
 
 pub mod announcer;
 mod database;
+mod problems;
 pub mod relay;
 mod row;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,10 +28,13 @@ use proto::format::Format;
 use proto::id::{AppId, GatewayId};
 use proto::subject::Address;
 use proto::time::Timestamp;
+use proto_bus::conditions;
+use proto_bus::conditions::of_gateways::{NO_APPS, WEBHOOKS_NOT_IN_FORCE};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+pub use crate::problems::Problem;
 use crate::relay::Relay;
 
 /// How often a gateway shares its connections, and repeats requests while it does not serve.
@@ -52,10 +56,17 @@ pub struct Listed {
     pub(crate) overridden_by: Option<&'static str>,
 }
 
+/// The apps of all sources, for operators.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Listing {
+    pub apps: Vec<Listed>,
+    pub problems: Vec<Problem>,
+}
+
 /// What a [`Follower`] learns.
 pub enum Mail {
     Configured(Vec<AppConfig>),
-    Database(Vec<AppConfig>),
+    Database(Vec<AppConfig>, Vec<Problem>),
     Page(Page),
     Connections(GatewayId, BTreeMap<AppId, u32>),
 }
@@ -64,7 +75,7 @@ pub enum Mail {
 pub struct Follower {
     pub mailbox: mpsc::Sender<Mail>,
     pub apps: watch::Sender<Arc<Apps>>,
-    pub listed: watch::Sender<Vec<Listed>>,
+    pub listed: watch::Sender<Listing>,
     mail: mpsc::Receiver<Mail>,
     configured: Vec<AppConfig>,
     /// `None` until the database has answered.
@@ -74,8 +85,8 @@ pub struct Follower {
     mirror: Mirror,
     /// The apps whose connections count for the cluster.
     counted: Vec<AppId>,
-    /// The warnings that have been logged and still apply.
-    warned: BTreeSet<String>,
+    /// Those of the database and of the cluster.
+    problems: BTreeMap<&'static str, Vec<Problem>>,
     needs_apps: bool,
 }
 
@@ -123,7 +134,7 @@ impl Follower {
             alias,
             mirror: Mirror::default(),
             counted: Vec::new(),
-            warned: BTreeSet::new(),
+            problems: BTreeMap::new(),
             needs_apps: !clients.mastodon,
         };
         let first = follower.combine();
@@ -150,8 +161,21 @@ impl Follower {
         };
         let mut quota = Quota::default();
         let (mut ask_at, mut share_at) = (Instant::now(), Instant::now());
-        let mut declare_at = Instant::now();
+        let (mut declare_at, mut waiting) = (Instant::now(), 0);
         loop {
+            // A gateway that does not serve yet loses no events.
+            let undeclared = if *served.ready.borrow() {
+                self.apps.borrow().undeclared
+            } else {
+                0
+            };
+            if std::mem::replace(&mut waiting, undeclared) != undeclared {
+                let cause = format!(
+                    "the cluster has not stored the webhooks of {waiting} apps, so their endpoints miss events"
+                );
+                conditions::set(WEBHOOKS_NOT_IN_FORCE, "", (waiting > 0).then_some(cause));
+            }
+
             let asks = self.mirror.is_behind() || self.mirror.declarations().next().is_some();
             tokio::select! {
                 Some(mail) = self.mail.recv() => match mail {
@@ -194,7 +218,10 @@ impl Follower {
     fn take(&mut self, mail: Mail) -> bool {
         match mail {
             Mail::Configured(apps) => self.configured = apps,
-            Mail::Database(apps) => self.database = Some(apps),
+            Mail::Database(apps, problems) => {
+                self.database = Some(apps);
+                self.problems.insert(DATABASE, problems);
+            }
             Mail::Connections(..) => return false,
             Mail::Page(page) => {
                 if !self.mirror.receive(page) {
@@ -205,11 +232,18 @@ impl Follower {
                     .catalog()
                     .into_iter()
                     .flat_map(AppConfig::stored);
-                let apps = apps.filter_map(|(id, app)| {
-                    let app = app.inspect_err(|why| tracing::error!(app = %id, %why, "this gateway cannot use the stored settings of an app; upgrade it"));
-                    app.ok().or_else(|| self.stored.iter().find(|known| known.id == *id).cloned())
-                });
+                let mut problems = Vec::new();
+                let apps =
+                    apps.filter_map(|(id, app)| {
+                        app.map_or_else(|why| {
+let known = self.stored.iter().find(|known| known.id == *id);
+let reason = format!("this gateway cannot use the stored settings, so upgrade it: {why}");
+problems.push(Problem::invalid(id.to_string(), CLUSTER, reason, known.is_some()));
+known.cloned()
+}, Some)
+                    });
                 self.stored = apps.collect();
+                self.problems.insert(CLUSTER, problems);
             }
         }
         true
@@ -231,7 +265,7 @@ impl Follower {
         let database = self.database.as_deref().unwrap_or_default();
         let listed = list([
             ("configuration", &self.configured),
-            ("database", database),
+            (DATABASE, database),
             (CLUSTER, &self.stored),
         ]);
         let served = || listed.iter().filter(|it| it.overridden_by.is_none());
@@ -254,22 +288,21 @@ impl Follower {
             || self.database.is_none()
             || self.mirror.declarations().next().is_some();
         apps.undeclared = self.mirror.undeclared();
-        let overridden = |it: &Listed| {
-            Some(format!(
-                "app {} of the {} is not served: the {} has an app with the same id or key, and wins",
-                it.app.id, it.source, it.overridden_by?
-            ))
-        };
-        let none = "there are no apps yet: run `dunlin apps add` or `dunlin import`, set --app ID:KEY:SECRET, or add [[apps]] to the configuration file";
-        let warnings = listed
-            .iter()
-            .filter_map(overridden)
-            .chain((self.needs_apps && listed.is_empty() && !apps.is_partial).then(|| none.into()));
-        let before = std::mem::replace(&mut self.warned, warnings.collect());
-        self.warned
-            .difference(&before)
-            .for_each(|warning| tracing::warn!("{warning}"));
-        self.listed.send_replace(listed);
+        let duplicates = listed.iter().filter_map(Problem::of_duplicate);
+        let problems: Vec<_> = self
+            .problems
+            .values()
+            .flatten()
+            .cloned()
+            .chain(duplicates)
+            .collect();
+        problems::raise(&problems);
+        let has_none = self.needs_apps && listed.is_empty() && !apps.is_partial;
+        conditions::set(NO_APPS, "", has_none.then_some("every client is refused"));
+        self.listed.send_replace(Listing {
+            apps: listed,
+            problems,
+        });
         self.alias.iter().cloned().fold(apps, Apps::with_alias)
     }
 }
@@ -304,6 +337,8 @@ async fn follow_file<C: WithApps>(
 
 /// The source of the apps that `dunlin apps` stores.
 pub const CLUSTER: &str = "cluster";
+/// The source of the apps in a table.
+const DATABASE: &str = "database";
 
 /// The apps of these sources, of which the first has precedence.
 pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<Listed> {

@@ -22,7 +22,7 @@ use gateway::core::leaving::Pace;
 use gateway::core::memory::{CLIENT_BYTES, MASTODON_CLIENT_BYTES, Shares, TLS_CLIENT_BYTES};
 use gateway::core::workers::WORKERS_MAX;
 use gateway::{OutboxLimits, tls};
-pub use memory::Memory;
+pub use memory::{Memory, read_limit as memory_limit};
 use open_files::Room;
 use proto::app::Rate;
 use proto::app::Secret;

@@ -2,6 +2,7 @@
 
 use config_core::memory::{self, Limit};
 use gateway::core::memory::Shares;
+use proto_bus::conditions::{self, of_processes::MEMORY_BUDGET_TOO_HIGH};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -10,10 +11,16 @@ use super::file::File;
 const MIB: usize = 1_024 * 1_024;
 
 /// Reads the limit from the files of the kernel.
-pub(super) fn read_limit() -> Option<Limit> {
-    memory::limit(|path| {
-        let bytes = std::fs::read(path).ok()?;
-        Some(String::from_utf8_lossy(&bytes).into_owned())
+pub fn read_limit() -> Option<Limit> {
+    memory::limit(|path| match std::fs::read(path) {
+        Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        // systemd's `ProcSubset=pid` hides this file.
+        Err(_) if path.as_os_str() == memory::MEMINFO => {
+            let machine = rustix::system::sysinfo();
+            let bytes = machine.totalram as usize * machine.mem_unit as usize;
+            Some(format!("MemTotal: {} kB", bytes / 1_024))
+        }
+        Err(_) => None,
     })
 }
 
@@ -83,12 +90,12 @@ impl Memory {
         };
         let budget_mib = budget / MIB;
         tracing::info!(budget_mib, source, limit_mib, limit_file, "memory budget");
-        if self.limit.as_ref().is_some_and(|it| budget > it.bytes) {
-            tracing::warn!(
-                budget_mib,
-                limit_mib,
-                "memory_budget is above the memory limit, so the kernel may kill this process; lower it, or leave it out"
+        if let Some(limit) = self.limit.as_ref().filter(|limit| budget > limit.bytes) {
+            let cause = format!(
+                "memory_budget is {budget_mib} MiB, and the kernel may kill this process at {} MiB",
+                limit.bytes / MIB
             );
+            conditions::raise(MEMORY_BUDGET_TOO_HIGH, "", cause);
         }
     }
 }

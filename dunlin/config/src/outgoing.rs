@@ -30,6 +30,8 @@ pub fn install_trust(server: Option<&Server>) -> Vec<String> {
     let problems = trust
         .install()
         .into_iter()
+        // A server reports them as conditions.
+        .filter(|_| server.is_none())
         .map(|problem| problem.to_string());
     problems.chain(unverified).collect()
 }

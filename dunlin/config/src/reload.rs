@@ -1,8 +1,10 @@
 //! Reads the configuration file again when it changes, and returns the new apps.
-//! All other settings apply after a restart: the log names those that have changed.
+//! All other settings apply after a restart: a condition names those that have changed.
 
 use std::collections::BTreeMap;
 
+use proto_bus::conditions;
+use proto_bus::conditions::of_processes::{CONFIG_REJECTED, RESTART_NEEDED};
 use proto_bus::files::Watched;
 use serde::Serialize;
 use serde_json::Value;
@@ -67,7 +69,7 @@ pub struct Source<C> {
     file: Option<Watched>,
     /// The settings with which the server was started, except the apps.
     started: Settings,
-    /// The settings that the log has named as needing a restart.
+    /// The settings that are reported as needing a restart.
     reported: Vec<String>,
 }
 
@@ -101,19 +103,19 @@ impl<C: WithApps> Source<C> {
             Ok((apps, settings)) => {
                 tracing::info!("the configuration file has changed");
                 let fixed = differing(&self.started, &settings);
-                if !fixed.is_empty() && fixed != self.reported {
-                    let names = fixed.join(", ");
-                    tracing::warn!(
-                        "these settings differ from the configuration file until this process is restarted: {names}"
-                    );
+                conditions::clear(CONFIG_REJECTED, "");
+                if fixed.is_empty() {
+                    conditions::clear(RESTART_NEEDED, "");
+                } else if fixed != self.reported {
+                    let cause = format!("the configuration file differs in {}", fixed.join(", "));
+                    conditions::raise_again(RESTART_NEEDED, "", cause);
                 }
                 self.reported = fixed;
                 Some(apps)
             }
             Err(Failure { error, .. }) => {
-                tracing::error!(
-                    "the configuration file has changed and cannot be used, so the apps stay as they are: {error:#}"
-                );
+                let cause = format!("the apps stay as they are: {error:#}");
+                conditions::raise_again(CONFIG_REJECTED, "", cause);
                 None
             }
         }

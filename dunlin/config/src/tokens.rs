@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use clap::ValueEnum;
+use proto_bus::conditions::{self, of_processes::TOKEN_FILE_REJECTED};
 use proto_bus::files::Watched;
 use sha2::{Digest, Sha256};
 
@@ -131,11 +132,13 @@ impl TokenFile {
                 Ok(known) => {
                     let count = known.len();
                     self.tokens.replace(known);
+                    conditions::clear(TOKEN_FILE_REJECTED, "");
                     tracing::info!(file = %self.path.display(), count, "reloaded the admin tokens");
                 }
-                Err(problem) => tracing::error!(
-                    "the token file has changed and cannot be used, so the admin tokens stay as they are: {problem}"
-                ),
+                Err(problem) => {
+                    let cause = format!("the admin tokens stay as they are: {problem}");
+                    conditions::raise_again(TOKEN_FILE_REJECTED, "", cause);
+                }
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dunlin_admin::Admin;
 use dunlin_admin::reporter::GatewayPart;
-use dunlin_apps::{Follower, Listed, Served};
+use dunlin_apps::{Follower, Listing, Served};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::reload::{Source, WithApps};
 use dunlin_config::{Clients, Server, open_files};
@@ -15,6 +15,7 @@ use gateway::mastodon::{self, Mastodon};
 use gateway::{Gateway, Limits, Mode, OutboxLimits};
 use proto::id::{AppId, GatewayRef};
 use proto::namespace::Namespaces;
+use proto_bus::conditions::{self, of_gateways::SEND_BUFFER_CUT};
 use tokio::sync::watch;
 
 use super::{Host, bug};
@@ -53,7 +54,7 @@ impl Options {
 pub(crate) struct Started {
     pub(crate) gateway: Gateway,
     pub(crate) part: GatewayPart,
-    listed: watch::Receiver<Vec<Listed>>,
+    listed: watch::Receiver<Listing>,
 }
 
 /// Listens for clients. They are served as soon as a node has sent the shard map.
@@ -128,7 +129,7 @@ pub(crate) async fn start<C: WithApps>(
     })
 }
 
-/// Logs the limits that follow from the memory, and warns if the kernel cuts the send buffer.
+/// Logs the limits that follow from the memory, and reports if the kernel cuts the send buffer.
 fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
     let send_buffer_bytes = outbox.send_buffer_bytes;
     tracing::info!(
@@ -144,11 +145,9 @@ fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
     if let Ok(wmem_max) = wmem_max.unwrap_or_default().trim().parse::<usize>()
         && wmem_max < send_buffer_bytes
     {
-        tracing::warn!(
-            send_buffer_bytes,
-            wmem_max,
-            "the kernel cuts send_buffer_bytes at net.core.wmem_max; raise that with sysctl"
-        );
+        let cause =
+            format!("net.core.wmem_max is {wmem_max}, and the setting is {send_buffer_bytes}");
+        conditions::raise(SEND_BUFFER_CUT, "", cause);
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use proto_bus::conditions::{self, of_gateways::POSTGRES_FAILS};
 use serde::de::DeserializeOwned;
 use sqlx::postgres::{PgPoolOptions, PgRow};
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Row};
@@ -206,18 +207,27 @@ impl Database {
         queries
             .with_label_values(&[if result.is_ok() { "ok" } else { "failed" }])
             .inc();
-        match (
-            &result,
-            self.is_away.swap(result.is_err(), Ordering::Relaxed),
-        ) {
-            (Err(error), false) => {
-                let error = self.connector.diagnose(error).await;
-                tracing::warn!(database = %self.connector.server(), %error, "a query to PostgreSQL has failed; new clients get 500, and public statuses are withheld");
-            }
-            (Ok(_), true) => tracing::info!("PostgreSQL answers again"),
-            _ => {}
-        }
+        self.report(result.as_ref().err()).await;
         result.map_err(|_| Refusal::UNEXPECTED)
+    }
+
+    async fn report(&self, error: Option<&sqlx::Error>) {
+        let was_away = self.is_away.swap(error.is_some(), Ordering::Relaxed);
+        let database = || self.connector.server().to_string();
+        match error {
+            None if !was_away => return,
+            None => {}
+            // The diagnosis opens a connection, so it is made only once.
+            Some(sqlx::Error::PoolTimedOut) if was_away => return,
+            Some(error) => {
+                let cause = self.connector.diagnose(error).await;
+                conditions::raise(POSTGRES_FAILS, &database(), cause);
+            }
+        }
+        // Another query may have succeeded during the diagnosis.
+        if !self.is_away() {
+            conditions::clear(POSTGRES_FAILS, &database());
+        }
     }
 
     async fn fetch(&self, query: Query<'_>) -> sqlx::Result<Vec<PgRow>> {

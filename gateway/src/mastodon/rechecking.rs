@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_gateways::TOKENS_UNCHECKED};
 use tokio::sync::mpsc;
 
 use super::Metrics;
@@ -18,6 +19,9 @@ use crate::worker::Mailbox;
 
 /// How often the task looks for a round that is due.
 const TICK: Duration = Duration::from_millis(500);
+
+/// For how long a failed round is shown. It is not repeated if its connections have ended.
+const FAILURE_SHOWN: Duration = Duration::from_secs(20);
 
 enum Mail {
     Input(Input),
@@ -34,7 +38,6 @@ struct Task {
     workers: Vec<Mailbox>,
     database: Database,
     metrics: Metrics,
-    is_failing: bool,
 }
 
 impl Rechecking {
@@ -49,7 +52,6 @@ impl Rechecking {
             workers: Vec::new(),
             database,
             metrics,
-            is_failing: false,
         };
         tokio::spawn(task.run(mail));
         Self { mailbox }
@@ -89,7 +91,7 @@ impl Task {
             if let Some(round) = self.recheck.begin(Timestamp::now()) {
                 let is_answered = self.check(&round.tokens).await.is_ok();
                 self.recheck.end(Timestamp::now(), &round, is_answered);
-                self.report(is_answered);
+                report(is_answered);
             }
             let age = self.recheck.age(Timestamp::now());
             self.metrics.recheck_age.set(age.as_secs() as i64);
@@ -108,17 +110,13 @@ impl Task {
         }
         Ok(())
     }
+}
 
-    fn report(&mut self, is_answered: bool) {
-        match (
-            std::mem::replace(&mut self.is_failing, !is_answered),
-            is_answered,
-        ) {
-            (false, false) => tracing::warn!(
-                "the tokens of open connections cannot be checked; they stay open, unless Mastodon ends them or they lose events"
-            ),
-            (true, true) => tracing::info!("the tokens of open connections are checked again"),
-            _ => {}
-        }
+fn report(is_answered: bool) {
+    if is_answered {
+        conditions::clear(TOKENS_UNCHECKED, "");
+    } else {
+        let cause = "the query fails, so connections stay open unless Mastodon ends them";
+        conditions::raise_for(FAILURE_SHOWN, TOKENS_UNCHECKED, "", cause);
     }
 }

@@ -11,6 +11,7 @@ use proto::message::Message;
 use proto::split::Split;
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
+use proto_bus::conditions::{self, of_gateways::NO_SHARD_MAP};
 use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -114,6 +115,7 @@ impl Seeker {
             }
             for effect in effects.drain(..) {
                 if let Some(found) = self.perform(effect) {
+                    conditions::clear(NO_SHARD_MAP, "");
                     return Some(self.start(found));
                 }
             }
@@ -152,24 +154,19 @@ impl Seeker {
 
     fn complain(&self, trouble: &Trouble) {
         let cluster = &self.config.cluster;
-        match trouble {
-            Trouble::NoNode => tracing::warn!(
-                %cluster,
-                "no message from any node on the bus; waiting for one (is a node of this cluster running on this bus?)"
-            ),
-            Trouble::NotFormed { node } => tracing::warn!(
-                %cluster, %node,
-                "nodes send beats, but their cluster has no shard map yet; waiting for it to be formed"
-            ),
-            Trouble::NoAnswer { node } => tracing::warn!(
-                %cluster, %node,
-                "a node sends beats but not its shard map; requesting it again"
-            ),
-            Trouble::Unsound { node } => tracing::warn!(
-                %cluster, %node,
-                "a node has sent an invalid shard map; requesting it again"
-            ),
-        }
+        let cause = match trouble {
+            Trouble::NoNode => {
+                format!("no message from any node of the cluster {cluster} is on the bus")
+            }
+            Trouble::NotFormed { node } => {
+                format!("{node} sends beats, but its cluster is not formed yet")
+            }
+            Trouble::NoAnswer { node } => format!("{node} sends beats, but not its shard map"),
+            Trouble::Unsound { node } => format!("{node} has sent an invalid shard map"),
+        };
+        // Without a connection, the bus reports the cause.
+        let has_bus = self.output.bus.stats().connected;
+        conditions::set(NO_SHARD_MAP, "", has_bus.then_some(cause));
     }
 
     fn start(self, found: Found) -> Mesh {

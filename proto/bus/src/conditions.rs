@@ -22,6 +22,7 @@ macro_rules! kinds {
 }
 
 pub mod of_clients;
+pub mod of_gateways;
 pub mod of_nodes;
 pub mod of_processes;
 
@@ -29,10 +30,15 @@ static REGISTER: Mutex<Register> = Mutex::new(Register::new());
 
 /// All kinds.
 pub fn kinds() -> impl Iterator<Item = &'static Kind> {
-    [of_clients::ALL, of_nodes::ALL, of_processes::ALL]
-        .into_iter()
-        .flatten()
-        .copied()
+    [
+        of_clients::ALL,
+        of_gateways::ALL,
+        of_nodes::ALL,
+        of_processes::ALL,
+    ]
+    .into_iter()
+    .flatten()
+    .copied()
 }
 
 /// Raises a condition until it is cleared, or replaces its cause.
@@ -45,6 +51,15 @@ pub fn raise(kind: &'static Kind, subject: &str, cause: impl Display) {
 pub fn raise_for(lasts: Duration, kind: &'static Kind, subject: &str, cause: impl Display) {
     let cause = cause.to_string();
     change(|register, now| register.raise(now, kind, (subject, &cause), Some(lasts)));
+}
+
+/// Like [`raise`], but begins the condition again, so that the log has the new cause too.
+pub fn raise_again(kind: &'static Kind, subject: &str, cause: impl Display) {
+    let cause = cause.to_string();
+    change(|register, now| {
+        register.clear(kind, subject);
+        register.raise(now, kind, (subject, &cause), None)
+    });
 }
 
 /// Ends a condition, if it is raised.

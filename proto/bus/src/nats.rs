@@ -32,7 +32,7 @@ use std::future::ready;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use async_nats::PublishErrorKind;
 use bytes::Bytes;
@@ -59,6 +59,7 @@ mod cause;
 mod connection;
 mod events;
 mod greeting;
+mod keeper;
 mod login;
 mod permissions;
 mod pump;
@@ -74,8 +75,6 @@ const WAITING_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// Most messages between the connection and a pump. The pump moves them at once to the
 /// queue of the subscription.
 const PUMP_MESSAGES_MAX: usize = 65_536;
-/// How often refused subjects are checked, while there are any.
-const REVIEW_EVERY: Duration = Duration::from_millis(250);
 
 /// How to connect to NATS.
 #[derive(Clone, Default)]
@@ -109,7 +108,7 @@ pub struct NatsBus {
     reporter: Arc<Reporter>,
     refusals: Arc<Refusals>,
     pumps: Mutex<Vec<Pump>>,
-    /// The task that checks refused subjects.
+    /// The task of the [`keeper`].
     keeper: AbortHandle,
     /// The runtime of the connection and the pumps.
     runtime: Handle,
@@ -145,7 +144,7 @@ impl NatsBus {
             reporter: Arc::clone(&connector.reporter),
             connector,
             current,
-            keeper: tokio::spawn(keep(Weak::clone(bus), Arc::clone(&refusals))).abort_handle(),
+            keeper: tokio::spawn(keeper::run(Weak::clone(bus))).abort_handle(),
             refusals,
             pumps: Mutex::default(),
             runtime: Handle::current(),
@@ -166,7 +165,7 @@ impl NatsBus {
 
     /// Subscribes again to refused subjects, and logs which ones work again.
     fn review(&self) {
-        if !self.current.get().is_connected() {
+        if self.refusals.count() == 0 || !self.current.get().is_connected() {
             return;
         }
         let pumps = self.pumps();
@@ -226,10 +225,9 @@ impl Bus for NatsBus {
                 Ok(())
             }
             Some(Err(error)) if error.kind() == PublishErrorKind::Send => Err(Error::Closed),
+            // It is larger than the server accepts, which the keeper reports.
             Some(Err(_)) => {
                 self.unsent();
-                self.reporter
-                    .too_large(bytes, connection.client.max_payload());
                 Ok(())
             }
         }
@@ -301,16 +299,6 @@ impl Bus for NatsBus {
             refused: self.refusals.count() as u64,
             hindered: self.refusals.hinder(),
         }
-    }
-}
-
-/// Checks refused subjects, while there are any and the bus exists.
-async fn keep(bus: Weak<NatsBus>, refusals: Arc<Refusals>) {
-    loop {
-        refusals.any().await;
-        tokio::time::sleep(REVIEW_EVERY).await;
-        let Some(bus) = bus.upgrade() else { return };
-        bus.review();
     }
 }
 

@@ -4,7 +4,7 @@
 //! - The authorities of the process ([`Trust`]) are set once, at the start.
 //! - A certificate that is itself among the trusted ones is accepted.
 //! - Files may be renewed while the process runs: a new connection uses their new content.
-//!   While a file cannot be used, its last valid content is used, with a warning.
+//!   While a file cannot be used, its last valid content is used, and [`review()`] reports it.
 //! - A failed handshake is explained in plain words, with what to do.
 
 use std::io;
@@ -22,12 +22,14 @@ mod authorities;
 mod client_certificate;
 mod failure;
 mod refusal;
+mod review;
 #[cfg(test)]
 mod tests;
 mod verifier;
 
 pub use authorities::Trust;
 pub use failure::{explain, explain_printed};
+pub use review::review;
 pub use tokio_rustls::client::TlsStream;
 
 use client_certificate::Resolver;

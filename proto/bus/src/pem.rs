@@ -19,6 +19,8 @@ use proto::time::UnixTime;
 
 /// The beginning of a block.
 const BEGIN: &str = "-----BEGIN ";
+/// The days before its expiry at which a certificate needs attention, as in the alert.
+pub const RENEW_DAYS: u64 = 14;
 
 /// The certificates and keys of a file, in the order of the file.
 #[derive(Debug, Default)]
@@ -284,6 +286,19 @@ pub fn expiry(chain: &[CertificateDer<'_>]) -> Option<UnixTime> {
         Some(UnixTime(secs.saturating_mul(1_000_000)))
     };
     chain.iter().filter_map(expiry).min()
+}
+
+/// Why a chain has to be renewed: it has expired, or expires within [`RENEW_DAYS`].
+pub fn renewal_due(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<String> {
+    let hours = expiry(chain)?.since(now).as_secs() / 3_600;
+    let untimely = chain
+        .iter()
+        .find_map(|certificate| untimely(certificate, now));
+    untimely.or_else(|| match hours / 24 {
+        0..2 => Some(format!("it expires in {hours} h")),
+        days @ 2..RENEW_DAYS => Some(format!("it expires in {days} days")),
+        _ => None,
+    })
 }
 
 /// The metric with the [`expiry`] of a certificate in seconds, and its description. Gateways and

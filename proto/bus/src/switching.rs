@@ -1,5 +1,5 @@
 //! Shell: drives [`Split`] for a gateway or node. It asks the bus for its other servers, switches
-//! to the chosen one, and writes the log.
+//! to the chosen one, and raises the conditions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::{BusHandle, OtherServer};
+use crate::conditions::of_processes::{BEATS_MISSING, BUS_SPLIT};
+use crate::{BusHandle, OtherServer, conditions};
 use proto::codec;
 use proto::id::{ClusterUuid, NodeId};
 use proto::message::{Message, NodeBeat};
@@ -16,8 +17,8 @@ use proto::split::{CHECK, Split};
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::Timestamp;
 
-/// How often a search in vain is logged.
-const COMPLAIN: Duration = Duration::from_secs(60);
+/// For how long a switch is shown. Nothing reports that the route is repaired.
+const SWITCH_SHOWN: Duration = Duration::from_secs(300);
 
 /// Keeps a process at a server that delivers the beats of the nodes.
 #[derive(Debug)]
@@ -27,7 +28,6 @@ pub struct Switcher {
     beats: Subject,
     search: Option<oneshot::Receiver<Vec<OtherServer>>>,
     checks: Pace,
-    complaint: Pace,
 }
 
 impl Switcher {
@@ -41,7 +41,6 @@ impl Switcher {
             search: None,
             // Less than the period, because a timer with this period is not exact.
             checks: Pace::new(CHECK * 4 / 5),
-            complaint: Pace::new(COMPLAIN),
         }
     }
 
@@ -68,6 +67,13 @@ impl Switcher {
         } else if self.split.check(now, expected()) {
             self.search = Some(self.bus.listen_elsewhere(&self.beats));
         }
+        let cause = "the node is down, or the bus is split and no other NATS server is better";
+        let missing = self
+            .split
+            .missing()
+            .iter()
+            .map(|node| (node.to_string(), cause.into()));
+        conditions::replace(BEATS_MISSING, &missing.collect());
         let servers = match self.search.as_mut().map(oneshot::Receiver::try_recv) {
             None | Some(Err(TryRecvError::Empty)) => return,
             Some(found) => found.unwrap_or_default(),
@@ -87,18 +93,12 @@ impl Switcher {
         let missing = missing.join(",");
         if let Some(index) = self.split.choose(now, &nodes) {
             let server = servers.swap_remove(index);
-            tracing::warn!(
-                missing,
-                server = server.address,
-                "the bus is split: another NATS server delivers nodes that this one does not, so this process switches to it. Check the routes between the servers: port 6222, and the route passwords"
+            let cause = format!(
+                "the bus is split, so this process has switched to {}, which delivers more nodes; missing here: [{missing}]",
+                server.address
             );
+            conditions::raise_for(SWITCH_SHOWN, BUS_SPLIT, "", cause);
             (server.switch)();
-        } else if !missing.is_empty() && self.complaint.allows(now) {
-            tracing::warn!(
-                missing,
-                other_servers = servers.len(),
-                "the beats of some nodes do not arrive, and no other NATS server that this process reaches is better. If these nodes run and are connected, the bus is split: check the routes between the servers (port 6222, route passwords), and list all servers in the setting `bus`"
-            );
         }
     }
 }

@@ -16,7 +16,8 @@ const BASE_BYTES: usize = 32 * MIB;
 
 /// The largest default budget of a single server that has no cgroup limit.
 const SHARED_MACHINE_BUDGET_MAX: usize = 1_024 * MIB;
-const MEMINFO: &str = "/proc/meminfo";
+/// The file that states the memory of the machine.
+pub const MEMINFO: &str = "/proc/meminfo";
 
 /// The most memory that a process can use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +25,14 @@ pub struct Limit {
     pub bytes: usize,
     /// The file that states the limit.
     pub source: PathBuf,
+}
+
+impl Limit {
+    /// Describes a use of more than nine tenths of the limit.
+    pub fn pressure(&self, used_bytes: usize) -> Option<String> {
+        let (used, limit) = (used_bytes / MIB, self.bytes / MIB);
+        (used_bytes > self.bytes / 10 * 9).then(|| format!("it uses {used} of {limit} MiB"))
+    }
 }
 
 /// Finds the limit. `read` returns the text of a file. `None`: no file states a limit.
@@ -133,6 +142,19 @@ pub fn left_for_gateway(limit: usize, budget: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pressure_begins_above_nine_tenths() {
+        let limit = Limit {
+            bytes: 100 * MIB,
+            source: MEMINFO.into(),
+        };
+        assert_eq!(limit.pressure(90 * MIB), None);
+        assert_eq!(
+            limit.pressure(91 * MIB).as_deref(),
+            Some("it uses 91 of 100 MiB")
+        );
+    }
 
     const V2: &str = "30 25 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw,nsdelegate";
 

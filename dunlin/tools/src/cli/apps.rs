@@ -169,5 +169,17 @@ fn list(at: &At) -> Result<(), Failure> {
             &app["webhooks"].as_array().map_or(0, Vec::len),
         ]);
     }
-    print(&table.to_string())
+    let mut text = table.to_string();
+    // Earlier releases send none.
+    if let Some(problems) = answer["problems"].as_array().filter(|all| !all.is_empty()) {
+        const COLUMNS: [&str; 4] = ["id", "source", "state", "reason"];
+        let mut table = Table::new(&COLUMNS);
+        for problem in problems {
+            let [id, source, state, reason] =
+                COLUMNS.map(|key| problem[key].as_str().unwrap_or_default());
+            table.row([&id, &source, &state, &reason]);
+        }
+        text += &format!("\nApps with problems:\n{table}");
+    }
+    print(&text)
 }

@@ -1,13 +1,143 @@
-//! Conditions of what processes depend on: the bus, apps, databases, files and certificates.
+//! Conditions of what any process depends on: the bus, files, certificates and the machine.
 
 use proto::condition::{Impact, Kind};
 
 kinds! {
-    /// An app of a source is not served. The subject is the app.
-    APP_IGNORED = Kind::new(
-        "app_ignored",
+    /// No server of the bus can be used. A restart of one server fits into the grace.
+    BUS_AWAY = Kind::new(
+        "bus_away",
         Impact::Outage,
-        "Apps are not served",
-        "Correct the app at its source.",
+        "A process has lost NATS",
+        "Check that nats-server runs, and compare its configuration with the setting `bus`.",
+    )
+    .alert("DunlinBusDisconnected")
+    .grace_s(2);
+
+    /// The subject is the action with its subject on the bus.
+    BUS_PERMISSION_REFUSED = Kind::new(
+        "bus_permission_refused",
+        Impact::Outage,
+        "NATS refuses permissions that a process needs",
+        "Grant them as in docs/operating/bus.md, and reload nats-server.",
+    )
+    .alert("DunlinBusPermission");
+
+    /// Clients are served without it. The subject is the action with its subject on the bus.
+    BUS_PERMISSION_MISSING = Kind::new(
+        "bus_permission_missing",
+        Impact::Risk,
+        "NATS refuses a permission that a process should have",
+        "Grant it as in docs/operating/bus.md, and reload nats-server.",
+    )
+    .alert("DunlinBusPermission");
+
+    /// The server would refuse the largest messages.
+    BUS_PAYLOAD_SMALL = Kind::new(
+        "bus_payload_small",
+        Impact::Risk,
+        "NATS accepts only small messages",
+        "Set max_payload of nats-server to 1MB, its default.",
     );
+
+    /// Messages are dropped again and again.
+    BUS_OVERRUN = Kind::new(
+        "bus_overrun",
+        Impact::Risk,
+        "A process is too slow for its messages",
+        "Give it more CPU, or add processes.",
+    )
+    .alert("DunlinBusOverrun")
+    .grace_s(15);
+
+    /// The process has switched to another server lately. It cannot see the repair of the route.
+    BUS_SPLIT = Kind::new(
+        "bus_split",
+        Impact::Risk,
+        "A route between NATS servers was missing",
+        "Check the routes between the servers: port 6222, and the route passwords.",
+    );
+
+    /// The subject is the node. A failover fits into the grace.
+    BEATS_MISSING = Kind::new(
+        "beats_missing",
+        Impact::Risk,
+        "The beats of nodes do not arrive",
+        "If these nodes run, check the routes between the NATS servers, and list all servers in the setting `bus`.",
+    )
+    .grace_s(8);
+
+    /// The subject is the file.
+    CERTIFICATE_EXPIRES_SOON = Kind::new(
+        "certificate_expires_soon",
+        Impact::Risk,
+        "A certificate has to be renewed",
+        "Replace the file; no restart is needed.",
+    )
+    .alert("DunlinCertificateExpires");
+
+    /// Authorities, a client certificate or credentials. The subject is the file.
+    OUTGOING_FILE_REJECTED = Kind::new(
+        "outgoing_file_rejected",
+        Impact::Risk,
+        "A file for outgoing connections cannot be used",
+        "Correct the file; no restart is needed.",
+    );
+
+    /// The file has changed since the start.
+    CONFIG_REJECTED = Kind::new(
+        "config_rejected",
+        Impact::Risk,
+        "A changed configuration file is not valid",
+        "Correct the file before the next restart, which would fail.",
+    )
+    .alert("DunlinConfigRejected");
+
+    /// The file has changed in settings that are read only at the start.
+    RESTART_NEEDED = Kind::new(
+        "restart_needed",
+        Impact::Risk,
+        "Changed settings are not in force",
+        "Restart the process, or undo the change.",
+    );
+
+    /// The file has changed since the start.
+    TOKEN_FILE_REJECTED = Kind::new(
+        "token_file_rejected",
+        Impact::Risk,
+        "A changed file of admin tokens is not valid",
+        "Correct the file before the next restart, which would fail.",
+    );
+
+    /// The subject is the file.
+    FILE_NOT_PRIVATE = Kind::new(
+        "file_not_private",
+        Impact::Risk,
+        "All users of the machine can read stored data",
+        "Run `chmod go=` on it, and restart the process.",
+    );
+
+    /// The history of events cannot be written to the data directory.
+    EVENTS_NOT_STORED = Kind::new(
+        "events_not_stored",
+        Impact::Risk,
+        "The events of the dashboard are not stored",
+        "Check the free space and the permissions of the data directory.",
+    );
+
+    /// The kernel may kill the process before its node evicts anything.
+    MEMORY_BUDGET_TOO_HIGH = Kind::new(
+        "memory_budget_too_high",
+        Impact::Risk,
+        "The memory budget is above the memory limit",
+        "Lower memory_budget, or leave it out.",
+    );
+
+    /// The resident memory of the process is near the limit of its cgroup or machine.
+    MEMORY_NEAR_LIMIT = Kind::new(
+        "memory_near_limit",
+        Impact::Risk,
+        "A process is close to its memory limit",
+        "Raise the limit, or add processes, before the kernel kills this one.",
+    )
+    .grace_s(10);
 }

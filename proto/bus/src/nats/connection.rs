@@ -32,7 +32,7 @@ const RECONNECT_MS: (u64, u64) = (50, 250);
 /// What all connections of a bus share.
 pub(super) struct Connector {
     options: NatsOptions,
-    login: Arc<Login>,
+    pub(super) login: Arc<Login>,
     access: Access,
     pub(super) addresses: Vec<ServerAddr>,
     pub(super) reporter: Arc<Reporter>,
@@ -117,7 +117,7 @@ impl Connector {
         is_current: &Arc<AtomicBool>,
         skip: usize,
     ) -> Result<ConnectOptions, ConnectError> {
-        let (login, reporter) = (Arc::clone(&self.login), Arc::clone(&self.reporter));
+        let login = Arc::clone(&self.login);
         let skip = AtomicUsize::new(skip);
         // The library takes the first address of a name that works, and TLS needs the name. An
         // error from this callback is the only way to make the library try the next address.
@@ -126,7 +126,7 @@ impl Connector {
             let skipped = skip.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
             ready(match skipped {
                 Ok(_) => Err(AuthError::new("this address is skipped")),
-                Err(_) => login.answer(&nonce, &reporter),
+                Err(_) => login.answer(&nonce),
             })
         };
         let mut client = ConnectOptions::with_auth_callback(answer)

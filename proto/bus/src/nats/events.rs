@@ -65,10 +65,7 @@ impl Events {
                 Some((action, subject)) => {
                     let refused =
                         |it: &mut Permissions| it.refused(Instant::now(), action, &subject);
-                    if self.refusals.change(refused) {
-                        self.refusals.news();
-                        self.reporter.not_permitted(&text, &subject);
-                    }
+                    self.refusals.change(refused);
                 }
                 None => self.reporter.refused(&text),
             },

@@ -10,8 +10,9 @@ use async_nats::{Auth, AuthError};
 use nkeys::KeyPair;
 
 use super::access::{ConnectError, Who, read};
-use super::report::Reporter;
+
 use super::servers::Identity;
+use crate::conditions::{self, of_processes::OUTGOING_FILE_REJECTED};
 use proto::text::decode;
 
 /// The secrets of a process. It has no `Debug`, so that they cannot be logged.
@@ -60,8 +61,23 @@ impl Login {
         }
     }
 
+    /// Reads the credentials file again, if there is one.
+    pub(super) fn renew(&self) {
+        let Self::File { path, last } = self else {
+            return;
+        };
+        let renewed = Credentials::read(path)
+            .map(|renewed| *last.lock().unwrap_or_else(PoisonError::into_inner) = renewed)
+            .map_err(|error| format!("{error}; its last valid content is used"));
+        conditions::set(
+            OUTGOING_FILE_REJECTED,
+            &path.to_string_lossy(),
+            renewed.err(),
+        );
+    }
+
     /// The answer to a server that has sent this nonce.
-    pub(super) fn answer(&self, nonce: &[u8], reporter: &Reporter) -> Result<Auth, AuthError> {
+    pub(super) fn answer(&self, nonce: &[u8]) -> Result<Auth, AuthError> {
         let mut auth = Auth::new();
         match self {
             Self::Anonymous => {}
@@ -70,13 +86,9 @@ impl Login {
                 auth.password = Some(password.clone());
             }
             Self::Url(Identity::Token(token)) => auth.token = Some(token.clone()),
-            Self::File { path, last } => {
-                let renewed = Credentials::read(path);
-                let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
-                match renewed {
-                    Ok(renewed) => *last = renewed,
-                    Err(error) => reporter.not_renewed(&error.to_string()),
-                }
+            Self::File { last, .. } => {
+                self.renew();
+                let last = last.lock().unwrap_or_else(PoisonError::into_inner);
                 let signed = last.key.sign(nonce);
                 auth.signature = Some(signed.map_err(|_| AuthError::new("signing nonce"))?);
                 auth.nkey = last.jwt.is_none().then(|| last.key.public_key());

@@ -17,8 +17,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::Notify;
-
 use proto::subject::{Address, Subject};
 
 /// Time after a refusal until a subscription is tried again.
@@ -37,6 +35,15 @@ const REFUSALS_MAX: usize = 1_024;
 pub(super) enum Action {
     Subscribe,
     Publish,
+}
+
+impl Action {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Subscribe => "subscribing",
+            Self::Publish => "publishing",
+        }
+    }
 }
 
 /// All current refusals.
@@ -134,6 +141,11 @@ impl Permissions {
         review
     }
 
+    /// What is refused.
+    pub(super) fn all(&self) -> Vec<(Action, String)> {
+        self.refusals.keys().cloned().collect()
+    }
+
     /// Number of refusals.
     pub(super) fn count(&self) -> usize {
         self.refusals.len()
@@ -177,24 +189,11 @@ pub(super) struct Refusals {
     /// Number of refusals, so that publishers need no lock while there are none.
     count: AtomicUsize,
     permissions: Mutex<Permissions>,
-    news: Notify,
 }
 
 impl Refusals {
     pub(super) fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
-    }
-
-    /// Reports a new refusal.
-    pub(super) fn news(&self) {
-        self.news.notify_one();
-    }
-
-    /// Waits until there are refusals.
-    pub(super) async fn any(&self) {
-        if self.count() == 0 {
-            self.news.notified().await;
-        }
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Permissions) -> T) -> T {

@@ -1,13 +1,13 @@
 //! The log of the bus: when the connection is made or lost, why servers cannot be reached,
-//! and which subjects they refuse. Each cause is logged once, because the client library
-//! tries several times a second, and a server refuses each message again.
+//! and which errors they report. Each cause is logged once, because the client library
+//! tries several times a second.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::cause::Cause;
-use super::permissions::{Action, is_for_dashboards, is_optional};
+use super::permissions::Action;
 
 /// How often to look for the cause while no server can be reached. After a loss, the first
 /// search waits this long too, because a restart of the server needs no explanation.
@@ -32,6 +32,8 @@ struct State {
     connected: bool,
     /// When to look for the cause of a failure; `None` before the first attempt.
     look_at: Option<Instant>,
+    /// Why no server could be used at the last look. Empty before that.
+    reasons: String,
     logged: BTreeMap<String, Instant>,
 }
 
@@ -56,6 +58,7 @@ impl Reporter {
             let mut state = self.state();
             state.connected = true;
             state.logged.clear();
+            state.reasons.clear();
             std::mem::replace(&mut state.reached, true)
         };
         if again {
@@ -89,6 +92,10 @@ impl Reporter {
         if state.connected {
             return;
         }
+        let all = causes
+            .iter()
+            .map(|(server, cause)| format!("{server}: {}", cause.text));
+        state.reasons = all.collect::<Vec<_>>().join("; ");
         let mut is_mistake = false;
         let mut reasons = Vec::new();
         for (server, cause) in causes {
@@ -115,42 +122,17 @@ impl Reporter {
         }
     }
 
-    /// The server refuses permission that it granted before, or that was not needed before.
-    pub(super) fn not_permitted(&self, refusal: &str, subject: &str) {
-        // It may be forgotten again, because it is rarely tried.
-        if !self.is_new(refusal) {
-            return;
+    /// Why there is no connection, as far as it is known.
+    pub(super) fn absence(&self) -> String {
+        match self.state().reasons.as_str() {
+            "" => format!("no connection to {}", self.servers),
+            reasons => reasons.into(),
         }
-        if is_for_dashboards(subject) {
-            tracing::warn!(
-                refusal,
-                "the bus refuses a permission for the dashboard: without it, the dashboard shows no loads and delays, and stored apps and webhooks do not work. docs/operating/bus.md has the permissions of both roles"
-            );
-            return;
-        }
-        if is_optional(subject) {
-            tracing::warn!(
-                refusal,
-                "the bus refuses a permission that saves traffic: without it, nodes send each gateway a copy of its own. docs/operating/bus.md has the permissions of both roles. After nats-server has been reloaded with the permission, this works without a restart"
-            );
-            return;
-        }
-        tracing::error!(
-            refusal,
-            "the bus refuses permissions that this process needs: it is connected as the wrong user, or this user lacks a permission. docs/operating/bus.md has the permissions of both roles. After nats-server has been reloaded with the permission, this works without a restart"
-        );
     }
 
     /// A refused subject works again.
     pub(super) fn permitted(&self, action: Action, subject: &str) {
-        let quoted = format!("\"{subject}\"");
-        self.state()
-            .logged
-            .retain(|text, _| !text.contains(&quoted));
-        let action = match action {
-            Action::Subscribe => "subscribing",
-            Action::Publish => "publishing",
-        };
+        let action = action.as_str();
         tracing::info!("the bus grants permission now: {action} to {subject} works");
     }
 
@@ -158,27 +140,6 @@ impl Reporter {
     pub(super) fn refused(&self, text: &str) {
         if self.is_new(text) {
             tracing::warn!(refusal = text, "the bus server reports an error");
-        }
-    }
-
-    /// The credentials file was valid before, and is not now.
-    pub(super) fn not_renewed(&self, error: &str) {
-        if self.is_new(error) {
-            tracing::warn!(
-                error,
-                "the credentials file for the bus cannot be used now: its last valid content is used"
-            );
-        }
-    }
-
-    /// A message is larger than the server accepts.
-    pub(super) fn too_large(&self, bytes: usize, bytes_max: usize) {
-        if self.is_new("max_payload") {
-            tracing::error!(
-                bytes,
-                bytes_max,
-                "the bus accepts only smaller messages: set max_payload of nats-server to 1MB, its default. Until then larger messages are dropped and counted"
-            );
         }
     }
 

@@ -72,7 +72,7 @@ impl Trust {
     pub fn install(self) -> Vec<Error> {
         let sources = PROCESS.get_or_init(|| self.into()).sources.iter();
         let named = sources.filter(|source| source.place.path().is_some());
-        named.filter_map(|source| source.refresh().1).collect()
+        named.filter_map(|source| source.refresh(KEPT).1).collect()
     }
 }
 
@@ -109,15 +109,18 @@ impl Source {
     /// The CA file of one kind of server, which must be valid now.
     pub(super) fn file(path: PathBuf) -> Result<Self, Error> {
         let source = Self::new(Place::File("CA file", path));
-        source.refresh().1.map_or(Ok(source), Err)
+        source.refresh(KEPT).1.map_or(Ok(source), Err)
     }
 
     pub(super) fn certificates(&self) -> Arc<[CertificateDer<'static>]> {
-        let (certificates, problem) = self.refresh();
-        if let Some(problem) = problem {
-            tracing::warn!("{problem}; its last valid content, if any, stays in use");
-        }
-        certificates
+        self.refresh(KEPT).0
+    }
+
+    /// The path, and why it cannot be used. It is read only if it has changed. `None` for the store of
+    /// the system.
+    pub(super) fn review(&self) -> Option<(&Path, Option<Error>)> {
+        let path = self.place.path()?;
+        Some((path, self.refresh(Duration::MAX).1))
     }
 
     /// Why the last reading failed.
@@ -126,23 +129,20 @@ impl Source {
         last.problem.clone()
     }
 
-    /// The last valid content, and a problem if it is new.
-    fn refresh(&self) -> (Arc<[CertificateDer<'static>]>, Option<Error>) {
+    /// The last valid content, and why the last reading failed. A reading counts for `kept`.
+    fn refresh(&self, kept: Duration) -> (Arc<[CertificateDer<'static>]>, Option<Error>) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let metadata = self.place.path().and_then(|path| path.metadata().ok());
         let stamp = metadata.map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()));
-        let is_fresh = |(time, seen): (Instant, _)| seen == stamp && time.elapsed() < KEPT;
-        if last.made.is_some_and(is_fresh) {
-            return (Arc::clone(&last.certificates), None);
+        let is_fresh = |(time, seen): (Instant, _)| seen == stamp && time.elapsed() < kept;
+        if !last.made.is_some_and(is_fresh) {
+            last.made = Some((Instant::now(), stamp));
+            let read = self.place.read();
+            last.problem = read
+                .map(|certificates| last.certificates = certificates.into())
+                .err();
         }
-        last.made = Some((Instant::now(), stamp));
-        let read = self.place.read();
-        let before = std::mem::replace(&mut last.problem, read.as_ref().err().cloned());
-        if let Ok(certificates) = read {
-            last.certificates = certificates.into();
-        }
-        let new = last.problem.clone().filter(|_| last.problem != before);
-        (Arc::clone(&last.certificates), new)
+        (Arc::clone(&last.certificates), last.problem.clone())
     }
 }
 

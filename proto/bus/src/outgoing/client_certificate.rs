@@ -21,6 +21,7 @@ pub(super) struct Resolver {
 impl Resolver {
     pub(super) fn new(files: ClientCertificate) -> Result<Self, Error> {
         let last = Mutex::new(read(&files)?);
+        super::review::add_certificate(&files);
         Ok(Self { files, last })
     }
 }
@@ -28,9 +29,8 @@ impl Resolver {
 impl ResolvesClientCert for Resolver {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        match read(&self.files) {
-            Ok(renewed) => *last = renewed,
-            Err(problem) => tracing::warn!("{problem}; its last valid content stays in use"),
+        if let Ok(renewed) = read(&self.files) {
+            *last = renewed;
         }
         Some(Arc::clone(&last))
     }
@@ -41,7 +41,7 @@ impl ResolvesClientCert for Resolver {
 }
 
 /// A certificate and its key, which must belong together.
-fn read(files: &ClientCertificate) -> Result<Arc<CertifiedKey>, Error> {
+pub(super) fn read(files: &ClientCertificate) -> Result<Arc<CertifiedKey>, Error> {
     let refused = |what, path: &Path, reason| Error {
         what,
         path: path.to_owned(),

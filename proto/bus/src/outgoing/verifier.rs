@@ -33,7 +33,9 @@ impl Verifier {
     ) -> Result<Self, super::Error> {
         let own = match authorities(&wanted) {
             Some(Authorities::Also(path) | Authorities::Only(path)) => {
-                Some(Arc::new(Source::file(path.clone())?))
+                let source = Arc::new(Source::file(path.clone())?);
+                super::review::add_authorities(path, &source);
+                Some(source)
             }
             Some(Authorities::Process) | None => None,
         };

@@ -163,3 +163,22 @@ fn certificates_are_untimely_before_and_after() {
     assert_eq!(expiry(&chain), Some(first_of_march));
     assert_eq!(expiry(&[]), None);
 }
+
+#[test]
+fn renewal_is_due_within_two_weeks_of_the_expiry() {
+    let chain = Contents::read(made().own.as_bytes())
+        .unwrap()
+        .certificates()
+        .unwrap();
+    let end = expiry(&chain).unwrap().0;
+    let due = |hours_left: i64| {
+        renewal_due(
+            &chain,
+            UnixTime(end.saturating_add_signed(-hours_left * 3_600_000_000)),
+        )
+    };
+    assert_eq!(due(14 * 24), None);
+    assert_eq!(due(14 * 24 - 1).unwrap(), "it expires in 13 days");
+    assert_eq!(due(47).unwrap(), "it expires in 47 h");
+    assert!(due(-1).unwrap().starts_with("it expired on"));
+}

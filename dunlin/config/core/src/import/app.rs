@@ -13,11 +13,14 @@ use super::{Fields, Import, Server, boolean, flatten, list, number, plain, text}
 /// # Errors
 /// The column whose value cannot be used.
 pub fn from_row(row: &Value) -> Result<(Value, Import), String> {
-    let mut import = Import::default();
-    Ok((
-        convert(Server::Soketi, &fields("", row), &mut import)?,
-        import,
-    ))
+    let (mut import, fields) = (Import::default(), fields("", row));
+    if let Some(column) = ["key", "secret"]
+        .iter()
+        .find(|column| !fields.contains_key(**column))
+    {
+        return Err(format!("the row has no {column}"));
+    }
+    Ok((convert(Server::Soketi, &fields, &mut import)?, import))
 }
 
 pub(super) fn fields(prefix: &str, app: &Value) -> Fields {

@@ -1,0 +1,165 @@
+//! Conditions of gateways: their start, their port, their apps and their databases.
+
+use proto::condition::{Impact, Kind};
+
+kinds! {
+    /// A starting gateway has found no node with a shard map.
+    NO_SHARD_MAP = Kind::new(
+        "no_shard_map",
+        Impact::Outage,
+        "A gateway has not found its cluster",
+        "Check that the nodes are ready, use the same NATS, and have the same setting `cluster`.",
+    );
+
+    /// A starting gateway has the shard map, and waits for its apps.
+    WAITING_FOR_APPS = Kind::new(
+        "waiting_for_apps",
+        Impact::Risk,
+        "A gateway is not ready, because it waits for its apps",
+        "Check that the nodes have a leader, and that the table of apps can be read.",
+    )
+    .grace_s(5);
+
+    /// The subject is the id of their cluster.
+    FOREIGN_NODES = Kind::new(
+        "foreign_nodes",
+        Impact::Risk,
+        "A gateway receives messages from nodes that do not belong to its cluster",
+        "Give one of the clusters another name.",
+    )
+    .alert("DunlinClusterNameTaken");
+
+    /// Accepting fails again and again.
+    ACCEPT_FAILS = Kind::new(
+        "accept_fails",
+        Impact::Outage,
+        "A gateway cannot accept connections",
+        "Raise the limit of open files with LimitNOFILE or `ulimit -Hn`, or add gateways.",
+    )
+    .alert("DunlinErrors")
+    .grace_s(3);
+
+    /// The limit allows fewer clients than `connections_max`.
+    FEW_OPEN_FILES = Kind::new(
+        "few_open_files",
+        Impact::Risk,
+        "The limit of open files is too low for connections_max",
+        "Raise it with LimitNOFILE or `ulimit -Hn`, and restart the process.",
+    );
+
+    /// The kernel allows less than `send_buffer_bytes`.
+    SEND_BUFFER_CUT = Kind::new(
+        "send_buffer_cut",
+        Impact::Risk,
+        "The kernel cuts send_buffer_bytes",
+        "Raise net.core.wmem_max with sysctl, and restart the process.",
+    );
+
+    /// It has expired, or is not valid yet. The subject is the file.
+    CLIENT_PORT_CERTIFICATE_INVALID = Kind::new(
+        "client_port_certificate_invalid",
+        Impact::Outage,
+        "Clients refuse the certificate of a gateway",
+        "Replace the file, or correct the clock; no restart is needed.",
+    )
+    .alert("DunlinCertificateExpires");
+
+    /// The files have changed since the start.
+    CLIENT_PORT_CERTIFICATE_REJECTED = Kind::new(
+        "client_port_certificate_rejected",
+        Impact::Risk,
+        "A renewed certificate of a gateway cannot be used",
+        "Correct the files before the next restart, which would fail.",
+    )
+    .alert("DunlinCertificateRejected");
+
+    /// No source has an app.
+    NO_APPS = Kind::new(
+        "no_apps",
+        Impact::Risk,
+        "There are no apps yet",
+        "Run `dunlin apps add` or `dunlin import`, set --app ID:KEY:SECRET, or add [[apps]] to the configuration file.",
+    );
+
+    /// An app of a source is not served. The subject is the app.
+    APP_IGNORED = Kind::new(
+        "app_ignored",
+        Impact::Outage,
+        "Apps are not served",
+        "Correct them at their source; `dunlin apps list` at a gateway names all.",
+    );
+
+    /// An app has become invalid at its source. The subject is the app.
+    APP_OUTDATED = Kind::new(
+        "app_outdated",
+        Impact::Risk,
+        "Changes of apps are ignored",
+        "Correct them at their source, because a new gateway would not serve them.",
+    );
+
+    /// An earlier source has the same id or key. The subject is the app.
+    APP_OVERRIDDEN = Kind::new(
+        "app_overridden",
+        Impact::Risk,
+        "Apps are in two sources",
+        "Remove each of them from one source.",
+    );
+
+    /// The subject is the app.
+    APP_WEBHOOK_INVALID = Kind::new(
+        "app_webhook_invalid",
+        Impact::PossibleLoss,
+        "Apps are served without a webhook that is not valid",
+        "Correct the column `webhooks` in the table of apps.",
+    );
+
+    /// The table has not been read since the start. The subject is the database.
+    APPS_TABLE_NEVER_READ = Kind::new(
+        "apps_table_never_read",
+        Impact::Outage,
+        "The table of apps cannot be read, so its apps are not served",
+        "Check the database, and the settings apps_database and apps_table.",
+    );
+
+    /// The table was read before. The subject is the database.
+    APPS_TABLE_AWAY = Kind::new(
+        "apps_table_away",
+        Impact::Risk,
+        "The table of apps cannot be read, so its apps stay as they are",
+        "Check the database before a gateway restarts.",
+    );
+
+    /// A gateway serves apps whose webhooks the cluster has not stored.
+    WEBHOOKS_NOT_IN_FORCE = Kind::new(
+        "webhooks_not_in_force",
+        Impact::PossibleLoss,
+        "Apps wait for their webhooks",
+        "Check that the nodes have a leader, and read its conditions.",
+    )
+    .grace_s(3);
+
+    /// At the leader: the catalog has no room for what a gateway declares.
+    WEBHOOKS_NOT_STORED = Kind::new(
+        "webhooks_not_stored",
+        Impact::Risk,
+        "The cluster refuses the webhooks of apps",
+        "Remove apps or webhooks that are not needed.",
+    );
+
+    /// The last query to Mastodon's database has failed. The subject is the database.
+    POSTGRES_FAILS = Kind::new(
+        "postgres_fails",
+        Impact::Outage,
+        "Queries to PostgreSQL fail",
+        "Check the database; until it answers, new clients get 500 and public statuses are withheld.",
+    )
+    .alert("DunlinPostgresFails");
+
+    /// A revocation that was not announced goes unnoticed.
+    TOKENS_UNCHECKED = Kind::new(
+        "tokens_unchecked",
+        Impact::Risk,
+        "The tokens of Mastodon's open connections cannot be checked",
+        "Check that PostgreSQL answers, and that no table is locked.",
+    );
+}
