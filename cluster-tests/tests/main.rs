@@ -28,6 +28,7 @@ mod databases;
 mod delivery;
 mod docs;
 mod dotenv;
+mod evidence;
 mod expired_history;
 mod frames;
 mod http2;

@@ -308,6 +308,8 @@ async fn serve(
     let mailboxes = workers.iter().map(worker::Handle::mailbox).collect();
     // The mesh ends last, so that pending requests get their answers.
     let (stop_mesh, mesh_shutdown) = watch::channel(false);
+    // The node of a single server stops while its gateway drains, which is no outage.
+    let mesh = mesh.probing_until(shutdown.clone());
     let mut mesh = tokio::spawn(mesh.run(mailboxes, mesh_shutdown));
     if let Some(tls) = tls.clone() {
         let fresh = tls.keep_fresh(Arc::clone(&metrics), stopping.clone());

@@ -82,6 +82,8 @@ pub(crate) struct Mesh {
     /// The permits of unanswered publishes.
     permits: HashMap<Ticket, Arc<Permit>>,
     shortcut: Shortcut,
+    /// Turns true when probes end. `None`: none are sent.
+    probes_end: Option<watch::Receiver<bool>>,
 }
 
 impl Mesh {
@@ -102,6 +104,7 @@ impl Mesh {
             callers: HashMap::new(),
             permits: HashMap::new(),
             shortcut: Shortcut::default(),
+            probes_end: None,
         }
     }
 
@@ -119,6 +122,14 @@ impl Mesh {
         self.door.clone()
     }
 
+    /// Makes the mesh send probes until this signal.
+    pub(crate) fn probing_until(self, end: watch::Receiver<bool>) -> Self {
+        Self {
+            probes_end: Some(end),
+            ..self
+        }
+    }
+
     /// Runs until shutdown.
     pub(crate) async fn run(
         mut self,
@@ -133,12 +144,20 @@ impl Mesh {
         if let Some(instance) = &self.config.mastodon {
             instance.rechecking.reach(workers.clone());
         }
+        if self.probes_end.is_some() {
+            self.edge
+                .handle(Timestamp::now(), Input::Probe(true), &mut effects);
+            self.perform(&mut effects, &workers).await?;
+        }
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             // Not biased: otherwise a busy source would delay all sources after it.
             tokio::select! {
                 () = &mut stopped => return Ok(()),
                 _ = tick.tick() => {
+                    if self.probes_end.take_if(|end| *end.borrow()).is_some() {
+                        self.edge.handle(Timestamp::now(), Input::Probe(false), &mut effects);
+                    }
                     self.edge.handle(Timestamp::now(), Input::Tick, &mut effects);
                     let silent = self.edge.silent_nodes();
                     self.output.metrics.nodes_silent.set(silent as i64);
@@ -303,6 +322,8 @@ impl Mesh {
                         self.complain(from, cluster);
                     }
                 }
+                Effect::Probed(outcome) => self.output.metrics.count_probe(outcome),
+                Effect::Probes(record) => self.output.metrics.set_probes(record),
                 Effect::Malformed => self.output.metrics.bus_malformed.inc(),
                 Effect::Reborn { incarnation } => {
                     requests.clear();
@@ -403,12 +424,17 @@ impl Output {
     }
 
     fn request(&self, from: &GatewayRef, map_version: u64, node: &NodeId, requests: Vec<Request>) {
+        if proto::probe::are_probes(&requests) {
+            self.metrics.bus_gateway_beats.inc();
+        } else {
+            self.metrics.bus_requests.inc();
+        }
         let message = Message::Requests(Requests {
             from: from.clone(),
             map_version,
             requests,
         });
-        self.metrics.bus_requests.inc();
+
         self.publish(Address::Node(node.clone()), &message);
     }
 

@@ -1,6 +1,7 @@
 //! The metrics of a gateway. Closed label sets start at zero, so that `rate()` sees the first
 //! increment. Frequent metrics have their handles resolved, so that counting needs no look-up.
 
+mod evidence;
 mod outcomes;
 mod reading;
 mod tracer;
@@ -17,6 +18,7 @@ use proto::app::Apps;
 use proto::id::AppId;
 use proto::message::{LinkKind, Message};
 use proto::position::GapReason;
+use proto::probe;
 use proto::time::UnixTime;
 use proto_bus::pem::EXPIRY_METRIC;
 pub use reading::{LiveGaps, Reading};
@@ -24,6 +26,7 @@ pub use tracer::Tracer;
 
 use crate::core::admission;
 use crate::core::limits::Limiter;
+use crate::core::prober;
 use crate::core::rebalance::SendOn;
 use crate::protocol::CloseCode;
 
@@ -105,6 +108,8 @@ pub struct Metrics {
     pub(crate) links: Links,
     pub(crate) shared_entries: SharedEntries,
     pub(crate) nodes_silent: IntGauge,
+    probes: IntCounterVec,
+    probe_record: Mutex<prober::Record>,
     pub(crate) accept_errors: IntCounter,
     pub(crate) connection_panics: IntCounter,
     limited: IntCounterVec,
@@ -339,6 +344,8 @@ impl Metrics {
                 other: shared_entries.with_label_values(&["no"]),
             },
             nodes_silent: r.gauge("dunlin_nodes_silent", "Nodes that have been silent for 2 s.")?,
+            probes: r.counters("dunlin_probes_total", "Probes that this gateway has sent through the owners of shards, by outcome: they came back (delivered), a node of an earlier release answered (acknowledged), refused, or timed_out.", &["outcome"])?,
+            probe_record: Mutex::default(),
             accept_errors: errors_total.with_label_values(&["accept", "server"]),
             connection_panics: errors_total.with_label_values(&["panic", "connection"]),
             certificates: r.counters("dunlin_certificate_reloads_total", "Reloads of the certificate after its files had changed, by result.", &["result"])?,
@@ -404,9 +411,12 @@ impl Metrics {
     /// Counts a message from the bus, by kind.
     pub(crate) fn count_received(&self, message: &Message) {
         match message {
+            Message::Replies(replies) if probe::are_acknowledgements(&replies.replies) => {
+                self.bus_beats.inc()
+            }
             Message::Replies(_) => self.bus_replies.inc(),
-            // A batch without entries is a beat of the link.
-            Message::Batch(batch) if batch.entries.is_empty() => self.bus_beats.inc(),
+            // A batch without publications is a beat of the link, or has echoes of probes.
+            Message::Batch(batch) if probe::are_echoes(&batch.entries) => self.bus_beats.inc(),
             Message::Batch(_) => self.bus_batches.inc(),
             Message::Repair(_) | Message::SharedRepair(_) => self.bus_repairs.inc(),
             Message::Shared(shared) if shared.batch.entries.is_empty() => self.bus_beats.inc(),
@@ -462,6 +472,9 @@ impl Metrics {
         self.certificate_reloads();
         for result in ["ok", "failed"] {
             self.config_reloads.with_label_values(&[result]);
+        }
+        for outcome in prober::Outcome::ALL {
+            self.probes.with_label_values(&[outcome.as_str()]);
         }
         for limiter in Limiter::ALL {
             self.limited.with_label_values(&[limiter.as_str()]);

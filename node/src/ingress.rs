@@ -178,7 +178,11 @@ impl Ingress {
         let payload = payload.ok_or(End::Stopped)?;
         match codec::decode(&payload) {
             Ok(Message::Requests(requests)) => {
-                self.metrics.bus.requests.inc();
+                if proto::probe::are_probes(&requests.requests) {
+                    self.metrics.bus.beats_heard.inc();
+                } else {
+                    self.metrics.bus.requests.inc();
+                }
                 self.requests(requests).await
             }
             Ok(Message::GatewayBeat(beat)) => {

@@ -277,6 +277,12 @@ impl Replicator {
         if !Arc::ptr_eq(&known.agreed, &self.assignment.borrow().snapshot.agreed) {
             let agreed = Arc::clone(&known.agreed);
             self.replicas.follow(now, agreed, &mut effects);
+            if !Arc::ptr_eq(
+                &known.agreed.gone,
+                &self.assignment.borrow().snapshot.agreed.gone,
+            ) {
+                self.replicas.drop_tables();
+            }
         }
         let leases = Arc::new(self.leases());
         self.leases_at = now;

@@ -13,6 +13,7 @@ use proto::id::{AppId, GatewayRef};
 use proto::inspection::Answer;
 use proto::message::{Published, Reply, ShardCounts};
 use proto::namespace::Namespaces;
+use proto::probe;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 use proto_bus::conditions::{self, of_nodes};
@@ -569,7 +570,7 @@ impl Worker {
     /// Counts publications and acknowledgements on their way to the egress.
     fn count_messages(&mut self, effect: &ToEgress) {
         match effect {
-            ToEgress::Deliver { to, is_wide, entry } => {
+            ToEgress::Deliver { to, is_wide, entry } if !probe::is_echo(entry) => {
                 let gateways = to.len();
                 self.sketch.count(entry, gateways, *is_wide);
                 if let Some(metrics) = self.by_shard.get(&entry.shard) {
@@ -580,11 +581,14 @@ impl Worker {
             ToEgress::Reply {
                 reply:
                     Reply::Published {
-                        result: Ok(Published::Accepted { copies, .. }),
+                        result:
+                            Ok(Published::Accepted {
+                                copies, position, ..
+                            }),
                         ..
                     },
                 ..
-            } => {
+            } if *position != probe::POSITION => {
                 let acks = &self.metrics.acks;
                 let counter = if *copies > 1 {
                     &acks.replicated

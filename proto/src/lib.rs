@@ -34,6 +34,7 @@ pub mod outcome;
 pub mod pace;
 pub mod position;
 pub mod presence;
+pub mod probe;
 pub mod publication;
 #[expect(
     clippy::disallowed_methods,

@@ -151,6 +151,13 @@ impl Namespaces {
             .map_or(self.is_durable_by_default, |rule| self.makes_durable(rule))
     }
 
+    /// Whether any channel refuses publications without a standby.
+    pub fn requires_standby(&self) -> bool {
+        self.rules
+            .iter()
+            .any(|rule| rule.standby == Standby::Require)
+    }
+
     /// Whether any channel is durable.
     pub fn has_durable(&self) -> bool {
         self.is_durable_by_default || self.rules.iter().any(|rule| rule.is_durable)

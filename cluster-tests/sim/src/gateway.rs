@@ -523,6 +523,8 @@ impl Gateway {
                 | Effect::LinkRepaired { .. }
                 | Effect::LinkFallback { .. }
                 | Effect::Silence { .. }
+                | Effect::Probed(_)
+                | Effect::Probes(_)
                 | Effect::InspectReply { .. }
                 | Effect::QueryReply { .. } => {}
                 // There is only one cluster on this bus, with one version.

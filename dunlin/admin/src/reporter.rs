@@ -266,6 +266,7 @@ impl Reporter {
         if let Some(part) = &self.parts.gateway {
             let mut vitals = self.gateway.vitals.clone();
             vitals.lacks_postgres = part.mastodon.as_ref().is_some_and(|it| it.lacks_database());
+            vitals.probes = Some(part.metrics.evidence(now));
             self.gateway.vitals.timings.clear();
             vitals.conditions = conditions::current();
             vitals.not_ready = (self.admin.ready)().err();

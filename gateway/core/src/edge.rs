@@ -27,6 +27,7 @@ use super::deliveries::{Deliveries, Totals};
 use super::uplink::{Answer, Order, Ticket, Uplink};
 use super::workers::WorkerId;
 use crate::memory::Shares;
+use crate::prober;
 
 mod asking;
 mod beats;
@@ -37,6 +38,7 @@ mod living;
 mod nodes;
 mod owners;
 mod presence;
+mod probing;
 mod publishing;
 mod querying;
 mod restating;
@@ -179,6 +181,8 @@ pub enum Input {
         /// The question.
         question: Question,
     },
+    /// Begin or end to send probes. A new edge sends none.
+    Probe(bool),
     /// A message from the bus.
     Message(Message),
     /// Time has passed. Sent about every 20 ms.
@@ -271,6 +275,10 @@ pub enum Effect {
         /// Whether to log it: at most once per 10 s.
         log: bool,
     },
+    /// Count: a probe has ended.
+    Probed(prober::Outcome),
+    /// Show what the probes have found.
+    Probes(prober::Record),
     /// Count and log: a message is invalid.
     Malformed,
     /// Log and count: this gateway was declared dead, and continues under a new
@@ -326,6 +334,8 @@ pub struct Edge {
     recount: BTreeSet<(ShardId, ChannelKey)>,
     /// The shard with which the next beat begins.
     beat_from: u16,
+    /// `None`: the edge sends no probes.
+    probing: Option<probing::Probing>,
     /// Reused, so that deliveries do not allocate.
     steps: Vec<Step>,
     /// Reused: the entries of a batch that are new.
@@ -432,6 +442,7 @@ impl Edge {
             beat_at: Timestamp(0),
             recount: BTreeSet::new(),
             beat_from: 0,
+            probing: None,
             steps: Vec::new(),
             fresh: Vec::new(),
         }
@@ -530,6 +541,7 @@ impl Edge {
             ) => {
                 effects.push(Effect::Malformed);
             }
+            Input::Probe(is_on) => self.set_probing(now, is_on, effects),
             Input::Tick => self.tick(now, effects),
         }
     }
@@ -598,6 +610,7 @@ impl Edge {
         self.tick_refresh(now, effects);
         self.tick_asked(now, effects);
         self.tick_beat(now, effects);
+        self.tick_probes(now, effects);
     }
 
     fn shard(&mut self, id: ShardId) -> &mut Shard {

@@ -36,6 +36,7 @@ pub mod leaving;
 pub mod limits;
 pub mod memory;
 pub mod outbox;
+pub mod prober;
 pub mod protocol;
 pub mod rebalance;
 pub mod requests;

@@ -25,6 +25,7 @@ pub mod interest;
 pub mod interest_check;
 mod memory;
 mod presence;
+mod probing;
 pub mod publish_table;
 mod publishing;
 pub mod record;
@@ -421,6 +422,9 @@ impl Shard {
             return;
         }
         match &request {
+            Request::Publish(probe) if proto::probe::is_probe(probe) => {
+                return self.probe(from, probe, decisions);
+            }
             Request::Publish(publish) => self.work.publish(publish.data.len()),
             _ => self.work.request(),
         }

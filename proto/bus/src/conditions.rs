@@ -24,6 +24,7 @@ macro_rules! kinds {
 pub mod of_clients;
 pub mod of_gateways;
 pub mod of_nodes;
+pub mod of_probes;
 pub mod of_processes;
 
 static REGISTER: Mutex<Register> = Mutex::new(Register::new());
@@ -34,6 +35,7 @@ pub fn kinds() -> impl Iterator<Item = &'static Kind> {
         of_clients::ALL,
         of_gateways::ALL,
         of_nodes::ALL,
+        of_probes::ALL,
         of_processes::ALL,
     ]
     .into_iter()

@@ -17,6 +17,7 @@ use crate::words::{ago, briefly, left_out};
 use alerts::Alert;
 
 mod alerts;
+mod evidence;
 pub(crate) mod gateways;
 mod memory;
 pub(crate) mod missed;
@@ -168,7 +169,10 @@ fn served(seen: &Seen<'_>, members: &Members, shards: Answer, problems: &[Proble
         .or_else(no_room)
         .or_else(|| (shards.state == State::Wait).then(|| shards.clone()))
         .or(symptom)
-        .or_else(|| gateways::silent(seen).filter(|_| shards.state == State::Good))
+        .or_else(|| (shards.state == State::Unknown).then(|| shards.clone()))
+        .or_else(|| gateways::silent(seen))
+        .or_else(|| gateways::unheard(seen, members))
+        .or_else(|| evidence::doubt(seen, members))
         .unwrap_or(shards)
 }
 

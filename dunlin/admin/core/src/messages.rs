@@ -12,6 +12,7 @@ use proto::format::Format;
 use proto::id::{AppId, GatewayId, GatewayRef, NodeId};
 use proto::inspection::BusyChannel;
 use proto::outcome::{Operation, Verdict};
+use proto::probe::Evidence;
 use proto::time::UnixTime;
 use proto::timing::Timing;
 use serde::{Deserialize, Serialize};
@@ -246,6 +247,8 @@ pub struct GatewayVitals {
     pub timings: Vec<(ChannelKey, Timing)>,
     pub clients_trend: Trend,
     pub delay_trend: Trend,
+    /// `None` from a release without probes.
+    pub probes: Option<Evidence>,
     /// Gaps, and clients that were disconnected and cannot resume.
     pub missed_trend: Trend,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -7,6 +7,7 @@ use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{
     BusyChannel, EventInfo, EventKind, GatewayInfo, HotReason, NodeInfo, StandbyInfo,
 };
+use proto::probe::Evidence;
 use proto::shard::{Fence, MapUpdate, Row, ShardId, Sharding};
 use proto::time::{Timestamp, UnixTime};
 
@@ -152,11 +153,16 @@ impl World {
         for node in &members.nodes {
             board.hear(now, Report::Node(node.name.clone(), NodeVitals::default()));
         }
+        let probed = GatewayVitals {
+            probes: Some(Evidence {
+                reached: members.nodes.iter().map(|node| node.name.clone()).collect(),
+                map_version: members.map.version,
+                ..Evidence::default()
+            }),
+            ..GatewayVitals::default()
+        };
         for gateway in &members.gateways {
-            board.hear(
-                now,
-                Report::Gateway(gateway.name.clone(), GatewayVitals::default()),
-            );
+            board.hear(now, Report::Gateway(gateway.name.clone(), probed.clone()));
         }
         Self {
             members,

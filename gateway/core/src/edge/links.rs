@@ -262,6 +262,7 @@ impl Edge {
     /// Returns whether this gateway follows the channel.
     fn receive(&mut self, arrival: &Arrival<'_>, entry: Entry, effects: &mut Vec<Effect>) -> bool {
         let (now, from) = (arrival.now, arrival.from);
+        let is_echo = proto::probe::is_echo(&entry);
         let Entry {
             shard: id,
             fence,
@@ -277,6 +278,10 @@ impl Edge {
             return false;
         }
         self.heard_from_owner(now, id, from, fence, None, effects);
+        if is_echo {
+            self.echoed(now, &from.id, &publication.data, effects);
+            return false;
+        }
         let offset = publication.offset;
         let (mut waits, mut follows) = (false, false);
         self.change(now, id, &key, effects, |attachment, steps| {

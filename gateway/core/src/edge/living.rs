@@ -54,7 +54,9 @@ impl Edge {
                 self.begin_restatement(id, None, effects);
             }
         }
-        effects.extend(answers.into_iter().map(Effect::PublishReply));
+        for answer in answers {
+            self.answer_publisher(now, answer, false, effects);
+        }
         let asked = self.asked.iter();
         effects.extend(asked.map(|(ticket, asked)| asked.request(*ticket)));
         // The nodes learn of the new incarnation at once.

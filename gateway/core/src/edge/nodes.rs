@@ -140,6 +140,10 @@ impl Nodes {
         changes
     }
 
+    pub(super) fn is_silent(&self, node: &NodeId) -> bool {
+        self.heard.get(node).is_some_and(|heard| heard.silent)
+    }
+
     /// The number of silent nodes.
     pub(super) fn silent(&self) -> usize {
         self.heard.values().filter(|node| node.silent).count()

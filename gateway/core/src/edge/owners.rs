@@ -97,6 +97,9 @@ impl Edge {
         if shard.has_stated {
             self.state_all(now, id, effects);
         }
+        if let Some(probing) = &mut self.probing {
+            probing.knows_owners = false;
+        }
         // The earlier owner has asked for this.
         self.restating.remove(&id);
         let mut keys: Vec<ChannelKey> = self.shard(id).channels.keys().cloned().collect();

@@ -16,14 +16,25 @@ impl Edge {
         order: Order,
         effects: &mut Vec<Effect>,
     ) {
-        let shard = self.shard_of(&order.key);
+        let id = self.sharding.shard_of(&order.key);
+        self.publish_in(now, id, ticket, order, effects);
+    }
+
+    pub(super) fn publish_in(
+        &mut self,
+        now: Timestamp,
+        id: ShardId,
+        ticket: Ticket,
+        order: Order,
+        effects: &mut Vec<Effect>,
+    ) {
+        let shard = self.shard(id);
         match shard.uplink.push(now, ticket, order) {
             Ok(()) => {
                 shard.send(now, effects);
-                let id = shard.id;
                 self.busy.insert(id);
             }
-            Err(code) => effects.push(Effect::PublishReply((ticket, Err(code)))),
+            Err(code) => self.answer_publisher(now, (ticket, Err(code)), false, effects),
         }
     }
 
@@ -57,6 +68,7 @@ impl Edge {
             }
             _ => {}
         }
+        let is_skipped = result == Ok(Published::Skipped);
         let settled = shard.uplink.answered(sequence, result);
         self.go_on_stating(id);
         self.shard(id).send(now, effects);
@@ -64,7 +76,9 @@ impl Edge {
             self.heard_from_owner(now, id, from, fence, None, effects);
         }
         match settled {
-            Some(Settled::Publish(answer)) => effects.push(Effect::PublishReply(answer)),
+            Some(Settled::Publish(answer)) => {
+                self.answer_publisher(now, answer, is_skipped, effects)
+            }
             Some(Settled::Entered(key, connection, result)) => {
                 self.entered(now, id, &key, connection, result, effects);
             }
@@ -85,6 +99,8 @@ impl Edge {
             uplink.tick(now, *fence, &mut answers, to(&owner.id, effects));
             !uplink.is_idle()
         });
-        effects.extend(answers.into_iter().map(Effect::PublishReply));
+        for answer in answers {
+            self.answer_publisher(now, answer, false, effects);
+        }
     }
 }

@@ -25,6 +25,7 @@ mod links;
 mod living;
 mod members;
 mod owners;
+mod probing;
 mod restating;
 mod shared;
 mod subscribers;

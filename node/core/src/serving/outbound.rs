@@ -31,6 +31,7 @@ use proto::format::Format;
 use proto::id::{GatewayId, GatewayRef, Incarnation, NodeRef};
 use proto::link;
 use proto::message::{Entry, LinkKind, Message, NodeBeat, ReadShared, Repair, Replies, Reply};
+use proto::probe;
 use proto::shard::{MapUpdate, ShardMap};
 use proto::subject::Address;
 use proto::time::Timestamp;
@@ -67,7 +68,7 @@ pub enum Kind {
     SharedRepair,
     /// Answers.
     Replies,
-    /// A beat of a link or of the node.
+    /// A beat of a link or of the node, or a message only about probes.
     Beat,
     /// A change of the shard map.
     Map,
@@ -514,7 +515,11 @@ impl Outbound {
                 let to = Address::Gateway(id.clone());
                 parcels.push(Parcel {
                     to,
-                    kind: Kind::Batch,
+                    kind: if probe::are_echoes(&batch.entries) {
+                        Kind::Beat
+                    } else {
+                        Kind::Batch
+                    },
                     bytes: codec::encode(self.format, &Message::Batch(batch)),
                 });
             });
@@ -557,7 +562,11 @@ impl Outbound {
         }
         parcels.push(Parcel {
             to: Address::Inbox(id.clone()),
-            kind: Kind::Replies,
+            kind: if probe::are_acknowledgements(&replies) {
+                Kind::Beat
+            } else {
+                Kind::Replies
+            },
             bytes,
         });
     }

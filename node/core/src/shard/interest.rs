@@ -197,6 +197,15 @@ impl Interest {
 }
 
 impl Recipients {
+    /// One gateway.
+    pub(super) fn only(gateway: GatewayRef) -> Self {
+        Self(Arc::new([Row {
+            gateway,
+            version: 0,
+            wish: Wish::Subscribers(1),
+        }]))
+    }
+
     /// The number of gateways.
     pub fn len(&self) -> usize {
         self.iter().count()

@@ -93,6 +93,10 @@ impl Shard {
         self.set_live_gateways(gateways);
     }
 
+    pub(super) fn live_gateways(&self) -> &LiveGateways {
+        &self.presence.live_gateways
+    }
+
     pub(super) fn set_live_gateways(&mut self, gateways: Arc<LiveGateways>) {
         self.sharing.gateways = gateways.gateways.len();
         self.presence.live_gateways = gateways;

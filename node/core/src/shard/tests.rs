@@ -1,6 +1,7 @@
 mod branches;
 mod feeding;
 mod memory;
+mod probing;
 
 use super::effect::Count;
 use super::idempotency;

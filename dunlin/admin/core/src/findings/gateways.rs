@@ -103,3 +103,21 @@ pub(super) fn silent(seen: &Seen<'_>) -> Option<Answer> {
     );
     Some(Answer::unknown(why).step("Check whether it has crashed or lost NATS."))
 }
+
+/// A gateway that sends beats and no vitals gives no evidence. One that has just stopped owes none.
+pub(super) fn unheard(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+    let stopped = ended(seen, DOUBT);
+    let has_stopped = |name: &str| {
+        stopped
+            .iter()
+            .any(|gateway| gateway.name == name && !gateway.is_replaced)
+    };
+    let beating = members
+        .gateways
+        .iter()
+        .filter(|gateway| gateway.heard_ms < SILENT_MS / 2);
+    let unheard = beating.filter(|gateway| seen.board.gateway(&gateway.name).is_none());
+    let mut names: Vec<_> = unheard.map(|gateway| gateway.name.as_str()).collect();
+    names.retain(|name| !has_stopped(name));
+    (!names.is_empty()).then(|| Answer::without_vitals(seen, &names))
+}

@@ -70,6 +70,7 @@ pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
         let why = format!("Shards of {} are waiting for a lease.", list(&paused));
         return Answer::new(State::Wait, "Not yet", why);
     }
+
     let why = match members.names(|node| node.shards > 0).len() {
         1 => format!("One node serves all {}.", shards(all)),
         serving => format!("{serving} nodes serve all {}.", shards(all)),

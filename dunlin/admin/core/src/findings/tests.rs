@@ -181,7 +181,7 @@ fn half_a_view_never_says_yes() {
     assert_eq!(after(|world| world.has_bus = false), [Unknown; 4]);
     assert_eq!(
         after(|world| world.pass(3, "g2")),
-        [Good, Good, Unknown, Unknown]
+        [Unknown, Good, Unknown, Unknown]
     );
     assert_eq!(
         after(|world| world.members.map.rows.clear()),

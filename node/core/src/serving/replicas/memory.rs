@@ -16,6 +16,13 @@ use crate::shard::Shard;
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
 impl Replicas {
+    /// Drops the publish tables of dead gateways. A promotion does that too, but may never come.
+    pub fn drop_tables(&mut self) {
+        for replica in self.replicas.values_mut() {
+            replica.shard.drop_tables(&self.agreed.gone);
+        }
+    }
+
     /// By how many bytes the replicas have changed since they were measured. After an eviction it
     /// is the highest number, because more may be left to evict.
     pub fn changed_memory(&self) -> usize {
