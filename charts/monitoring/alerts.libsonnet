@@ -26,6 +26,7 @@ function(config)
     group('clients', (import 'alerts/clients.libsonnet')(config)),
     group('webhooks', (import 'alerts/webhooks.libsonnet')(config)),
     group('mastodon', (import 'alerts/mastodon.libsonnet')(config)),
+    group('conditions', (import 'alerts/conditions.libsonnet')(config)),
     group('budgets', (import 'alerts/budgets.libsonnet')(config)),
   ]
   + (if config.kubernetes then [group('kubernetes', (import 'alerts/kubernetes.libsonnet')(config))] else [])

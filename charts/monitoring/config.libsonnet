@@ -42,6 +42,8 @@
   connection_s_min: 90,
   // Clients of all gateways, as a share of the clients that they accept.
   gateways_full: 0.8,
+  // The same for one gateway. Below 1, because clients of a full gateway come and go.
+  gateway_full: 0.95,
   // 99th percentiles in seconds.
   runtime_lag_s: 0.1,
   replication_lag_s: 0.1,

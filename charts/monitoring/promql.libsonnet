@@ -12,7 +12,7 @@ function(config)
   // Local names, because Jsonnet evaluates a field again whenever it is read.
   local installation = std.join(', ', config.installation);
   local process = std.join(', ', config.installation + config.process);
-  local m1 = duration(60), m5 = duration(300), m10 = duration(600), m15 = duration(900);
+  local m1 = duration(60), m2 = duration(120), m5 = duration(300), m10 = duration(600), m15 = duration(900);
   local h1 = duration(3600), h2 = duration(7200), d1 = duration(86400);
   local names = config {
     installation: installation,
@@ -21,6 +21,7 @@ function(config)
     gateways: 'job="' + config.jobs.gateway + '"',
     nodes: 'job="' + config.jobs.node + '"',
     m1: m1,
+    m2: m2,
     m5: m5,
     m10: m10,
     m15: m15,

@@ -62,6 +62,14 @@ function(config)
         record('connected_clients:sum', 'sum by (%(installation)s) (dunlin_connected_clients)'),
         record('connected_clients:median2h', 'quantile_over_time(0.5, dunlin:connected_clients:sum[%(h2)s])'),
         record('connected_clients:median1d', 'quantile_over_time(0.5, dunlin:connected_clients:sum[%(d1)s])'),
+        // Gateways that are not ready get no new clients. One without clients or without a limit has 0.
+        record('gateway_fill:ratio', |||
+          (
+            sum by (%(process)s) (dunlin_connected_clients) / (sum by (%(process)s) (dunlin_connections_max) > 0)
+            or 0 * sum by (%(process)s) (dunlin_connections_max)
+          )
+          unless on (%(process)s) dunlin_ready == 0
+        |||),
         record('messages_sent:rate5m', 'sum by (%(installation)s) (rate(dunlin_messages_sent_total[%(m5)s]))'),
         record('messages_sent:median2h', 'quantile_over_time(0.5, dunlin:messages_sent:rate5m[%(h2)s])'),
         record('runtime_lag_seconds:p99', |||

@@ -2,10 +2,11 @@
 local installation = import 'tests/installation.libsonnet';
 local scenarios = import 'tests/scenarios.libsonnet';
 
-local firing = 'group by (alertname, severity, slo, window) (ALERTS{alertstate="firing"})';
-// `NAME SEVERITY [SLO WINDOW]`
+local firing = 'group by (alertname, severity, slo, window, condition) (ALERTS{alertstate="firing"})';
+// `NAME SEVERITY`, followed by `SLO WINDOW` or `CONDITION` if the alert has these labels.
 local alert(text) =
-  local names = ['alertname', 'severity', 'slo', 'window'], values = std.split(text, ' ');
+  local values = std.split(text, ' ');
+  local names = ['alertname', 'severity'] + (if std.length(values) == 3 then ['condition'] else ['slo', 'window']);
   {
     labels: '{' + std.join(',', [names[i] + '="' + values[i] + '"' for i in std.range(0, std.length(values) - 1)]) + '}',
     value: 1,

@@ -2,6 +2,32 @@
 function(config) [
   {
     name: 'DunlinGatewaysFull',
+    severity: 'critical',
+    wait: 120,
+    expr: |||
+      min by (%(installation)s) (dunlin:gateway_fill:ratio) >= %(gateway_full)g
+    |||,
+    summary: 'All gateways are full',
+    meaning: 'Each has at least %d %% of the clients that it accepts. New clients have no other gateway to go to.' % std.floor(100 * config.gateway_full + 0.5),
+    first: 'Add gateways.',
+    dashboard: 'dunlin-gateways',
+  },
+  {
+    name: 'DunlinGatewayFull',
+    severity: 'warning',
+    // Longer than one burst of refusals keeps the rate above 0.
+    wait: 300,
+    expr: |||
+      dunlin:gateway_fill:ratio >= %(gateway_full)g
+      or sum by (%(process)s) (rate(dunlin_connects_total{result="overload"}[%(m2)s])) > 0
+    |||,
+    summary: 'A gateway has no room for new clients',
+    meaning: '{{ $labels.pod }} {{ $labels.instance }} refuses new clients, or sends them on to other gateways.',
+    first: 'The panel "Share of the clients that a gateway accepts" shows whether the others have room.',
+    dashboard: 'dunlin-gateways',
+  },
+  {
+    name: 'DunlinGatewaysFull',
     severity: 'warning',
     wait: 900,
     expr: |||

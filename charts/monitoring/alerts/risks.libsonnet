@@ -46,8 +46,12 @@ function(config) [
     name: 'DunlinQuorumAtRisk',
     severity: 'critical',
     wait: 1800,
+    // Nodes of earlier releases only report living members, which include learners.
     expr: |||
-      max by (%(installation)s) (dunlin_gossip_members{state="alive"}) <= floor(max by (%(installation)s) (dunlin_raft_voters) / 2) + 1
+      (
+        max by (%(installation)s) (dunlin_raft_voters_alive)
+        or max by (%(installation)s) (dunlin_gossip_members{state="alive"})
+      ) <= floor(max by (%(installation)s) (dunlin_raft_voters) / 2) + 1
       and max by (%(installation)s) (dunlin_raft_voters) >= 3
     |||,
     summary: 'The next node that fails stops the cluster',

@@ -4,10 +4,16 @@ function(config) [
     name: 'DunlinDown',
     severity: 'critical',
     wait: 120,
-    // Without a scrape target, `up` has no series. The last day then shows what is missing.
+    // Without a scrape target, `up` has no series. The last day then shows what is missing,
+    // and so do nodes without any gateway.
     expr: |||
-      (dunlin:up:sum or 0 * max_over_time(dunlin:up:sum[%(d1)s])) == 0
+      (
+        dunlin:up:sum
+        or 0 * max_over_time(dunlin:up:sum[%(d1)s])
+        or label_replace(0 * dunlin:up:sum{%(nodes)s} unless on (%(installation)s) dunlin_connections_max, "job", "%(job)s", "", "")
+      ) == 0
     |||,
+    values: { job: config.jobs.gateway },
     summary: 'All gateways or all nodes are down',
     meaning: 'Prometheus reaches no process of the job {{ $labels.job }}.',
     first: 'Check that the processes run: `kubectl get pods` or `systemctl status`.',
@@ -72,6 +78,25 @@ function(config) [
     summary: 'Most processes have lost NATS',
     meaning: 'Clients stay connected, but nothing is published or delivered.',
     first: 'Check the NATS servers. The log of each gateway and node has the reason.',
+    dashboard: 'dunlin-nodes',
+  },
+  {
+    name: 'DunlinNodeOffBus',
+    severity: 'critical',
+    wait: 120,
+    // A gateway forgets a silent node after a minute, unless the node owns shards. Nodes that stop
+    // one after another can keep the gauge above 0 for longer, and so can dead nodes without a leader.
+    expr: |||
+      max by (%(installation)s) (dunlin_nodes_silent and on (%(process)s) dunlin_bus_connected == 1) > 0
+      and on (%(installation)s) dunlin_raft_is_leader == 1
+      unless on (%(installation)s) (
+        changes(dunlin_gossip_members{state="alive"}[%(m2)s]) > 0
+        or changes(process_start_time_seconds{%(nodes)s}[%(m2)s]) > 0
+      )
+    |||,
+    summary: 'Gateways receive nothing from a node',
+    meaning: 'The node still owns shards, so their channels fail at these gateways. NATS is probably split.',
+    first: '`dunlin status` names the node. Check the routes between the NATS servers.',
     dashboard: 'dunlin-nodes',
   },
   {

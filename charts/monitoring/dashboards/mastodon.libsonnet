@@ -67,6 +67,38 @@ function(config)
               ['at gateways: {{reason}}', q.increase('dunlin_mastodon_withheld_total', ['reason'])],
             ],
           },
+          {
+            title: 'Possible losses and reloads',
+            about: 'Channels that may have lost events from Redis, and clients that were disconnected so that they reload. Normal: 0, except when a node or Redis restarts.',
+            unit: 'none',
+            queries: [
+              ['channels: {{reason}}', q.increase('dunlin_redis_gaps_total', ['reason'])],
+              ['clients that reload', q.increase('dunlin_mastodon_reloads_total')],
+            ],
+          },
+        ],
+      },
+      {
+        title: 'Tokens of open connections',
+        panels: [
+          {
+            title: 'Rechecks of tokens',
+            about: 'Queries to PostgreSQL that check the tokens of open connections again. Normal: none fails.',
+            unit: 'none',
+            queries: [['{{result}}', q.increase('dunlin_mastodon_rechecks_total', ['result'])]],
+          },
+          {
+            title: 'Time since all tokens were checked',
+            about: 'Below 60 s while PostgreSQL answers. A revoked token can stay connected for this long.',
+            unit: 's',
+            queries: [[q.each, q.max(q.select('dunlin_mastodon_recheck_age_seconds'), q.process)]],
+          },
+          {
+            title: 'Tokens revoked by a recheck',
+            about: 'Their connections were ended by a recheck, and not by a message of Mastodon. Normal: few.',
+            unit: 'none',
+            queries: [['tokens', q.increase('dunlin_mastodon_revoked_total')]],
+          },
         ],
       },
     ],

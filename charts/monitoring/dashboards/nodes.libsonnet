@@ -28,6 +28,7 @@ function(config)
             queries: [
               ['{{state}}', q.max(q.select('dunlin_gossip_members'), ['state'])],
               ['voters', q.max(q.select('dunlin_raft_voters'))],
+              ['living voters', q.max(q.select('dunlin_raft_voters_alive'))],
             ],
           },
           {

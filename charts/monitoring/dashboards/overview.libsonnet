@@ -81,6 +81,25 @@ function(config)
         ],
       },
       {
+        title: 'Conditions',
+        panels: [
+          {
+            title: 'Conditions now',
+            about: 'Problems that last and need a person, with the number of their subjects. Normal: none. `dunlin status` has the cause and the first step.',
+            type: 'table',
+            width: 12,
+            queries: [['', q.max(q.select('dunlin_conditions'), ['impact', 'condition'] + q.process) + ' > 0']],
+          },
+          {
+            title: 'Processes with a condition',
+            about: 'When conditions began and ended. Normal: no line.',
+            unit: 'none',
+            width: 12,
+            queries: [['{{impact}}: {{condition}}', 'count by (impact, condition) (%s > 0)' % q.select('dunlin_conditions')]],
+          },
+        ],
+      },
+      {
         title: 'Service levels',
         panels: [
           {

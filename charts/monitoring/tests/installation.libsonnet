@@ -47,6 +47,7 @@
     ['dunlin_mastodon_queries_total', { result: 'ok' }, counter(60)],
     ['dunlin_mastodon_queries_total', { result: 'failed' }, counter(0)],
     ['dunlin_draining', {}, gauge(0)],
+    ['dunlin_nodes_silent', {}, gauge(0)],
     ['dunlin_workers', { role: 'gateway' }, gauge(4)],
     ['dunlin_connects_total', { type: 'websocket', result: 'ok' }, counter(60)],
     ['dunlin_connects_total', { type: 'websocket', result: 'overload' }, counter(0)],
@@ -85,6 +86,7 @@
                  ['dunlin_jobs_final_failures_total', { app: 'a', endpoint: 'e', reason: 'expired' }, counter(0)],
                  ['dunlin_redis_connected', {}, gauge(1)],
                  ['dunlin_raft_voters', {}, gauge(3)],
+                 ['dunlin_raft_voters_alive', {}, gauge(3)],
                  ['dunlin_raft_leader_changes_total', {}, counter(0)],
                  ['dunlin_shards_unassigned', {}, gauge(0)],
                  ['dunlin_shards_without_standby', {}, gauge(0)],
@@ -95,6 +97,21 @@
                ]
                + histogram('dunlin_replication_lag_seconds', {}, ['0.005', '0.1', '0.3'], 600)
                + histogram('dunlin_raft_fsync_duration_seconds', {}, ['0.01', '0.1', '0.5'], 10),
+
+  // One process has them, to keep the tests short. `alert` is empty for the general alert.
+  local conditions = [
+    ['dunlin_conditions', { condition: kind[0], impact: kind[1], alert: kind[2] }, gauge(0)]
+    for kind in [
+      ['requests_fail', 'outage', ''],
+      ['app_ignored', 'outage', ''],
+      ['log_unwritable', 'outage', 'DunlinLogFull'],
+      ['bus_away', 'outage', 'DunlinBusDisconnected'],
+      ['mastodon_events_dropped', 'loss', ''],
+      ['data_missing', 'possible_loss', ''],
+      ['voters_concentrated', 'risk', ''],
+      ['namespaces_differ', 'risk', 'DunlinNamespacesDiffer'],
+    ]
+  ],
 
   local of(job, instance, metrics) = [
     [s[0], { namespace: 'live', job: job, instance: instance } + s[1], s[2]]
@@ -108,7 +125,7 @@
   series:
     of('dunlin-gateway', 'g1', gateway)
     + of('dunlin-gateway', 'g2', gateway)
-    + of('dunlin-node', 'n1', node + [['dunlin_raft_is_leader', {}, gauge(1)]])
+    + of('dunlin-node', 'n1', node + conditions + [['dunlin_raft_is_leader', {}, gauge(1)]])
     + of('dunlin-node', 'n2', node + [['dunlin_raft_is_leader', {}, gauge(0)]])
     + of('dunlin-node', 'n3', node + [['dunlin_raft_is_leader', {}, gauge(0)]])
     + [

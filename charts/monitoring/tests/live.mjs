@@ -171,7 +171,7 @@ const expectAlerts = async (what, names, cause) => {
 // ---- queries ----
 
 // Lists of problems, other exporters, and events that need not happen here.
-const MAY_BE_EMPTY = /ALERTS|kube|dunlin_job|mastodon|redis_|pg_pool|nodejs_|\b(connected_|messages_sent)|presence_convergence|use="client"/;
+const MAY_BE_EMPTY = /ALERTS|dunlin_conditions|kube|dunlin_job|mastodon|redis_|pg_pool|nodejs_|\b(connected_|messages_sent)|presence_convergence|use="client"/;
 
 const checkQueries = async () => {
   let queries = 0;

@@ -12,6 +12,9 @@ local restarted(instance, from, to) = { restarted: instance, from: from, to: to 
 // A counter whose series begins with the change.
 local first_used(start, rate) = '_x%d %d+%dx%d' % [installation.before, start, rate, installation.after];
 local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
+local raised(condition, values=gauge(0, 1)) = set('dunlin_conditions', { condition: condition }, values);
+// A series that does not exist at any time.
+local never = '_x%d' % (installation.before + installation.after);
 
 [
   { name: 'nothing is wrong', changes: [], fires: { '35': [] } },
@@ -25,6 +28,7 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
       set('dunlin_raft_leader_changes_total', {}, during(0, 1, 2, installation.after)),
       set('dunlin_shards_without_standby', { instance: 'n3' }, during(0, 341, 2, 6)),
       set('dunlin_gossip_members', { instance: 'n3', state: 'down' }, during(0, 1, 2, 6)),
+      set('dunlin_nodes_silent', { instance: 'g2' }, '0x%d 1x1 0x6 1x1 0x6 1x1 0x14' % (installation.before + 1)),
       restarted('n1', 2, 5),
       restarted('n2', 11, 14),
       restarted('n3', 20, 23),
@@ -32,6 +36,23 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
       set('dunlin_connected_clients', { instance: 'g2' }, during(500, 1000, 29, installation.after)),
     ],
     fires: { [std.toString(minute)]: [] for minute in std.range(1, 35) },
+  },
+  {
+    name: 'several things happen that need nobody',
+    changes: [
+      // A gateway is restarted three times.
+      set('process_start_time_seconds', { instance: 'g2' }, '0x17 1080x4 1380x4 1680x26'),
+      // Another one is well filled, and refuses some clients once.
+      set('dunlin_connected_clients', { instance: 'g1' }, gauge(500, 9000)),
+      set('dunlin_connects_total', { instance: 'g1', result: 'overload' }, gauge(0, 3)),
+      // Nodes are removed one after another, and each is silent for a minute.
+      set('dunlin_nodes_silent', {}, during(0, 1, 1, 5)),
+      set('dunlin_gossip_members', { state: 'alive' }, '7x18 6 5 4 3x32'),
+      // An outage and a risk heal by themselves.
+      raised('requests_fail', during(0, 1, 1, 3)),
+      raised('voters_concentrated', during(0, 1, 1, 8)),
+    ],
+    fires: { [std.toString(minute)]: [] for minute in std.range(1, 15) },
   },
   {
     name: 'a quick rolling restart moves the leader four times, and later the leader changes by itself',
@@ -49,9 +70,9 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     fires: { '3': [], '4': warnings(['ProcessRestarts']) },
   },
   {
-    name: 'the disk of a node with durable channels is full',
-    changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1))],
-    fires: { '3': ['DunlinLogFull critical'] },
+    name: 'the disk of a node with durable channels is full, and pages once',
+    changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1)), raised('log_unwritable'), raised('requests_fail')],
+    fires: { [minute]: ['DunlinLogFull critical'] for minute in ['2', '3', '4', '10'] },
   },
   {
     name: 'an app fills the memory budget of a node',
@@ -86,6 +107,28 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     fires: { '5': ['DunlinPostgresFails critical', 'DunlinRedisDown critical'] },
   },
 
+  // ---- conditions ----
+  {
+    name: 'conditions without an alert of their own fire by their impact',
+    changes: [raised(name) for name in ['requests_fail', 'mastodon_events_dropped', 'data_missing', 'voters_concentrated', 'namespaces_differ']],
+    local losses = ['DunlinCondition warning mastodon_events_dropped', 'DunlinCondition warning data_missing'],
+    fires: {
+      '2': losses,
+      '3': losses + ['DunlinCondition critical requests_fail'],
+      '12': losses + ['DunlinCondition critical requests_fail', 'DunlinCondition warning voters_concentrated'],
+    },
+  },
+  {
+    name: 'outages page if their own alert is silent, or only a warning',
+    changes: [raised('log_unwritable'), raised('bus_away'), set('dunlin_bus_connected', { instance: 'n1' }, gauge(1, 0))],
+    fires: { '4': ['DunlinBusDisconnected warning', 'DunlinCondition critical bus_away', 'DunlinCondition critical log_unwritable'] },
+  },
+  {
+    name: 'an outage pages beside the alert of another one',
+    changes: [set('dunlin_disk_full', { instance: 'n1' }, gauge(0, 1)), raised('log_unwritable'), raised('app_ignored')],
+    fires: { '4': ['DunlinCondition critical app_ignored', 'DunlinLogFull critical'] },
+  },
+
   // ---- service levels ----
   {
     name: '5 % of the publishes fail, half of the deliveries are slow, and full gateways refuse clients',
@@ -98,7 +141,7 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     ],
     fires: {
       '2': [],
-      '35': ['DunlinGatewaysFull warning'] + [
+      '35': warnings(['GatewayFull', 'GatewaysFull']) + [
         'DunlinErrorBudgetBurn critical %s %s' % [slo, window]
         for slo in ['connect', 'latency', 'publish']
         for window in ['1h', '6h']
@@ -127,6 +170,27 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     name: 'all gateways have disappeared',
     changes: [down(['g1', 'g2'], target=false)],
     fires: { '16': ['DunlinClientDrop critical', 'DunlinClientDrop warning', 'DunlinDown critical', 'DunlinNoClients critical'] },
+  },
+  {
+    name: 'there have never been gateways',
+    changes: [
+      set(metric, { job: 'dunlin-gateway' }, never)
+      for metric in ['up', 'dunlin_connections_max', 'dunlin_connected_clients']
+    ],
+    fires: { '1': ['DunlinDown critical'] },
+  },
+  {
+    name: 'one gateway is full, and the other one has never had a client',
+    changes: [
+      set('dunlin_connected_clients', { instance: 'g1' }, gauge(500, 9900)),
+      set('dunlin_connected_clients', { instance: 'g2' }, never),
+    ],
+    fires: { '4': [], '20': warnings(['GatewayFull']) },
+  },
+  {
+    name: 'all gateways are full',
+    changes: [set('dunlin_connected_clients', {}, gauge(500, 10000)), raised('requests_fail')],
+    fires: { '1': [], '4': ['DunlinGatewaysFull critical'], '7': ['DunlinGatewaysFull critical'] + warnings(['GatewayFull']) },
   },
   {
     name: 'one gateway is down, and the other one has its clients',
@@ -189,6 +253,8 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
       down(['n1', 'n2']),
       set('dunlin_gossip_members', { instance: 'n3', state: 'alive' }, gauge(3, 1)),
       set('dunlin_gossip_members', { instance: 'n3', state: 'down' }, gauge(0, 2)),
+      set('dunlin_raft_voters_alive', { instance: 'n3' }, gauge(3, 1)),
+      set('dunlin_nodes_silent', {}, gauge(0, 2)),
       set('dunlin_owner_paused_seconds_total', { instance: 'n3', lease: 'node' }, counter(0, 240)),
     ],
     fires: {
@@ -197,8 +263,19 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
     },
   },
   {
-    name: 'one of three nodes is down',
+    name: 'one of three voters is down, and a learner lives',
+    changes: [set('dunlin_raft_voters_alive', {}, gauge(3, 2)), set('dunlin_gossip_members', { state: 'down' }, gauge(0, 1))],
+    fires: { '35': ['DunlinQuorumAtRisk critical'] + warnings(['NodeMissing']) },
+  },
+  {
+    name: 'a learner is down, and one node is of an earlier release',
+    changes: [set('dunlin_raft_voters_alive', { instance: 'n1' }, never), set('dunlin_gossip_members', { state: 'down' }, gauge(0, 1))],
+    fires: { '35': warnings(['NodeMissing']) },
+  },
+  {
+    name: 'one of three nodes of an earlier release is down',
     changes: [
+      set('dunlin_raft_voters_alive', {}, never),
       down(['n3']),
       set('dunlin_gossip_members', { state: 'alive' }, gauge(3, 2)),
       set('dunlin_gossip_members', { state: 'down' }, gauge(0, 1)),
@@ -216,6 +293,7 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
       set('dunlin_shards_without_standby', {}, gauge(1024)),
       set('dunlin_gossip_members', { state: 'alive' }, gauge(1)),
       set('dunlin_raft_voters', {}, gauge(1)),
+      set('dunlin_raft_voters_alive', {}, gauge(1)),
     ],
     fires: { '35': [] },
   },
@@ -239,14 +317,20 @@ local warnings(names) = ['Dunlin' + name + ' warning' for name in names];
   // ---- NATS ----
   {
     name: 'NATS is down',
-    changes: [set('dunlin_bus_connected', {}, gauge(1, 0))],
-    fires: { '3': ['DunlinBusDisconnected warning', 'DunlinBusDown critical'] },
+    changes: [set('dunlin_bus_connected', {}, gauge(1, 0)), set('dunlin_nodes_silent', {}, gauge(0, 3)), raised('bus_away'), raised('requests_fail')],
+    fires: { [minute]: ['DunlinBusDisconnected warning', 'DunlinBusDown critical'] for minute in ['3', '10'] },
+  },
+  {
+    name: 'NATS is split, and a node is off the bus',
+    changes: [set('dunlin_nodes_silent', {}, gauge(0, 1)), raised('requests_fail')],
+    fires: { '1': [], '2': ['DunlinNodeOffBus critical'], '10': ['DunlinNodeOffBus critical'] },
   },
   {
     name: 'one process has lost NATS, and cannot send',
     changes: [
       set('dunlin_bus_connected', { instance: 'g1' }, gauge(1, 0)),
       set('dunlin_bus_unsent_total', { instance: 'g1' }, counter(0, 60)),
+      set('dunlin_nodes_silent', { instance: 'g1' }, gauge(0, 3)),
       // A certificate was read before its key was written, and then again.
       set('dunlin_certificate_reloads_total', { instance: 'g1' }, gauge(0, 1)),
     ],
