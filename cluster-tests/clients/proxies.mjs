@@ -37,14 +37,16 @@ function configurations(language, port, name) {
   });
 }
 
+/** The files and arguments of an nginx with this content of its `http` block. */
+export function nginx(folder, http) {
+  const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${folder}/${name};`);
+  const main = `pid ${folder}/pid;\nerror_log stderr;\nevents {}\nhttp {\naccess_log off;\n${paths.join("\n")}\n${http}}\n`;
+  return [{ "nginx.conf": main }, ["-p", folder, "-c", `${folder}/nginx.conf`, "-g", "daemon off;"]];
+}
+
 /** For each proxy: its files by name, and the arguments that start it. */
 export const PROXIES = {
-  nginx: (port, folder, page) => {
-    const [dunlin] = configurations("nginx", port, page);
-    const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${folder}/${name};`);
-    const main = `pid ${folder}/pid;\nerror_log stderr;\nevents {}\nhttp {\naccess_log off;\n${paths.join("\n")}\n${dunlin}}\n`;
-    return [{ "nginx.conf": main }, ["-p", folder, "-c", `${folder}/nginx.conf`, "-g", "daemon off;"]];
-  },
+  nginx: (port, folder, page) => nginx(folder, configurations("nginx", port, page)[0]),
   haproxy: (port, folder, page) => [{ "haproxy.cfg": configurations("haproxy", port, page)[0] }, ["-db", "-f", `${folder}/haproxy.cfg`]],
   caddy: (port, folder, page) => {
     const local = "{\n  admin off\n  auto_https off\n  default_bind 127.0.0.1\n}\n";
@@ -60,10 +62,13 @@ export const PROXIES = {
 export const program = (name) => ["/usr/sbin", "/usr/bin", "/usr/local/bin", tools].map((folder) => join(folder, name)).find(existsSync);
 
 /** Starts a proxy, waits until it reaches the server, and returns its address. */
-export async function start(t, name, page = "proxies", configure = PROXIES[name]) {
+export const start = (t, name, page = "proxies") => startWith(t, name, (port, folder) => PROXIES[name](port, folder, page));
+
+/** The same with any configuration. `/ready` has to answer with 200. */
+export async function startWith(t, name, configure) {
   const folder = mkdtempSync(join(tmpdir(), `dunlin-${name}-`));
   const port = await freePort();
-  const [files, options] = configure(port, folder, page);
+  const [files, options] = configure(port, folder);
   for (const [file, text] of Object.entries(files)) writeFileSync(join(folder, file), text);
   // The proxy writes only into this folder.
   const env = { PATH: process.env.PATH, HOME: folder, XDG_DATA_HOME: folder, XDG_CONFIG_HOME: folder };

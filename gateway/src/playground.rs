@@ -35,6 +35,9 @@ const PAGE: &str = concat!(
     include_str!("playground/page.js"),
     "</script>\n"
 );
+/// The page has the style of the dashboard, and adds only its own layout.
+const STYLE: &str = include_str!("../../dunlin/admin/src/dashboard/style.css");
+const FONT: &[u8] = include_bytes!("../../dunlin/admin/src/dashboard/sans.woff2");
 /// The pages of the manual that the page links to. They belong to this version, and need no
 /// network.
 const MANUAL: [(&str, &str); 5] = [
@@ -50,7 +53,8 @@ const MANUAL: [(&str, &str); 5] = [
 /// How long a token of the page is valid, in seconds.
 const TOKEN_S: u64 = 3_600;
 /// The page loads nothing from other servers, and cannot be framed.
-const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
+const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; font-src 'self'; \
+    script-src 'unsafe-inline'; \
     connect-src 'self' ws: wss:; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
 /// Maximum size of a request's body.
 const BODY_BYTES_MAX: usize = 256 * 1_024;
@@ -58,6 +62,14 @@ const BODY_BYTES_MAX: usize = 256 * 1_024;
 pub(crate) fn routes() -> Router<Context> {
     Router::new()
         .route("/", any(page).options(probes::options))
+        .route(
+            "/dev/style.css",
+            any(async || ([(CONTENT_TYPE, "text/css; charset=utf-8")], STYLE)),
+        )
+        .route(
+            "/dev/sans.woff2",
+            any(async || ([(CONTENT_TYPE, "font/woff2")], FONT)),
+        )
         .route("/dev/app", any(app))
         .route("/dev/publish", any(publish))
         .route("/dev/sign", any(sign))

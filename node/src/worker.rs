@@ -252,7 +252,7 @@ impl Worker {
                         continue;
                     }
                     Some(Mail::Latest(key, answer)) => {
-                        let _ = answer.send(self.shards.latest(&key));
+                        let _ = answer.send(self.shards.latest(Timestamp::now(), &key));
                         continue;
                     }
                     Some(Mail::DescribeShard(shard, answer)) => {

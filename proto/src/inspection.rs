@@ -1,5 +1,7 @@
 //! Questions about the state of a cluster, for operators, and the answers of nodes.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::channel::ChannelKey;
@@ -226,6 +228,25 @@ pub struct ChannelInfo {
     pub fence: Fence,
     /// `None` if the channel has no state: no gateway follows it, and nothing is kept.
     pub state: Option<ChannelState>,
+    /// Of a presence channel. Since format 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<Box<MembersInfo>>,
+}
+
+/// Who is in a presence channel.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembersInfo {
+    /// The number of users. 0 if the namespace only counts connections.
+    pub users: u32,
+    /// The ids of the first [`Self::LISTED_MAX`] users, in order.
+    pub ids: Vec<String>,
+    /// The number of connections at each gateway.
+    pub connections: BTreeMap<GatewayId, u32>,
+}
+
+impl MembersInfo {
+    /// Most ids in an answer.
+    pub const LISTED_MAX: usize = 100;
 }
 
 /// The state of a channel at its owner.
@@ -250,7 +271,7 @@ pub struct ChannelState {
 pub struct Excerpt {
     /// Its offset.
     pub offset: Offset,
-    /// When a gateway accepted it.
+    /// When a gateway accepted it. 0 if the owner made it.
     pub accepted_at: UnixTime,
     /// The name of the event. Empty for a change of members.
     pub event: String,
@@ -258,6 +279,21 @@ pub struct Excerpt {
     pub bytes: u32,
     /// At most [`Self::BYTES_MAX`] of the data.
     pub data: String,
+    /// If the owner made it: how many milliseconds ago, and why. Since format 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub made: Option<(u64, Made)>,
+}
+
+/// Why an owner has made a publication.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Made {
+    /// A connection of this user has joined.
+    Joined(String),
+    /// A connection of this user has left.
+    Left(String),
+    /// The channel has a new epoch.
+    Branched,
 }
 
 impl Excerpt {
@@ -275,6 +311,7 @@ impl Excerpt {
             event: publication.event.to_string(),
             bytes: data.len() as u32,
             data: data[..data.floor_char_boundary(Self::BYTES_MAX)].to_owned(),
+            made: None,
         }
     }
 }

@@ -49,3 +49,37 @@ async fn an_operator_reads_the_dashboard_and_acts() -> Result<()> {
     ];
     run_node_test("dashboard.test.mjs", &places, || cluster.node("n1").log()).await
 }
+
+#[tokio::test]
+async fn the_dashboard_works_behind_proxies() -> Result<()> {
+    let folder = Folder::new()?;
+    let file = folder.path("tokens");
+    let file = file.to_str().context("a path")?;
+    let scope = "cluster:admin,content:read";
+    let made = run([
+        "token", "admin", "--name", "on-call", "--scope", scope, "--file", file,
+    ])
+    .await?;
+    let mut cluster = Cluster::empty(&["n1", "n2", "n3"]).await?;
+    let mut pids = json!({});
+    for name in ["n1", "n2", "n3"] {
+        cluster
+            .add_node(name, &["--admin-token-file", file])
+            .await?;
+        pids[name] = cluster.node(name).pid().into();
+    }
+    cluster
+        .add_gateway("g1", &["--admin-hosts", "ops.localhost"])
+        .await?;
+    cluster.ready().await;
+    let described =
+        json!({ "admins": cluster.admins(), "pids": pids, "token": made.stdout.trim() });
+    let places = [
+        ("DUNLIN_URL", cluster.gateway("g1").url()),
+        ("DUNLIN_CLUSTER", described.to_string()),
+    ];
+    run_node_test("dashboard-proxy.test.mjs", &places, || {
+        cluster.node("n1").log()
+    })
+    .await
+}

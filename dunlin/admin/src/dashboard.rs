@@ -1,7 +1,12 @@
 //! The dashboard: plain files in the binary. They are open, the data is not.
+//!
+//! All its addresses are relative, so a proxy can serve it below any path. The proxy has to remove
+//! that path. Guessing it would open `/metrics/admin/…` through a proxy that is meant to pass on
+//! only `/metrics`.
 
 use axum::Router;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName};
+use axum::http::{Request, StatusCode, Uri};
 use axum::response::IntoResponse;
 use axum::routing::get;
 
@@ -9,8 +14,13 @@ use super::Admin;
 
 /// Scripts, styles and data come from this server only, and no other page can frame the
 /// dashboard. Names of channels come from clients, so no markup in them can load anything.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; \
+/// The hash is that of the script in `index.html`.
+const POLICY: &str = "default-src 'none'; style-src 'self'; font-src 'self'; \
+    script-src 'self' 'sha256-ATGihXx+lD4/qb5fJYHvHND9TpKQC9kgHcMoKsDTytM='; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+const UNKNOWN_PATH: &str = "Dunlin's admin address does not have this path. The dashboard is at /. \
+    A proxy must remove its own path: in nginx, end proxy_pass with a slash.\n";
 
 const PAGE: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -63,5 +73,15 @@ pub(super) fn routes() -> Router<Admin> {
         ];
         routes = routes.route(path, get(async move || (headers, content).into_response()));
     }
-    routes
+    routes.fallback(async || (StatusCode::NOT_FOUND, UNKNOWN_PATH))
+}
+
+/// A proxy that replaces `/dunlin` by `/` sends paths that begin with two slashes.
+pub(super) fn with_one_slash<B>(mut request: Request<B>) -> Request<B> {
+    let target = request.uri().path_and_query();
+    let rest = target.and_then(|target| target.as_str().strip_prefix("//"));
+    if let Some(uri) = rest.and_then(|rest| format!("/{rest}").parse::<Uri>().ok()) {
+        *request.uri_mut() = uri;
+    }
+    request
 }

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use access::guard;
 use actions::Change;
 use admin_core::escape::one_line;
 use admin_core::journal::Journal;
@@ -15,18 +16,18 @@ use admin_core::plans::Action;
 use admin_core::roster::Roster;
 use axum::Router;
 use axum::extract::{Path, RawQuery, Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, StatusCode};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use dunlin_apps::Listing;
 use dunlin_apps::relay::Relay;
 use dunlin_config::Clients;
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::tokens::{Holder, Refusal, Scope, Tokens};
+use dunlin_config::host_name::HostName;
+use dunlin_config::tokens::{Scope, Tokens};
 use futures_util::future::BoxFuture;
-use gateway::rebinding::is_rebindable;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -47,6 +48,7 @@ use watcher::Watcher;
 
 use crate::telemetry::Exporter;
 
+mod access;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: records the time of an action"
@@ -91,8 +93,8 @@ mod watcher;
 
 /// Maximum time to receive the head of a request, and maximum idle time of a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum bytes of a request's head.
-const HEAD_BYTES_MAX: usize = 16 * 1_024;
+/// Maximum bytes of a request's head. Proxies for single sign-on add large cookies and tokens.
+const HEAD_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum number of connections; further ones wait until one ends.
 const CONNECTIONS_MAX: usize = 256;
 /// Pause after a failed accept, for example without free file descriptors.
@@ -160,6 +162,8 @@ impl Inspect for gateway::Inspector {
 pub struct Admin {
     /// `None` allows every request; the address is then a loopback address.
     pub tokens: Option<Arc<Tokens>>,
+    /// The host names that requests may have if there are no tokens.
+    pub hosts: Arc<[HostName]>,
     pub exporter: Arc<Exporter>,
     pub ready: Readiness,
     /// The response of `/admin/status`.
@@ -231,24 +235,6 @@ impl Admin {
     /// The name of this process.
     fn name(&self) -> &str {
         self.status["name"].as_str().unwrap_or("dev")
-    }
-
-    /// The sender of a request, if it has this scope.
-    fn admit(&self, headers: &HeaderMap, scope: Scope) -> Result<Holder, Refusal> {
-        if let Some(tokens) = &self.tokens {
-            let authorization = headers.get(AUTHORIZATION);
-            return tokens.check(authorization.and_then(|value| value.to_str().ok()), scope);
-        }
-        // Without tokens, no web page may change anything, and a page that uses DNS
-        // rebinding may not read anything.
-        if is_rebindable(headers) || scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) {
-            return Err(Refusal::Unauthorized);
-        }
-        let contents = (self.role == Role::Dev).then_some(Scope::ContentRead);
-        Ok(Holder {
-            name: "A local operator".into(),
-            scopes: [scope].into_iter().chain(contents).collect(),
-        })
     }
 
     fn routes(self) -> Router {
@@ -325,7 +311,7 @@ async fn accept(listener: TcpListener, routes: Router, mut shutdown: watch::Rece
 /// Serves one connection. At shutdown, the pending request is completed.
 async fn serve(stream: TcpStream, routes: Router, mut shutdown: watch::Receiver<bool>) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let answer = routes.clone().call(request);
+        let answer = routes.clone().call(dashboard::with_one_slash(request));
         async { Ok::<_, Infallible>(answer.await.into_response()) }
     });
     let connection = http1::Builder::new()
@@ -423,30 +409,6 @@ fn decided(decided: Result<NodeRef, NotDecided>, done: StatusCode) -> Response {
         NotDecided::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
     };
     problem(status, error.to_string())
-}
-
-async fn guard(
-    State((admin, scope)): State<(Admin, Scope)>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    let refuse = |status: StatusCode, error: String| {
-        ([(WWW_AUTHENTICATE, "Bearer")], problem(status, error)).into_response()
-    };
-    match admin.admit(request.headers(), scope) {
-        Ok(holder) => {
-            request.extensions_mut().insert(holder);
-            next.run(request).await
-        }
-        Err(Refusal::Unauthorized) => refuse(
-            StatusCode::UNAUTHORIZED,
-            "send `Authorization: Bearer TOKEN`; `dunlin token admin` creates a token".into(),
-        ),
-        Err(Refusal::Forbidden) => refuse(
-            StatusCode::FORBIDDEN,
-            format!("the token does not have the scope {}", scope.as_str()),
-        ),
-    }
 }
 
 /// An error response.

@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 
+use admin_core::api::contents::{Latest, Members};
 use admin_core::api::inspect::Channel;
 use admin_core::channel::ChannelFindings;
 use admin_core::findings::Findings;
@@ -19,8 +20,8 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use dunlin_config::tokens::{Holder, Scope};
 use futures_util::stream;
-use proto::inspection::{Answer, Excerpt, Question};
-use proto::time::Timestamp;
+use proto::inspection::{Answer, Question};
+use proto::time::{Timestamp, UnixTime};
 use serde_json::json;
 
 use super::inspect::{Which, answer, respond};
@@ -68,7 +69,7 @@ async fn watch(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     );
     let headers = [
         (CONTENT_TYPE, "text/event-stream"),
-        (CACHE_CONTROL, "no-store"),
+        (CACHE_CONTROL, "no-store, no-transform"),
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     (headers, Body::from_stream(events)).into_response()
@@ -91,7 +92,7 @@ async fn channel(
         Ok(key) => key,
         Err(problem) => return *problem,
     };
-    let info = match answer(&admin, Question::Channel { key: key.clone() }).await {
+    let mut info = match answer(&admin, Question::Channel { key: key.clone() }).await {
         Answer::Channel(info) => info,
         other => return respond(other),
     };
@@ -106,19 +107,20 @@ async fn channel(
     });
     let (findings, is_current) = judged.await;
     admin.watcher.board().open(Timestamp::now(), key.clone());
+    let may_read = holder.may(Scope::ContentRead);
     let mut latest = None;
     if is_current && let Answer::Latest(excerpts) = answer(&admin, Question::Latest { key }).await {
-        let row = |excerpt: Excerpt| {
-            json!({
-                "offset": excerpt.offset.0,
-                "at": excerpt.accepted_at.0 / 1_000,
-                "event": excerpt.event,
-                "bytes": excerpt.bytes,
-                "data": holder.may(Scope::ContentRead).then_some(excerpt.data),
-            })
-        };
-        latest = Some(excerpts.into_iter().map(row).collect::<Vec<_>>());
+        let now = UnixTime::now();
+        let rows = excerpts.into_iter();
+        latest = Some(
+            rows.map(|excerpt| Latest::of(excerpt, now, may_read))
+                .collect::<Vec<_>>(),
+        );
     }
-    Json(json!({ "channel": Channel::from(info), "findings": findings, "latest": latest }))
+    let members = info
+        .members
+        .take()
+        .map(|members| Members::of(*members, may_read));
+    Json(json!({ "channel": Channel::from(info), "findings": findings, "latest": latest, "members": members }))
         .into_response()
 }

@@ -1,5 +1,5 @@
 use axum::body::Body;
-use axum::http::header::HOST;
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use dunlin_config::tokens;
 use http_body_util::BodyExt;
 use proto::channel::ChannelKey;
@@ -15,6 +15,8 @@ use proto_bus::MemoryBus;
 use serde_json::Value;
 
 use super::*;
+
+mod access;
 
 /// Answers like a small cluster. Some channel names select another answer.
 struct Cluster;
@@ -118,6 +120,7 @@ impl Inspect for Cluster {
                         shard: ShardId(9),
                         owner: node(),
                         fence: Fence(11),
+                        members: None,
                     }),
                 },
                 Question::Jobs { .. } => unreachable!("nodes answer it directly"),
@@ -149,6 +152,7 @@ fn admin(ready: Result<(), String>) -> Admin {
         Exporter::new(Vec::new(), Arc::new(MemoryBus::default()), &[], "unknown").unwrap();
     Admin {
         tokens: None,
+        hosts: ["ops.example".parse().unwrap()].into(),
         exporter: Arc::new(exporter),
         ready: Arc::new(move || ready.clone()),
         status: json!({}),

@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::app_argument::AppText;
 use super::values::{self, List, LogFormat};
 use super::{BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, written};
+use crate::host_name::HostName;
 use crate::metric_names::Names;
 use crate::rebalance::Rebalance;
 
@@ -39,6 +40,13 @@ pub(crate) struct ServerKeys {
     #[arg(long, env = "DUNLIN_ADMIN_TOKEN_FILE", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
     pub admin_token_file: Option<PathBuf>,
+    /// Host names under which a proxy serves an admin address without tokens, such as `ops.example.com`.
+    ///
+    /// Other names are refused, as a protection against DNS rebinding. IP addresses and `localhost` are always accepted, and with `admin_token_file` every name is.
+    #[arg(long, env = "DUNLIN_ADMIN_HOSTS", value_name = "NAMES", value_parser = values::text::<List<HostName>>())]
+    #[serde(deserialize_with = "written::lists")]
+    #[schemars(with = "Vec<String>")]
+    pub admin_hosts: Vec<List<HostName>>,
     /// Log format: `text` or `json` [default: text].
     #[arg(long, env = "DUNLIN_LOG", value_name = "FORMAT", value_parser = values::word::<LogFormat>(), ignore_case = true)]
     #[serde(deserialize_with = "written::log_format")]

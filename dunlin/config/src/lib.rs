@@ -49,6 +49,7 @@ pub mod exit;
 pub mod file;
 pub mod flags;
 pub mod foreign;
+pub mod host_name;
 mod keys;
 mod mastodon;
 mod memory;
@@ -77,6 +78,8 @@ pub struct Server {
     pub admin: SocketAddr,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_token_file: Option<PathBuf>,
+    #[schemars(with = "Vec<String>")]
+    pub admin_hosts: Vec<host_name::HostName>,
     #[schemars(with = "String")]
     pub log: LogFormat,
     pub metrics_sum_shards: bool,
@@ -228,6 +231,12 @@ impl Server {
             instance: mastodon.then(mastodon::Instance::read).transpose()?,
             admin,
             admin_token_file: file.server.admin_token_file.clone(),
+            admin_hosts: file
+                .server
+                .admin_hosts
+                .iter()
+                .flat_map(|list| list.0.clone())
+                .collect(),
             log: file.server.log.unwrap_or_default(),
             metrics_sum_shards: file.server.metrics_sum_shards.unwrap_or_default(),
         })

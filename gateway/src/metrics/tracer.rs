@@ -40,7 +40,9 @@ impl Tracer {
 
     /// A publication has arrived from its owner.
     pub(crate) fn arrived(&self, key: &ChannelKey, accepted_at: UnixTime, now: fn() -> UnixTime) {
-        self.update(key, |timing| timing.arrive(now().since(accepted_at)));
+        if was_accepted(accepted_at) {
+            self.update(key, |timing| timing.arrive(now().since(accepted_at)));
+        }
     }
 
     /// A worker has written the publications of a slice to its last subscriber.
@@ -50,7 +52,9 @@ impl Tracer {
         };
         self.update(&first.key, |timing| {
             for broadcast in &*slice.broadcasts {
-                if let Content::Publication(publication) = &broadcast.content {
+                if let Content::Publication(publication) = &broadcast.content
+                    && was_accepted(publication.accepted_at)
+                {
                     timing.sweep(now.since(publication.accepted_at), writing, slice.slots.end);
                 }
             }
@@ -66,4 +70,9 @@ impl Tracer {
             update(&mut timing.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
+}
+
+/// What an owner makes itself, such as a change of members, has no time, and so no delay.
+fn was_accepted(at: UnixTime) -> bool {
+    at != UnixTime(0)
 }

@@ -15,6 +15,7 @@ mod branching;
 pub mod caches;
 pub mod channel;
 mod counting;
+mod describing;
 pub mod effect;
 mod feeding;
 mod following;
@@ -49,7 +50,7 @@ use crate::webhooks::endpoints::Endpoints;
 use proto::channel::ChannelKey;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayId, GatewayRef, NodeRef};
-use proto::inspection::{ChannelState, Excerpt};
+use proto::inspection::ChannelState;
 use proto::message::{
     InterestDigest, Missed, PublishResult, Published, Refusal, Reply, Request, Sequenced, Since,
 };
@@ -386,13 +387,6 @@ impl Shard {
     /// The state of a channel, for operators. `None`: the channel has no state.
     pub fn describe(&self, key: &ChannelKey) -> Option<ChannelState> {
         self.channels.get(key).map(Channel::describe)
-    }
-
-    /// The latest publications of a channel, for operators.
-    pub fn latest(&self, key: &ChannelKey) -> Vec<Excerpt> {
-        self.channels
-            .get(key)
-            .map_or_else(Vec::new, Channel::latest)
     }
 
     /// The gateways that follow a channel.

@@ -622,6 +622,7 @@ fn golden_inspection() {
             followers: vec![(gateway(), 2)],
             is_alone: false,
         }),
+        members: None,
     };
     check(
         &tell(Answer::Channel(channel)),
@@ -678,6 +679,7 @@ fn golden_inspection() {
         event: "e".into(),
         bytes: 2_000,
         data: "d".into(),
+        made: None,
     };
     check(
         &tell(Answer::Latest(vec![excerpt])),

@@ -2,6 +2,7 @@
 //! added, but not removed or changed. The types are separate from the ones on the bus, which may
 //! change with the protocol between processes.
 
+pub mod contents;
 pub mod inspect;
 pub mod jobs;
 pub mod shards;

@@ -20,8 +20,9 @@ const FRESH: Duration = Duration::from_millis(2_500);
 const PROCESSES_MAX: usize = 1_024;
 /// Most channels in the list of busy ones.
 const LISTED_MAX: usize = 50;
-/// For how long a channel is measured after an operator has looked at it.
-const OPENED: Duration = Duration::from_secs(5);
+/// For how long a channel is measured after an operator has looked at it. Behind a load
+/// balancer, only some of the requests of a dashboard reach this process.
+const OPENED: Duration = Duration::from_secs(15);
 
 /// See the [module](self).
 #[derive(Debug, Default)]

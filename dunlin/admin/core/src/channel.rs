@@ -211,3 +211,29 @@ fn verdict(board: &Board, key: &ChannelKey, owner: &NodeId, trace: &Trace) -> (S
     );
     (format!("Hot: {reason}"), why)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::overview::Overview;
+    use crate::world::{World, busy, key};
+
+    #[test]
+    fn the_list_and_the_verdict_agree_on_what_is_hot() {
+        let mut world = World::new(3, 1);
+        let quiet = BusyChannel {
+            reason: None,
+            ..busy(key("quiet"), 0.2)
+        };
+        world.node("n1").busy = vec![busy(key("ticker"), 100.0), quiet];
+        let listed = Overview::of(&world.seen()).hot.into_values();
+        assert_eq!(
+            listed.map(|row| row.channel).collect::<Vec<_>>(),
+            ["ticker"]
+        );
+        let owner = "n1".parse().unwrap();
+        let say = |name| ChannelFindings::of(&world.board, &key(name), &owner).say;
+        assert_eq!(say("ticker"), "Hot: many publications");
+        assert_eq!(say("quiet"), "Not among the hot channels");
+    }
+}

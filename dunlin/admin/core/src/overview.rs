@@ -292,6 +292,7 @@ fn hot(board: &Board) -> BTreeMap<String, ChannelRow> {
             .is_some_and(|it| it.slowness.is_slow())
     };
     let mut busy = board.busy();
+    busy.retain(|(_, busy)| busy.reason.is_some() || is_slow(busy));
     busy.sort_by_key(|(_, busy)| !is_slow(busy));
     let rows = busy.into_iter().enumerate().map(|(rank, (owner, busy))| {
         let trace = board.traces.get(&busy.key);

@@ -2,7 +2,7 @@
 
 import { fill, foreign, h, part } from "./dom.js";
 import { named } from "./format.js";
-import { Refused, json, session } from "./server.js";
+import { Refused, SignedOut, base, json, session } from "./server.js";
 
 /**
  * @typedef {object} Action
@@ -97,7 +97,8 @@ function restriction() {
 
 /** @param {Action} action @param {string} node */
 function command(action, node) {
-  const admin = session.mode === "gateway" ? "http://NODE:9611" : location.origin;
+  // Commands take no path, so they cannot use a proxy that adds one.
+  const admin = session.mode === "gateway" || base !== location.origin ? "http://NODE:9611" : base;
   if (action.command) return `${action.command(node).trim()} --admin ${admin}`;
   const token = session.tokens ? ' -H "Authorization: Bearer $DUNLIN_ADMIN_TOKEN"' : "";
   // With this escape of JSON, a quote in a user's id cannot end the quotes of the shell.
@@ -127,6 +128,7 @@ function open(action) {
     const answer = await json(action.path(node), { ...action.body, ...wish }).catch((error) => error);
     if (mine !== latest) return;
     if (answer instanceof Refused) [plan, problem] = [answer.plan ?? confirmed, answer.message];
+    else if (answer instanceof SignedOut) problem = `Nothing was done: ${answer.message}.`;
     else if (answer instanceof Error) problem = "There was no answer. The events show whether anything was done.";
     else if ("plan" in wish) plan = answer;
     else isDone = true;

@@ -12,7 +12,7 @@ import { jobs } from "./screens/jobs.js";
 import { overview } from "./screens/overview.js";
 import { dashboardOf, gateways, nodes } from "./screens/processes.js";
 import { shards } from "./screens/shards.js";
-import { Refused, hasToken, keepToken, session } from "./server.js";
+import { Refused, SignedOut, hasToken, keepToken, session } from "./server.js";
 import { follow } from "./stream.js";
 
 const SCREENS = new Map(
@@ -46,9 +46,10 @@ function show() {
 function update(next) {
   const says = (/** @type {State | undefined} */ it) => it?.findings.answers.map((answer) => answer.say).join();
   if (says(state) !== says(next)) fill(part("#news"), next.findings.headline);
+  if (part("#token")) part("main").replaceChildren();
   [state, arrivedAt] = [next, Date.now()];
   version ||= session.version;
-  notice(version !== session.version && `${next.seen_by} runs ${session.version} now. Load this page again.`);
+  notice(version !== session.version && `Dunlin ${session.version} runs here now. Load this page again.`);
   document.documentElement.classList.remove("stale");
   document.title = `${session.cluster}: ${next.findings.headline}`;
   fill(part("#cluster"), session.cluster);
@@ -80,20 +81,24 @@ function lost(error) {
   document.documentElement.classList.add("stale");
   const name = state?.seen_by ?? location.host;
   const others = named(state?.nodes ?? {}).filter((node) => node.name !== name && node.responds);
-  const links = others.map((node, i) => [
-    i > 0 && ", ",
-    dashboardOf(node) ? h("a", { href: dashboardOf(node) }, node.name) : node.name,
-  ]);
+  const links = others.flatMap((node) => {
+    const href = state && dashboardOf(node, state);
+    return href ? [h("a", { href }, node.name)] : [];
+  });
+  const isRefused = error instanceof Refused || error instanceof SignedOut;
   document.title = `${name} does not answer.`;
   notice([
-    h("b", {}, error instanceof Refused ? `${name}: ${error.message}.` : document.title),
+    h("b", {}, isRefused ? `${name}: ${error.message}.` : document.title),
     state && ` This is what it reported ${count(Math.round((Date.now() - arrivedAt) / 1_000))} s ago.`,
-    links.length > 0 && [" Ask ", links, "."],
+    links.length > 0
+      ? [" Ask ", links.map((link, i) => [i > 0 && ", ", link]), "."]
+      : !isRefused && " The page keeps trying.",
   ]);
 }
 
 /** @param {Refused} refused */
 function signIn(refused) {
+  if (part("#token")) return;
   const input = /** @type {HTMLInputElement} */ (
     h("input", { type: "password", id: "token", autocomplete: "off", required: true, pattern: "[ -~]+" })
   );
@@ -113,7 +118,7 @@ function signIn(refused) {
       h(
         "p.bad",
         {},
-        refused.status === 403
+        refused.lacksScope
           ? "This token does not have the scope cluster:read."
           : "This process does not know the token.",
       ),

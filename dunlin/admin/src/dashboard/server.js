@@ -1,37 +1,57 @@
-// Requests to the process that serves this page.
+// Requests to the process that serves this page. Behind a load balancer, each may reach another one.
 
-const TOKEN = "dunlin-token";
+/** The address of the page, without the password that a URL can contain. A proxy may add a path. */
+export const base = location.origin + location.pathname.replace(/\/$/, "");
+/** One proxy can serve several clusters, and each has its own token. */
+const TOKEN = `dunlin-token${base.slice(location.origin.length)}`;
 /** Maximum time for a request, in milliseconds. */
 const PATIENCE_MS = 12_000;
 
 /** The viewer and the process, from `/admin/whoami` and `/admin/status`. */
 export const session = { name: "", scopes: [""], tokens: false, mode: "", cluster: "", version: "" };
 
-/** An answer other than success. */
+/** An answer of Dunlin other than success. */
 export class Refused extends Error {
-  /** @param {number} status @param {{ error?: string, plan?: Plan } | null} body */
-  constructor(status, body) {
-    super(body?.error ?? `status ${status}`);
-    this.needsToken = status === 401 || status === 403;
-    this.status = status;
-    this.plan = body?.plan;
+  /** @param {{ error: string, cause?: string, plan?: Plan }} body */
+  constructor(body) {
+    super(body.error);
+    this.needsToken = ["token", "scope"].includes(body.cause ?? "");
+    this.lacksScope = body.cause === "scope";
+    this.plan = body.plan;
   }
 }
+
+/** A proxy has answered instead of Dunlin, because its own session has ended. */
+export class SignedOut extends Error {}
 
 /** Keeps a token until the tab is closed. @param {string} token */
 export const keepToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const hasToken = () => Boolean(sessionStorage.getItem(TOKEN));
 
-/** @param {string} path @param {RequestInit} options */
-export async function request(path, options) {
-  const token = sessionStorage.getItem(TOKEN);
-  const response = await fetch(path, {
+/**
+ * `Authorization` is left to proxies. Only a process of an earlier release needs the token there.
+ * @param {string} path @param {RequestInit} options
+ * @returns {Promise<Response>}
+ */
+export async function request(path, options, header = "x-dunlin-authorization") {
+  const response = await fetch(base + path, {
     ...options,
     cache: "no-store",
-    headers: token ? { authorization: `Bearer ${token}` } : {},
+    redirect: "manual",
+    headers: { [header]: `Bearer ${sessionStorage.getItem(TOKEN) ?? ""}` },
   });
   if (response.ok) return response;
-  throw new Refused(response.status, await response.json().catch(() => null));
+  const { status, type } = response;
+  const body = await response.json().catch(() => null);
+  if (typeof body?.error !== "string" || body.status !== status) {
+    if (type === "opaqueredirect" || status === 401 || status === 403)
+      throw new SignedOut("the proxy in front of Dunlin refuses the request. Load this page again to sign in there");
+    throw new Error(`the proxy answers with the status ${status}`);
+  }
+  // An earlier release names no cause.
+  if (status === 401 && hasToken() && header !== "authorization") return request(path, options, "authorization");
+  const cause = { 401: "token", 403: "scope" }[status];
+  throw new Refused({ cause, ...body });
 }
 
 /** GET, or POST if there is a body. @param {string} path @param {object} [body] */

@@ -1,11 +1,18 @@
-// The state of the cluster, from the event stream of this process.
+// The state of the cluster, from the event stream of this process. If a proxy holds the stream back,
+// the state is requested each second.
 
-import { Refused, openSession, request } from "./server.js";
+import { Refused, hasToken, openSession, request } from "./server.js";
 
 /** Pauses before the next attempts, in seconds. */
 const PAUSES = [1, 2, 5];
 /** A connection without data for longer is given up, in milliseconds. */
 const SILENT_MS = 3_000;
+/** Time between two requests for the state, in milliseconds. */
+const POLL_MS = 1_000;
+const SILENCE = new Error("no data");
+
+/** @param {number} ms */
+const pause = (ms) => new Promise((done) => setTimeout(done, ms));
 
 /**
  * Applies a JSON merge patch. Objects have no prototype, because a process may have any name.
@@ -29,19 +36,29 @@ export async function follow(on) {
   for (let failures = 0; ; failures++) {
     while (document.hidden)
       await new Promise((visible) => document.addEventListener("visibilitychange", visible, { once: true }));
+    const show = (/** @type {State} */ state) => {
+      failures = 0;
+      on.state(state);
+    };
     try {
       await openSession();
-      await read((state) => {
-        failures = 0;
-        on.state(state);
-      });
+      await read(show).catch((error) => (error === SILENCE ? poll(show) : Promise.reject(error)));
     } catch (error) {
       if (document.hidden) continue;
       on.lost(error);
-      // Only a new token helps.
-      if (error instanceof Refused && error.needsToken) return;
+      // A token that one node does not know yet may be accepted at the next attempt.
+      if (error instanceof Refused && error.needsToken && !hasToken()) return;
     }
-    await new Promise((done) => setTimeout(done, 1_000 * PAUSES[Math.min(failures, PAUSES.length - 1)]));
+    await pause(1_000 * PAUSES[Math.min(failures, PAUSES.length - 1)]);
+  }
+}
+
+/** Requests the state until a request fails or the page is hidden. @param {(state: State) => void} show */
+async function poll(show) {
+  while (!document.hidden) {
+    const response = await request("/admin/overview", { signal: AbortSignal.timeout(SILENT_MS) });
+    show(merge(null, await response.json()));
+    await pause(POLL_MS);
   }
 }
 
@@ -53,7 +70,7 @@ async function read(show) {
   let silence = 0;
   const wait = () => {
     clearTimeout(silence);
-    silence = setTimeout(() => stop.abort(new Error("no data")), SILENT_MS);
+    silence = setTimeout(() => stop.abort(SILENCE), SILENT_MS);
   };
   try {
     wait();
@@ -75,6 +92,9 @@ async function read(show) {
       }
       if (state) show(state);
     }
+  } catch (error) {
+    // Not every browser throws the reason of an abort.
+    throw stop.signal.reason ?? error;
   } finally {
     clearTimeout(silence);
     document.removeEventListener("visibilitychange", hide);

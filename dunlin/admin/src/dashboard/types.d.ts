@@ -129,7 +129,17 @@ interface ChannelDetails {
     slowest_us: number[];
     median_us: number[];
   };
-  latest: { offset: number; at: number; event: string; bytes: number; data: string | null }[] | null;
+  latest: Publication[] | null;
+  members?: { users: number; ids: string[] | null; connections: Record<string, number> } | null;
+}
+interface Publication {
+  offset: number;
+  at: number | null;
+  event: string;
+  bytes: number;
+  data: string | null;
+  change?: "joined" | "left" | "branched" | null;
+  user?: string | null;
 }
 
 /** `/admin/inspect/shard`. */

@@ -247,7 +247,9 @@ impl At {
     pub(super) fn refused(&self, status: StatusCode, text: &str) -> String {
         let server = &self.admin;
         let why = problem(status, text);
+        let body: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
         match status {
+            _ if body["cause"] == "host" => format!("{server} refused the request: {why}"),
             StatusCode::UNAUTHORIZED => format!(
                 "{server} requires a valid token in the environment variable DUNLIN_ADMIN_TOKEN; \
                  `dunlin token admin --scope cluster:read` creates one: {why}"

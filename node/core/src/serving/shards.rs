@@ -434,7 +434,7 @@ impl Shards {
     fn inspect(&self, now: Timestamp, question: &Question) -> Option<Answer> {
         match question {
             Question::Channel { key } => Some(self.describe(key)),
-            Question::Latest { key } => Some(self.latest(key)),
+            Question::Latest { key } => Some(self.latest(now, key)),
             Question::Shard { shard } => Some(self.describe_shard(now, *shard)),
             _ => None,
         }
@@ -454,6 +454,7 @@ impl Shards {
                 owner: self.me.clone(),
                 fence: served.fence(),
                 state: served.describe(key),
+                members: served.describe_members(key).map(Box::new),
             }),
             (None, Some((owner, _))) if *owner != self.me => Answer::NotOwner {
                 owner: owner.clone(),

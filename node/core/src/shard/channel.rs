@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
-use proto::inspection::{ChannelState, Excerpt};
+use proto::inspection::ChannelState;
 use proto::message::{Missed, Since};
 use proto::namespace::HistoryLimits;
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
@@ -310,10 +310,9 @@ impl Channel {
         }
     }
 
-    /// The latest publications, for operators.
-    pub fn latest(&self) -> Vec<Excerpt> {
-        let latest = self.history.latest().take(Excerpt::LISTED_MAX);
-        latest.map(Excerpt::of).collect()
+    /// The publications in the history with the times at which they were added, the latest first.
+    pub fn latest(&self) -> impl Iterator<Item = (Timestamp, &Publication)> {
+        self.history.latest()
     }
 
     /// Whether the channel has neither history nor followers, so it can be removed.

@@ -88,11 +88,11 @@ impl History {
     }
 
     /// All publications, the latest first.
-    pub fn latest(&self) -> impl Iterator<Item = &Publication> {
+    pub fn latest(&self) -> impl Iterator<Item = (Timestamp, &Publication)> {
         self.ring
             .iter()
             .rev()
-            .map(|(_, publication)| &**publication)
+            .map(|(at, publication)| (*at, &**publication))
     }
 
     /// All publications with their ages in milliseconds, the oldest first; how many of them
@@ -190,7 +190,7 @@ impl History {
     /// The offsets at which the channel got a new epoch, each with the epoch before, the latest first.
     pub fn branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
         self.latest()
-            .filter_map(|publication| Some((publication.offset, publication.branch()?)))
+            .filter_map(|(_, publication)| Some((publication.offset, publication.branch()?)))
     }
 
     /// When the oldest publication becomes too old.

@@ -10,6 +10,7 @@ import { numbers, table } from "../table.js";
 
 /** Most characters of a publication in a cell. */
 const SHOWN_MAX = 300;
+const CHANGES = { joined: "member joined", left: "member left", branched: "new epoch" };
 
 /** @param {State} state @param {{ most?: number, beside?: string[] }} options `beside` is the channel that is open */
 export function channelTable(state, { most, beside }) {
@@ -20,7 +21,7 @@ export function channelTable(state, { most, beside }) {
     return h(
       "p.dim",
       {},
-      "No channel has had publications lately. The list is renewed every 10 seconds; the search field opens any channel.",
+      "No channel is hot. The list is renewed every 10 seconds; the search field opens any channel.",
     );
   /** @type {import("../table.js").Column<ChannelRow>[]} */
   const columns = [
@@ -69,7 +70,9 @@ export function channels(state, [app, name]) {
     "article",
     {},
     h("div.top", {}, title(foreign(name), " ", where), channel && shardActions(state, channel.shard, channel.owner.id)),
-    error ? h("p.bad", {}, foreign(error)) : value && [verdict(value), path(value), delays(value), publications(value)],
+    error
+      ? h("p.bad", {}, foreign(error))
+      : value && [verdict(value), path(value), delays(value), members(value), publications(value)],
   );
   return [
     h(
@@ -97,38 +100,60 @@ function path({ findings }) {
 }
 
 /** @param {ChannelDetails} details */
-function delays({ findings, channel }) {
-  const rows = (channel.state?.followers ?? []).map(({ gateway }) => ({
-    ...findings.gateways[gateway.id],
-    name: gateway.id,
+function delays({ findings, channel, members }) {
+  if (!channel.state) return null;
+  const names = members ? Object.keys(members.connections) : channel.state.followers.map(({ gateway }) => gateway.id);
+  const rows = names.map((name) => ({
+    name,
+    subscribers: members?.connections[name] ?? findings.gateways[name]?.subscribers,
+    delay_us: findings.gateways[name]?.delay_us,
   }));
+  if (!rows.length) return h("div", {}, h("h2", {}, "Subscribers"), h("p", {}, "Nobody is subscribed."));
   rows.sort((a, b) => (b.subscribers ?? 0) - (a.subscribers ?? 0));
   const seconds = findings.slowest_us.length;
-  return (
-    rows.length > 0 &&
+  return h(
+    "div.pair",
+    {},
     h(
-      "div.pair",
+      "div",
       {},
+      h("h2", {}, "Subscribers at each gateway"),
+      table("Subscribers at each gateway", rows, [
+        ["Gateway", (row) => link(["gateways", row.name])],
+        ["~Share", (row) => bar("l2", (row.subscribers ?? 0) / (rows[0].subscribers || 1))],
+        ["#Subscribers", (row) => count(row.subscribers)],
+        ["#Delay", (row) => delay(row.delay_us)],
+      ]),
+      rows.some((row) => typeof row.subscribers !== "number") &&
+        h("p.dim", {}, "A gateway in this list has subscribers. It counts them when it delivers a publication."),
+    ),
+    seconds > 1 &&
       h(
         "div",
         {},
-        h("h2", {}, "Subscribers at each gateway"),
-        table("Subscribers at each gateway", rows, [
-          ["Gateway", (row) => link(["gateways", row.name])],
-          ["~Share", (row) => bar("l2", (row.subscribers ?? 0) / (rows[0].subscribers || 1))],
-          ["#Subscribers", (row) => count(row.subscribers)],
-          ["#Delay", (row) => delay(row.delay_us)],
-        ]),
+        h("h2", {}, `Delay in the last ${seconds} s`),
+        trend(findings.median_us, findings.slowest_us),
+        h("p.dim", {}, `Slowest and median gateway; at most ${delay(Math.max(0, ...findings.slowest_us))}`),
       ),
-      seconds > 1 &&
-        h(
-          "div",
+  );
+}
+
+/** @param {ChannelDetails} details */
+function members({ members }) {
+  if (!members?.users) return null;
+  const { users, ids } = members;
+  return h(
+    "div",
+    {},
+    h("h2", {}, `${count(users)} ${users === 1 ? "member" : "members"}`),
+    ids
+      ? h(
+          "p.members",
           {},
-          h("h2", {}, `Delay in the last ${seconds} s`),
-          trend(findings.median_us, findings.slowest_us),
-          h("p.dim", {}, `Slowest and median gateway; at most ${delay(Math.max(0, ...findings.slowest_us))}`),
-        ),
-    )
+          ids.map((id, i) => [i > 0 && ", ", foreign(id)]),
+          users > ids.length && dim(` and ${count(users - ids.length)} more`),
+        )
+      : h("p.dim", {}, "Their ids need a token with the scope content:read."),
   );
 }
 
@@ -136,13 +161,17 @@ function delays({ findings, channel }) {
 function publications({ latest, channel: { state } }) {
   if (!state) return null;
   const hasData = latest?.some((row) => row.data !== null);
-  /** @type {import("../table.js").Column<NonNullable<typeof latest>[0]>[]} */
+  /** @type {import("../table.js").Column<Publication>[]} */
   const columns = [
     ["Offset", (row) => h("span.whole", {}, count(row.offset))],
-    ["~Time", (row) => h("span.whole", {}, time(row.at))],
-    ["Event", (row) => (row.event ? foreign(row.event) : dim("members changed"))],
+    ["~Time", (row) => h("span.whole", {}, row.at ? time(row.at) : "–")],
+    ["Event", (row) => (row.event ? foreign(row.event) : dim(row.change ? CHANGES[row.change] : "members changed"))],
     ["#~Size", (row) => size(row.bytes)],
-    ["Data", ({ data }) => data && [foreign(data.slice(0, SHOWN_MAX)), data.length > SHOWN_MAX && "…"]],
+    [
+      "Data",
+      ({ data, user }) =>
+        user ? foreign(user) : data && [foreign(data.slice(0, SHOWN_MAX)), data.length > SHOWN_MAX && "…"],
+    ],
   ];
   const history = `The history keeps ${count(state.kept)} of ${count(state.offset)} publications${state.ack === "owner" ? ", at the owner only" : ""}.`;
   const rows = latest ?? [];

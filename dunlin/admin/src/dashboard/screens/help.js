@@ -21,7 +21,7 @@ export const help = () => [
     ],
     [
       "Hot",
-      "The eight channels of each node with the highest load. A publication adds 1, 1 for each gateway that follows the channel, and 1 for each KiB.",
+      "Among the eight busiest channels of its node, with at least 1% of its load and a load of 10 per second. A publication adds 1, 1 for each gateway that follows the channel, and 1 for each KiB.",
     ],
     [
       "Delay",

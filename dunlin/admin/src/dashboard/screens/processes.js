@@ -99,12 +99,20 @@ function answer(state, question) {
   return found && h("p", {}, `${found.ask} `, h(`b.${found.state}`, {}, `${found.say}. `), found.why);
 }
 
-/** The address of a node's dashboard, if this browser can be expected to reach it. @param {NodeRow} node */
-export function dashboardOf({ process, address }) {
+/** The address at which a node serves its dashboard to other machines. @param {NodeRow} node */
+function ownAddress({ process, address }) {
   const [, bound, port] = /^([\d.]+|\[[\da-f:]+\]):(\d+)$/.exec(process?.admin ?? "") ?? [];
   const host = address.replace(/:\d+$/, "");
   return [host, "0.0.0.0", "[::]"].includes(bound) && `http://${host}:${port}/`;
 }
+
+/**
+ * The address of a node's dashboard, if this page has come from such an address too. Through a
+ * proxy or a tunnel, the browser may not reach the names of the cluster.
+ * @param {NodeRow} node @param {State} state
+ */
+export const dashboardOf = (node, state) =>
+  Object.values(state.nodes).some((other) => ownAddress(other) === `${location.origin}/`) && ownAddress(node);
 
 /** The gateways that need attention, then the fullest ones. @param {State} state */
 export function gatewaySummary(state) {
@@ -168,7 +176,7 @@ export function nodes(state, [name]) {
   const row = state.nodes[name];
   const top = h("div.top.narrow", {}, title(foreign(name)), row && nodeActions(name, row));
   if (!row) return [top, h("p", {}, "The cluster has no node of this name.")];
-  const href = dashboardOf(row);
+  const href = dashboardOf(row, state);
   return [
     top,
     answer(state, "restart"),

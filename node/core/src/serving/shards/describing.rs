@@ -17,9 +17,11 @@ impl Shards {
     }
 
     /// The latest publications of a channel.
-    pub fn latest(&self, key: &ChannelKey) -> Answer {
+    pub fn latest(&self, now: Timestamp, key: &ChannelKey) -> Answer {
         match self.describe(key) {
-            Answer::Channel(channel) => Answer::Latest(self.served[&channel.shard].latest(key)),
+            Answer::Channel(channel) => {
+                Answer::Latest(self.served[&channel.shard].latest(now, key))
+            }
             elsewhere => elsewhere,
         }
     }

@@ -483,3 +483,26 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     world.pass(1_000);
     assert_eq!(world.webhooks, [What::Removed("goes".into())]);
 }
+
+#[test]
+fn operators_see_members_and_the_age_of_changes_from_format_two_on() {
+    use proto::inspection::{Made, MembersInfo};
+
+    let mut world = World::new();
+    let (first, second) = (gateway("g1", 1), gateway("g2", 1));
+    world.enter(&first, 1, "bob");
+    world.enter(&first, 2, "ann");
+    world.enter(&second, 3, "ann");
+    let later = world.now + Duration::from_secs(3);
+    assert_eq!(world.shard.describe_members(&key()), None);
+    assert_eq!(world.shard.latest(later, &key())[0].made, None);
+    world.shard.write_in(proto::format::Format::Two);
+    let expected = MembersInfo {
+        users: 2,
+        ids: vec!["ann".into(), "bob".into()],
+        connections: [(first.id, 2), (second.id, 1)].into(),
+    };
+    assert_eq!(world.shard.describe_members(&key()), Some(expected));
+    let made = Some((3_000, Made::Joined("ann".into())));
+    assert_eq!(world.shard.latest(later, &key())[0].made, made);
+}

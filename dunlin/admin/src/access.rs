@@ -1,0 +1,119 @@
+//! Who may use the admin address.
+//!
+//! With tokens, a request needs one with the right scope. Without tokens, the address is a
+//! loopback address, and the danger is a web page in the operator's browser: no page may change
+//! anything, and a page that uses DNS rebinding may not read anything.
+//!
+//! A proxy that controls access itself uses `Authorization` and the status 401. So the dashboard
+//! sends its token in [`OWN_HEADER`], and is refused with 403: after a 401, a browser forgets the
+//! password for the proxy.
+
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Json, Response};
+use dunlin_config::host_name::HostName;
+use dunlin_config::tokens::{Holder, Refusal, Scope};
+use gateway::rebinding::is_rebindable;
+use serde_json::json;
+
+use super::{Admin, Role};
+
+/// Has the form of `Authorization`.
+const OWN_HEADER: &str = "x-dunlin-authorization";
+
+/// Why a request is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// It has no token, or an unknown one.
+    Token,
+    /// Its token lacks the scope.
+    Scope,
+    /// There are no tokens, and its host name is not configured.
+    Host,
+    /// There are no tokens, and a web page asks for a change.
+    Origin,
+}
+
+impl Admin {
+    /// The sender of a request, if it has this scope.
+    pub(super) fn admit(&self, headers: &HeaderMap, scope: Scope) -> Result<Holder, Cause> {
+        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        if let Some(tokens) = &self.tokens {
+            // A proxy may add a token for the users that it has signed in.
+            let checked = match tokens.check(text(OWN_HEADER), scope) {
+                Err(Refusal::Unauthorized) => tokens.check(text(AUTHORIZATION.as_str()), scope),
+                checked => checked,
+            };
+            return checked.map_err(|refusal| match refusal {
+                Refusal::Unauthorized => Cause::Token,
+                Refusal::Forbidden => Cause::Scope,
+            });
+        }
+        let host = text(HOST.as_str()).and_then(|host| host.parse::<HostName>().ok());
+        if is_rebindable(headers) && !host.is_some_and(|host| self.hosts.contains(&host)) {
+            return Err(Cause::Host);
+        }
+        if scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) {
+            return Err(Cause::Origin);
+        }
+        let contents = (self.role == Role::Dev).then_some(Scope::ContentRead);
+        Ok(Holder {
+            name: "A local operator".into(),
+            scopes: [scope].into_iter().chain(contents).collect(),
+        })
+    }
+}
+
+pub(super) async fn guard(
+    State((admin, scope)): State<(Admin, Scope)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    match admin.admit(request.headers(), scope) {
+        Ok(holder) => {
+            request.extensions_mut().insert(holder);
+            next.run(request).await
+        }
+        Err(cause) => refuse(cause, request.headers(), scope),
+    }
+}
+
+fn refuse(cause: Cause, headers: &HeaderMap, scope: Scope) -> Response {
+    let (name, error) = match cause {
+        Cause::Token => (
+            "token",
+            format!(
+                "send `Authorization: Bearer TOKEN`, or `{OWN_HEADER}: Bearer TOKEN` if a proxy uses that header; \
+                 `dunlin token admin` creates a token"
+            ),
+        ),
+        Cause::Scope => (
+            "scope",
+            format!("the token does not have the scope {}", scope.as_str()),
+        ),
+        Cause::Host => {
+            let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+            let error = format!(
+                "the host name \"{}\" is refused, as a protection against DNS rebinding; \
+                 start the process with this name in --admin-hosts, or with --admin-token-file",
+                host.unwrap_or_default()
+            );
+            ("host", error)
+        }
+        Cause::Origin => (
+            "origin",
+            "without tokens, a request with an Origin header may change nothing; \
+             use the command line, or start the process with --admin-token-file"
+                .into(),
+        ),
+    };
+    let status = if cause == Cause::Scope || headers.contains_key(OWN_HEADER) {
+        StatusCode::FORBIDDEN
+    } else {
+        StatusCode::UNAUTHORIZED
+    };
+    let body = json!({ "error": error, "status": status.as_u16(), "cause": name });
+    (status, [(WWW_AUTHENTICATE, "Bearer")], Json(body)).into_response()
+}
