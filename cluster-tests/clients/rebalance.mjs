@@ -7,7 +7,7 @@ import { setTimeout as pace } from "node:timers/promises";
 import { EventSource } from "eventsource";
 import { resume } from "../../docs/examples/pusher-resume.js";
 import { freePort } from "./port.mjs";
-import { start } from "./proxies.mjs";
+import { startWith } from "./proxies.mjs";
 import { app, publisher, pusherClient, server, signature } from "./support.mjs";
 import { eventually } from "./wait.mjs";
 
@@ -66,7 +66,7 @@ listen clients
     default-server check inter 1s rise 1 fall 2
     ${backend.join("\n    ")}
 `;
-  return start(t, "haproxy", undefined, (port, folder) => [{ "haproxy.cfg": text(port) }, ["-db", "-f", `${folder}/haproxy.cfg`]]);
+  return startWith(t, "haproxy", (port, folder) => [{ "haproxy.cfg": text(port) }, ["-db", "-f", `${folder}/haproxy.cfg`]]);
 }
 
 /**

@@ -358,16 +358,25 @@ impl DerefMut for NodeProcess {
 /// Reads the addresses that a server prints first; `admin` is the last one.
 async fn addresses(lines: &mut Lines<BufReader<ChildStdout>>) -> Result<HashMap<String, String>> {
     let mut addresses = HashMap::new();
-    while let Some(line) = lines.next_line().await? {
-        let mut words = line.split_whitespace();
-        if let (Some(name @ ("clients" | "quic" | "admin")), Some(address)) =
-            (words.next(), words.next())
-        {
-            let address = address.trim_start_matches("http://");
-            let address = address.trim_start_matches("https://");
-            addresses.insert(name.to_owned(), address.to_owned());
-            if name == "admin" {
-                return Ok(addresses);
+    while let Some(mut text) = lines.next_line().await? {
+        // With JSON logs, the whole greeting is one message.
+        if let Ok(json) = serde_json::from_str::<serde_json::Value>(&text) {
+            text = json["fields"]["message"]
+                .as_str()
+                .context("a message")?
+                .to_owned();
+        }
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            if let (Some(name @ ("clients" | "quic" | "admin")), Some(address)) =
+                (words.next(), words.next())
+            {
+                let address = address.trim_start_matches("http://");
+                let address = address.trim_start_matches("https://");
+                addresses.insert(name.to_owned(), address.to_owned());
+                if name == "admin" {
+                    return Ok(addresses);
+                }
             }
         }
     }

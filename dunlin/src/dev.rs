@@ -74,7 +74,7 @@ fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
     } else {
         format!(" (or {})", Dev::NUMERIC_ID)
     };
-    process::greet(&format!(
+    crate::output::greet(&format!(
         "Dunlin {version} is running.\n\n  \
          clients   {scheme}://{clients}   app {id}{number}, key {key}\n  \
          admin     http://{admin}   dashboard\n\n\

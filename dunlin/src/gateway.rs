@@ -63,7 +63,7 @@ async fn serve(
     };
     let started = start(&host, &config.clients, source, options, shutdown.clone()).await?;
     let address = started.gateway.address;
-    process::greet(&format!(
+    crate::output::greet(&format!(
         "Dunlin {}: gateway {} of cluster {}.\n\n  clients   {}\n  admin     http://{}\n",
         env!("CARGO_PKG_VERSION"),
         config.name,

@@ -19,6 +19,7 @@ mod gateway;
 mod mastodon;
 #[expect(clippy::disallowed_methods, reason = "shell: starts the components")]
 mod node;
+mod output;
 mod private_files;
 #[expect(
     clippy::disallowed_methods,
@@ -40,7 +41,7 @@ use dunlin_config::environment::Variables;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::flags::{self, Flags};
 use dunlin_config::{Dev, Gateway, Node, Single};
-use dunlin_tools::{bench, cli, terminal, verify};
+use dunlin_tools::{bench, cli, verify};
 
 /// The commit of this build, or `unknown`.
 const COMMIT: &str = env!("DUNLIN_COMMIT");
@@ -87,7 +88,7 @@ enum Command {
     Top(cli::top::Options),
     /// Show the state of a running server or of its cluster.
     Inspect(cli::inspect::Options),
-    /// List, drain, remove or recover the nodes of a cluster.
+    /// List, drain, remove or recover the nodes of a cluster, or check a change of them.
     Nodes(cli::nodes::Options),
     /// List, move or pin the shards of a cluster.
     Shards(cli::shards::Options),
@@ -116,15 +117,21 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    output::begin();
     let mut parser = dunlin_config::environment::without_empty_variables(Cli::command());
     let parsed = parser.try_get_matches_from_mut(std::env::args_os());
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
-            // Best effort: there is nowhere to report that stderr is closed.
-            let _ = error.print();
-            if let Some(name) = variable_of(&parser, &error) {
-                eprintln!("\nThe value comes from the environment variable {name}.");
+            let origin = variable_of(&parser, &error)
+                .map(|name| format!("\nThe value comes from the environment variable {name}.\n"));
+            let origin = origin.unwrap_or_default();
+            if error.use_stderr() && output::is_json() {
+                output::fail(&format!("{error}{origin}"));
+            } else {
+                // Best effort: there is nowhere to report that stderr is closed.
+                let _ = error.print();
+                eprint!("{origin}");
             }
             return match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
@@ -135,7 +142,7 @@ fn main() -> ExitCode {
     match shift_clock().and_then(|()| run(cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { exit, error }) => {
-            terminal::note(format_args!("{error:#}"));
+            output::fail(&format!("{error:#}"));
             exit.into()
         }
     }

@@ -41,7 +41,7 @@ pub(crate) fn serve(
             data: None,
         };
         combined.serve(|clients, admin| {
-            process::greet(&format!(
+            crate::output::greet(&format!(
                 "Dunlin {} serves Mastodon's streaming API.\n\n  clients   {}\n  admin     http://{admin}   dashboard\n",
                 env!("CARGO_PKG_VERSION"),
                 place(&config.server, &config.clients, clients)

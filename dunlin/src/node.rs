@@ -13,6 +13,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::flags::Flags;
 use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
+use node::core::cluster::gateways::connections::{Connections, Missing};
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::core::cluster::stopping::Stage;
 use node::core::serving::checkpoint::ShardCheckpoint;
@@ -59,7 +60,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         membership_shutdown,
     );
     let membership = Arc::new(membership.map_err(failed)?);
-    process::greet(&format!(
+    crate::output::greet(&format!(
         "Dunlin {}: node {} of cluster {}.\n\n  quic      {}\n  admin     http://{admin_address}\n",
         env!("CARGO_PKG_VERSION"),
         config.name,
@@ -85,6 +86,8 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         "cluster_name": config.bus.cluster.as_str(),
         "bus": config.bus.bus.to_string(),
         "quic": membership.address,
+        "machine": config.machine,
+        "revision": config.revision,
     });
     let ready = readiness(&inside, bus, shutdown.clone());
     let admin = Admin {
@@ -175,7 +178,8 @@ fn membership_config(config: &Node) -> membership::Config {
         advertise: config.quic_advertise.as_ref().map(ToString::to_string),
         join: config.join.iter().map(ToString::to_string).collect(),
         bootstrap_expect: config.bootstrap_expect.map(u16::from),
-        zone: config.zone.clone(),
+        zone: config.effective_zone().to_owned(),
+        machine: config.machine.clone(),
         witness: config.witness,
         certs: config.certs.clone(),
         namespaces: config.namespaces(),
@@ -269,6 +273,11 @@ impl Nodes for Inside {
     fn protection(&self) -> Result<(), String> {
         let protection = self.membership.protection();
         protection.map_err(|why| why.to_string())
+    }
+
+    fn connections(&self) -> Result<Connections, Missing> {
+        let node = self.node.get().ok_or(Missing::Bus)?;
+        node.connections()
     }
 
     fn shards(&self) -> Vec<PlacedShard> {

@@ -1,7 +1,6 @@
 //! The frame of every server process: it reads the tokens, starts logging, raises the
 //! limit of open files, keeps new files private, handles signals, and stops in time.
 
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use dunlin_config::environment::{Unknown, Variables};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::open_files;
 use dunlin_config::tokens::{TokenFile, Tokens};
+use dunlin_config::values::LogFormat;
 use futures_util::FutureExt;
 use proto_bus::conditions::of_gateways::FEW_OPEN_FILES;
 use proto_bus::conditions::of_processes::MEMORY_NEAR_LIMIT;
@@ -36,6 +36,7 @@ pub(crate) fn run<F>(
 where
     F: Future<Output = Result<(), Failure>>,
 {
+    crate::output::set_json(config.log == LogFormat::Json);
     let token_file = config.admin_token_file.as_deref().map(TokenFile::open);
     let token_file = token_file
         .transpose()
@@ -110,12 +111,6 @@ async fn log_hangups(mut hangups: Signal) {
             "SIGHUP has no effect: apps, tokens and certificates are read again when their files change, and SIGTERM stops the server"
         );
     }
-}
-
-/// Prints the greeting of a server. A closed stdout is not an error.
-pub(crate) fn greet(text: &str) {
-    let _ = std::io::stdout().write_all(text.as_bytes());
-    let _ = std::io::stdout().flush();
 }
 
 /// Runs a future, and reports its end before returning its result.

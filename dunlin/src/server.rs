@@ -35,7 +35,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             ),
         };
         let greet = |clients, admin| {
-            process::greet(&format!(
+            crate::output::greet(&format!(
                 "Dunlin {} is running.\n\n  clients   {}\n  admin     http://{admin}\n  data      {}   {kept}\n",
                 env!("CARGO_PKG_VERSION"),
                 crate::roles::gateway::place(&config.server, &config.clients, clients),

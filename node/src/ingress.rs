@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::core::busiest;
 use crate::core::cluster::gateways::LiveGateways;
+use crate::core::cluster::gateways::connections::{Connections, Missing};
 use crate::core::cluster::gateways::{self, Gateways, Silence};
 use crate::core::cluster::gone::Gone;
 use crate::core::cluster::inspection;
@@ -58,6 +59,8 @@ pub(crate) struct Ingress {
     gateways: Gateways,
     /// The live gateways, as the workers know them.
     live_gateways: Arc<LiveGateways>,
+    /// The clients of the whole cluster, for the admin address.
+    pub(crate) connections: watch::Sender<Result<Connections, Missing>>,
     neighbours: Neighbours,
     /// `None`: the node has no cluster, so no other node can be missing.
     switcher: Option<Switcher>,
@@ -104,6 +107,7 @@ impl Ingress {
             switcher: None,
             mapped_at: None,
             live_gateways: Arc::default(),
+            connections: watch::Sender::new(Err(Missing::Bus)),
             config,
             namespaces,
             view,
@@ -420,6 +424,9 @@ impl Ingress {
             .then(|| format!("the format is still {format}, and this version has {latest}"));
         conditions::set(of_nodes::UPGRADE_PENDING, "", cause);
         self.forget(now).await?;
+        let _ = self
+            .connections
+            .send_replace(self.gateways.connections(now));
         let live = self.gateways.around(now);
         if live != *self.live_gateways {
             self.live_gateways = Arc::new(live);

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use proto::inspection::{Answer, Question};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::core::cluster::gateways::connections::{Connections, Missing};
 use crate::webhooks;
 
 /// Most questions in the queue. Further callers wait.
@@ -20,11 +21,28 @@ pub(crate) type Mail = (Question, oneshot::Sender<Answer>);
 pub struct Inspector {
     mailbox: mpsc::Sender<Mail>,
     jobs: webhooks::Mailbox,
+    connections: watch::Receiver<Result<Connections, Missing>>,
 }
 
 impl Inspector {
-    pub(crate) fn new(mailbox: mpsc::Sender<Mail>, jobs: webhooks::Mailbox) -> Self {
-        Self { mailbox, jobs }
+    pub(crate) fn new(
+        mailbox: mpsc::Sender<Mail>,
+        jobs: webhooks::Mailbox,
+        connections: watch::Receiver<Result<Connections, Missing>>,
+    ) -> Self {
+        Self {
+            mailbox,
+            jobs,
+            connections,
+        }
+    }
+
+    /// The clients of the whole cluster, at the last tick.
+    ///
+    /// # Errors
+    /// [`Missing`].
+    pub fn connections(&self) -> Result<Connections, Missing> {
+        self.connections.borrow().clone()
     }
 
     /// Answers within 2 s, if necessary with [`Answer::Unavailable`].

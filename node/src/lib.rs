@@ -437,9 +437,9 @@ async fn start_tasks(
     let ingress = ingress::Ingress::new(config, namespaces, view, mailboxes, out, silence, metrics)
         .with_busiest(busiest)
         .with_bus(bus);
+    let inspector = Inspector::new(asks, jobs, ingress.connections.subscribe());
     tasks.spawn(ingress.run(ears, shutdown));
     tracing::info!(%node, "node serves its shards");
-    let inspector = Inspector::new(asks, jobs);
     Ok(Node {
         inspector,
         workers,

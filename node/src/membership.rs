@@ -15,6 +15,7 @@ mod keep;
 mod lead;
 mod leaderless;
 mod leases;
+mod machine;
 mod monitor;
 mod place;
 pub mod recover;
@@ -364,7 +365,10 @@ impl Driver {
         tracing::info!(node = %node.id, incarnation = node.incarnation.0, "registered");
         clear(of_nodes::NODE_NOT_REGISTERED, "");
         self.spawn_gossip(datagrams, &node, shutdown);
-        self.shown.phase.send_replace(Phase::Registered(node));
+        self.shown
+            .phase
+            .send_replace(Phase::Registered(node.clone()));
+        machine::record(&self.host, consensus, node).await;
         std::future::pending().await
     }
 

@@ -155,6 +155,7 @@ fn config(scratch: &Scratch, name: &str, port: u16, join: &[u16]) -> membership:
             .collect(),
         bootstrap_expect: None,
         zone: String::new(),
+        machine: String::new(),
         witness: false,
         certs: scratch.path.clone(),
         namespaces: Namespaces::default(),

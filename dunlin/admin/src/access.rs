@@ -39,7 +39,11 @@ pub(super) enum Cause {
 impl Admin {
     /// The sender of a request, if it has this scope.
     pub(super) fn admit(&self, headers: &HeaderMap, scope: Scope) -> Result<Holder, Cause> {
-        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let text = |name: &str| {
+            headers
+                .get(name)
+                .and_then(|value| str::from_utf8(value.as_bytes()).ok())
+        };
         if let Some(tokens) = &self.tokens {
             // A proxy may add a token for the users that it has signed in.
             let checked = match tokens.check(text(OWN_HEADER), scope) {

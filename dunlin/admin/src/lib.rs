@@ -32,6 +32,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use node::core::cluster::gateways::connections::{Connections, Missing};
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
 use node::{NotDecided, NotPlaced, PlacedShard};
 use proto::format::Format;
@@ -134,6 +135,8 @@ pub trait Nodes: Send + Sync {
     /// Whether each shard of the cluster has a standby, or the reason why not.
     fn protection(&self) -> Result<(), String>;
 
+    /// The clients of all gateways.
+    fn connections(&self) -> Result<Connections, Missing>;
     /// The places of all shards.
     fn shards(&self) -> Vec<PlacedShard>;
 
@@ -240,6 +243,7 @@ impl Admin {
     fn routes(self) -> Router {
         let metrics = Router::new()
             .route("/metrics", get(metrics))
+            .route("/admin/connections", get(connections))
             .layer(from_fn_with_state(
                 (self.clone(), Scope::MetricsRead),
                 guard,
@@ -354,6 +358,15 @@ async fn metrics(State(admin): State<Admin>) -> Response {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let ready = (admin.ready)().is_ok();
     (headers, admin.exporter.text(ready)).into_response()
+}
+
+/// The figure for an autoscaler.
+async fn connections(State(admin): State<Admin>) -> Response {
+    match nodes(&admin).map(Nodes::connections) {
+        Ok(Ok(sum)) => Json(sum).into_response(),
+        Ok(Err(missing)) => problem(StatusCode::SERVICE_UNAVAILABLE, missing.to_string()),
+        Err(problem) => *problem,
+    }
 }
 
 async fn status(State(admin): State<Admin>) -> Response {

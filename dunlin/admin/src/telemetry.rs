@@ -26,6 +26,7 @@ use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 /// The log filter without `RUST_LOG`. Dunlin logs the problems of these libraries
 /// itself.
@@ -60,6 +61,20 @@ pub fn init(format: LogFormat, level: &str) {
     if let Some(problem) = problem {
         tracing::warn!("RUST_LOG is ignored: {problem}");
     }
+}
+
+/// A line in the form of the JSON log, for what is printed whatever the filter is.
+pub fn json_line(level: tracing::Level, message: &str) -> String {
+    let mut timestamp = String::new();
+    // Writing to a string cannot fail.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+    let line = serde_json::json!({
+        "timestamp": timestamp,
+        "level": level.as_str(),
+        "fields": { "message": message.trim() },
+        "target": "dunlin",
+    });
+    format!("{}\n", escape::json(line.to_string()))
 }
 
 /// Writes a field of a text log line. Names and messages come from clients and other

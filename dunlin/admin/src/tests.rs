@@ -174,6 +174,10 @@ fn admin(ready: Result<(), String>) -> Admin {
 }
 
 impl Nodes for Cluster {
+    fn connections(&self) -> Result<Connections, Missing> {
+        Err(Missing::All)
+    }
+
     fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>> {
         Box::pin(async move {
             match name.as_str() {

@@ -54,7 +54,13 @@ fn variable(name: impl AsRef<OsStr>) -> Option<OsString> {
     (!value.is_empty()).then_some(value)
 }
 
-fn text(name: &str) -> Option<String> {
+/// A variable that the configuration names, unchanged.
+pub(super) fn secret(name: &str) -> Result<String, String> {
+    let value = std::env::var_os(name).ok_or("it is not set")?;
+    value.into_string().map_err(|_| "it is not UTF-8".into())
+}
+
+pub(super) fn text(name: &str) -> Option<String> {
     variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 

@@ -35,7 +35,7 @@ impl Exit {
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Broken => {
-                "`dunlin verify` found a broken guarantee, or the answer of `dunlin status` is no."
+                "`dunlin verify` found a broken guarantee, or the answer of `dunlin status` or `dunlin nodes check` is no."
             }
             Self::Usage => "The command line is invalid.",
             Self::Data => {

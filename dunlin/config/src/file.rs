@@ -9,11 +9,12 @@ use std::time::Duration;
 use config_core::import::Verdict;
 use config_core::memory::Limit;
 use gateway::core::connection;
-use proto::id::{AppId, NodeId};
+use proto::id::AppId;
 use proto::namespace::{HistoryLimits, Namespace, Presence, Slow, Standby};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use toml::Spanned;
 use toml::de::DeTable;
 
 use super::address::LISTEN;
@@ -21,7 +22,7 @@ use super::app::AppConfig;
 use super::keys::{
     BusKeys, ClientKeys, GatewayKeys, MemoryKeys, NodeKeys, ServerKeys, StorageKeys,
 };
-use super::written;
+use super::{indirect, written};
 use crate::exit::{Exit, Failure};
 
 /// All keys of a configuration file, whichever command uses them.
@@ -226,7 +227,10 @@ pub fn read_text(path: &Path) -> Result<String, String> {
 
 impl File {
     /// Reads a file. Without a path, all keys are unset.
-    pub(super) fn read(path: Option<&Path>) -> Result<Self, Failure> {
+    pub(super) fn read(
+        path: Option<&Path>,
+        is_used: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, Failure> {
         let Some(path) = path else {
             return Ok(Self::default());
         };
@@ -236,7 +240,7 @@ impl File {
                 "could not read the configuration file {shown}: {error}"
             ))
         })?;
-        Self::parse(&text).map_err(|Problem { line, message }| match line {
+        Self::parse_for(&text, is_used).map_err(|Problem { line, message }| match line {
 _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}:1: expected TOML, not JSON; `dunlin import` converts the files of other servers")),
             Some(line) => Exit::Config.because(format!("{shown}:{line}: {message}")),
             None => Exit::Config.because(format!("{shown}: {message}")),
@@ -244,20 +248,30 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, Problem> {
-        let table = DeTable::parse(text).map_err(|error| syntax_problem(text, &error))?;
+        Self::parse_for(text, &|_| true)
+    }
+
+    /// `is_used`: whether the command uses a top-level key, and so needs its secrets.
+    pub(super) fn parse_for(text: &str, is_used: &dyn Fn(&str) -> bool) -> Result<Self, Problem> {
+        let mut table = DeTable::parse(text).map_err(|error| syntax_problem(text, &error))?;
+        let secrets = indirect::resolve(table.get_mut(), is_used);
+        let secrets = secrets.map_err(|(at, message)| Problem {
+            line: Some(line_of(text, at)),
+            message,
+        })?;
         let mut problems = Vec::from_iter(unknown_key(text, table.get_ref()));
         let file = Self {
-            server: read_keys(text, &mut problems),
-            clients: read_keys(text, &mut problems),
-            bus: read_keys(text, &mut problems),
-            gateway: read_keys(text, &mut problems),
-            node: read_keys(text, &mut problems),
-            storage: read_keys(text, &mut problems),
-            memory: read_keys(text, &mut problems),
+            server: read_keys(text, &table, &mut problems),
+            clients: read_keys(text, &table, &mut problems),
+            bus: read_keys(text, &table, &mut problems),
+            gateway: read_keys(text, &table, &mut problems),
+            node: read_keys(text, &table, &mut problems),
+            storage: read_keys(text, &table, &mut problems),
+            memory: read_keys(text, &table, &mut problems),
             memory_limit: None,
             foreign: BTreeMap::new(),
             are_apps_replaced: false,
-            sections: read_keys(text, &mut problems),
+            sections: read_keys(text, &table, &mut problems),
         };
         // Each group reports its first problem.
         if let Some(first) = problems.into_iter().min_by_key(|problem| problem.line) {
@@ -268,7 +282,8 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
                 .or_else(|| find_line(text, &needle.replace(" = ", "=").replace(" =", "="))),
             message,
         };
-        file.check_numerals(text).map_err(contradiction)?;
+        let written = format!("{text}\n{}", secrets.join("\n"));
+        file.check_numerals(&written).map_err(contradiction)?;
         file.check().map_err(contradiction)?;
         Ok(file)
     }
@@ -362,10 +377,16 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
                 .is_none_or(|n| (1..=7).contains(&n)),
             "1 to 7",
         )?;
+        let expected = "up to 253 of the characters A-Z a-z 0-9 _ - and dots";
         within(
             "zone",
-            self.node.zone.as_deref().is_none_or(is_zone),
-            "up to 64 of the characters A-Z a-z 0-9 _ -",
+            self.node.zone.as_deref().is_none_or(is_location),
+            expected,
+        )?;
+        within(
+            "machine",
+            self.node.machine.as_deref().is_none_or(is_location),
+            expected,
         )
     }
 
@@ -439,9 +460,10 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
     }
 }
 
-/// Whether a zone is valid: it is empty, or has the characters of an id.
-fn is_zone(text: &str) -> bool {
-    text.is_empty() || text.parse::<NodeId>().is_ok()
+/// Whether a zone or machine is valid. All label values and node names of Kubernetes are.
+fn is_location(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    text.len() <= 253 && text.bytes().all(is_allowed)
 }
 
 impl NamespaceConfig {
@@ -510,14 +532,12 @@ fn unknown_key(text: &str, table: &DeTable<'_>) -> Option<Problem> {
 }
 
 /// Reads one group of keys, and ignores the others.
-fn read_keys<K: DeserializeOwned + Default>(text: &str, problems: &mut Vec<Problem>) -> K {
-    let deserializer = match toml::de::Deserializer::parse(text) {
-        Ok(deserializer) => deserializer,
-        Err(error) => {
-            problems.push(syntax_problem(text, &error));
-            return K::default();
-        }
-    };
+fn read_keys<K: DeserializeOwned + Default>(
+    text: &str,
+    table: &Spanned<DeTable<'_>>,
+    problems: &mut Vec<Problem>,
+) -> K {
+    let deserializer = toml::de::Deserializer::from(table.clone());
     serde_path_to_error::deserialize(deserializer).unwrap_or_else(|error| {
         let key = error.path().to_string();
         let Problem { line, message } = problem(text, error.inner());

@@ -55,7 +55,12 @@ impl<C: Config> Flags<C> {
 
     /// Reads the file, and replaces its values by flags and variables.
     pub(super) fn over_file(&self) -> Result<File, Failure> {
-        let mut file = File::read(self.file()?.as_deref())?;
+        let command = Self::augment_args(Command::new("dunlin"));
+        let has_flag = |key: &str| {
+            let id = if key == "apps" { "app" } else { key };
+            command.get_arguments().any(|flag| flag.get_id() == id)
+        };
+        let mut file = File::read(self.file()?.as_deref(), &has_flag)?;
         file.memory_limit = crate::memory::read_limit();
         for group in C::groups(&mut file) {
             let overruled = group.overrule(&self.matches);

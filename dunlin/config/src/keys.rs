@@ -12,9 +12,12 @@ use proto::id::NodeId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::app::Masked;
 use super::app_argument::AppText;
 use super::values::{self, List, LogFormat};
-use super::{BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, written};
+use super::{
+    BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, bus_login, written,
+};
 use crate::host_name::HostName;
 use crate::metric_names::Names;
 use crate::rebalance::Rebalance;
@@ -36,7 +39,7 @@ pub(crate) struct ServerKeys {
     pub admin: Option<SocketAddr>,
     /// File with the tokens that the admin address accepts, one per line; `dunlin token admin` creates them.
     ///
-    /// The file is read again when it changes.
+    /// In place of the hash, a line can have `env:NAME` or `file:PATH` with the token itself. The files are read again when they change.
     #[arg(long, env = "DUNLIN_ADMIN_TOKEN_FILE", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
     pub admin_token_file: Option<PathBuf>,
@@ -194,6 +197,20 @@ pub(crate) struct BusKeys {
     #[serde(deserialize_with = "written::bus")]
     #[schemars(with = "Option<String>")]
     pub bus: Option<Result<BusServers, InvalidServers>>,
+    /// User for the bus, instead of one in the URL; needs `bus_password` or `bus_password_file`.
+    #[arg(long, env = "DUNLIN_BUS_USER", value_name = "NAME", hide_env_values = true, value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub bus_user: Option<String>,
+    /// Password of `bus_user`, with any characters and without encoding.
+    ///
+    /// White space and quotes around the flag or variable are a part of the password. Prefer the variable: other users of the machine can read flags.
+    #[arg(long, env = "DUNLIN_BUS_PASSWORD", value_name = "TEXT", hide_env_values = true, allow_hyphen_values = true, value_parser = bus_login::exact)]
+    #[schemars(with = "Option<String>")]
+    pub bus_password: Option<Masked>,
+    /// File with the password of `bus_user`; line ends at its end are ignored.
+    #[arg(long, env = "DUNLIN_BUS_PASSWORD_FILE", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub bus_password_file: Option<PathBuf>,
     /// Credentials for the bus (a NATS `.creds` file).
     #[arg(long, env = "DUNLIN_BUS_CREDS", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
@@ -328,10 +345,24 @@ pub(crate) struct NodeKeys {
     #[arg(long, env = "DUNLIN_BOOTSTRAP_EXPECT", value_name = "N", value_parser = values::within(values::count::<u8>, 1..=7))]
     #[serde(deserialize_with = "written::count")]
     pub bootstrap_expect: Option<u8>,
-    /// Location of the node, such as a rack or a data centre: up to 64 of the characters A-Z a-z 0-9 _ -.
+    /// Location of the node, such as a rack or a data centre: up to 253 of the characters A-Z a-z 0-9 _ - and dots.
+    ///
+    /// Owner and standby are in different zones if possible. A node without a zone uses `machine` as its zone.
     #[arg(long, env = "DUNLIN_ZONE", value_name = "TEXT", value_parser = values::text::<String>())]
     #[serde(deserialize_with = "written::optional")]
     pub zone: Option<String>,
+    /// The machine that runs the node, if nodes can share one; written like `zone`.
+    ///
+    /// Owner and standby are on different machines if possible. Within one zone, this needs format 2.
+    #[arg(long, env = "DUNLIN_MACHINE", value_name = "TEXT", value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub machine: Option<String>,
+    /// Any text that identifies how the node is deployed, such as a hash of its pod template.
+    ///
+    /// `dunlin nodes check` compares it to find out whether a change restarts the node.
+    #[arg(long, env = "DUNLIN_REVISION", value_name = "TEXT", value_parser = values::text::<String>())]
+    #[serde(deserialize_with = "written::optional")]
+    pub revision: Option<String>,
     /// Make this node a witness: it votes, but owns no shards [default: false].
     #[arg(
         long,

@@ -13,6 +13,7 @@ use std::time::Duration;
 pub use address::{BusServers, HostPort, InvalidServers, admin as admin_address};
 use address::{LISTEN, TrustedProxies};
 use app::AppConfig;
+pub use bus_login::BusLogin;
 use config_core::import::Verdict;
 use file::{File, LimitsConfig, NamespaceConfig};
 use flags::{Config, Flags, Group};
@@ -43,13 +44,16 @@ use crate::metric_names::Names;
 mod address;
 pub mod app;
 pub mod app_argument;
+mod bus_login;
 pub mod database;
+pub mod early_log;
 pub mod environment;
 pub mod exit;
 pub mod file;
 pub mod flags;
 pub mod foreign;
 pub mod host_name;
+mod indirect;
 mod keys;
 mod mastodon;
 mod memory;
@@ -135,6 +139,8 @@ pub struct Bus {
     pub cluster: ClusterName,
     #[schemars(with = "String")]
     pub bus: BusServers,
+    #[serde(flatten)]
+    pub login: BusLogin,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bus_creds: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -204,6 +210,8 @@ pub struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_expect: Option<u8>,
     pub zone: String,
+    pub machine: String,
+    pub revision: String,
     pub witness: bool,
     pub(crate) drain_timeout_s: u64,
     pub certs: PathBuf,
@@ -435,11 +443,16 @@ impl Clients {
 }
 
 impl Bus {
+    /// The URLs with the user and the password.
+    fn urls(&self) -> &str {
+        self.login.servers.as_ref().unwrap_or(&self.bus).expose()
+    }
+
     /// Opens the bus of a cluster, which connects and reconnects in the background.
     pub async fn connect(&self, name: String) -> Result<BusHandle, Failure> {
         tracing::info!(servers = %self.bus, cluster = %self.cluster, "connecting to the bus");
         let bus = NatsBus::connect(NatsOptions {
-            servers: self.bus.expose().to_owned(),
+            servers: self.urls().to_owned(),
             credentials: self.bus_creds.clone(),
             ca: self.bus_ca.clone(),
             certificate: self.bus_cert.clone().zip(self.bus_key.clone()),
@@ -461,9 +474,11 @@ impl Bus {
         }
         let bus = file.bus.bus.clone();
         let bus = bus.unwrap_or_else(|| "nats://127.0.0.1:4222".parse());
+        let bus = bus.map_err(|error| error.to_string())?;
         Ok(Self {
             cluster: cluster.map_err(|error| error.to_string())?,
-            bus: bus.map_err(|error| error.to_string())?,
+            login: BusLogin::of(&bus, &file.bus)?,
+            bus,
             bus_creds: file.bus.bus_creds.clone(),
             bus_ca: file.bus.bus_ca.clone(),
             bus_cert: file.bus.bus_cert.clone(),
@@ -661,6 +676,8 @@ impl Node {
                 .collect(),
             bootstrap_expect: file.node.bootstrap_expect,
             zone: file.node.zone.clone().unwrap_or_default(),
+            machine: file.node.machine.clone().unwrap_or_default(),
+            revision: file.node.revision.clone().unwrap_or_default(),
             witness: file.node.witness.unwrap_or_default(),
             drain_timeout_s: file.node.drain_timeout_s.unwrap_or(20),
             certs,
@@ -671,6 +688,15 @@ impl Node {
 }
 
 impl Node {
+    /// Without a zone, each machine counts as a zone.
+    pub fn effective_zone(&self) -> &str {
+        if self.zone.is_empty() {
+            &self.machine
+        } else {
+            &self.zone
+        }
+    }
+
     pub fn drain_timeout(&self) -> Duration {
         Duration::from_secs(self.drain_timeout_s)
     }

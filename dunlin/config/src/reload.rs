@@ -1,16 +1,16 @@
-//! Reads the configuration file again when it changes, and returns the new apps.
-//! All other settings apply after a restart: a condition names those that have changed.
+//! Reads the configuration again when its file or a file with a secret changes, and returns the new
+//! apps. All other settings apply after a restart: a condition names those that have changed.
 
 use std::collections::BTreeMap;
 
 use proto_bus::conditions;
 use proto_bus::conditions::of_processes::{CONFIG_REJECTED, RESTART_NEEDED};
-use proto_bus::files::Watched;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::app::AppConfig;
 use super::flags::{Config, Flags};
+use super::indirect::{self, Followed};
 use super::{Clients, Dev, Gateway, Single};
 use crate::exit::{Exit, Failure};
 
@@ -58,7 +58,7 @@ impl WithApps for Gateway {
     }
 
     fn bus(&self) -> Option<&str> {
-        Some(self.bus.bus.expose())
+        Some(self.bus.urls())
     }
 }
 
@@ -66,7 +66,7 @@ impl WithApps for Gateway {
 pub struct Source<C> {
     flags: Flags<C>,
     /// `None`: there is no file.
-    file: Option<Watched>,
+    file: Option<Followed>,
     /// The settings with which the server was started, except the apps.
     started: Settings,
     /// The settings that are reported as needing a restart.
@@ -79,7 +79,9 @@ type Settings = BTreeMap<String, Value>;
 impl<C: WithApps> Source<C> {
     /// Reads the configuration for the first time.
     pub fn open(flags: &Flags<C>) -> Result<(C, Self), Failure> {
-        let file = flags.file()?.map(|file| Watched::new([file]));
+        let file = flags
+            .file()?
+            .map(|file| Followed::new(&file, indirect::files));
         let config = C::read(flags)?;
         let source = Self {
             flags: flags.clone(),

@@ -1,16 +1,19 @@
 //! Bearer tokens of the admin address. Each line of the token file has the SHA-256 of a
 //! token, its scopes and a name; `#` starts a comment. The file does not contain the
 //! tokens, so reading it gives no access. It is read again when it changes.
+//!
+//! In place of the hash, `env:NAME` or `file:PATH` says where the token itself is.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use clap::ValueEnum;
 use proto_bus::conditions::{self, of_processes::TOKEN_FILE_REJECTED};
-use proto_bus::files::Watched;
 use sha2::{Digest, Sha256};
 
 use crate::file::read_text;
+use crate::indirect::{Followed, Reference};
+use crate::values::{clean, trim};
 
 /// A permission of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -101,14 +104,14 @@ impl Holder {
 /// A token file that is read again when it changes.
 pub struct TokenFile {
     path: PathBuf,
-    watched: Watched,
+    watched: Followed,
     tokens: Arc<Tokens>,
 }
 
 impl TokenFile {
     /// Reads the file for the first time.
     pub fn open(path: &Path) -> Result<Self, String> {
-        let watched = Watched::new([path.to_owned()]);
+        let watched = Followed::new(path, files);
         Ok(Self {
             path: path.to_owned(),
             watched,
@@ -160,6 +163,37 @@ pub enum Refusal {
     Forbidden,
 }
 
+fn reference(word: &str) -> Option<Reference> {
+    let (kind, name) = word.split_once(':')?;
+    Reference::new(kind, name)
+}
+
+/// The files that a token file refers to.
+fn files(text: &str) -> Vec<PathBuf> {
+    let words = text
+        .lines()
+        .filter_map(|line| line.split_whitespace().next());
+    words
+        .filter_map(|word| reference(word)?.into_file())
+        .collect()
+}
+
+/// The hashes under which a token is accepted. The tools remove quotes around it.
+fn digests(reference: &Reference) -> Result<Vec<[u8; 32]>, String> {
+    let token = reference.read()?;
+    let mut forms = vec![trim(&token), clean(&token)];
+    if forms
+        .iter()
+        .any(|form| form.is_empty() || form.contains(char::is_control))
+    {
+        return Err(format!(
+            "{reference}: expected one token, without control characters"
+        ));
+    }
+    forms.dedup();
+    Ok(forms.into_iter().map(hash).collect())
+}
+
 fn parse(text: &str) -> Result<Vec<Known>, (usize, String)> {
     let mut known = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -177,9 +211,16 @@ fn parse(text: &str) -> Result<Vec<Known>, (usize, String)> {
                 "expected the hash of a token, found the token itself; create a new token, because this one may have been read",
             ));
         }
-        let mut digest = [0; 32];
-        hex::decode_to_slice(hash, &mut digest)
-            .map_err(|_| fail("expected the SHA-256 of a token, 64 hex digits"))?;
+        let digests = match reference(hash) {
+            Some(reference) => digests(&reference).map_err(|why| (number + 1, why))?,
+            None => {
+                let mut digest = [0; 32];
+                hex::decode_to_slice(hash, &mut digest).map_err(|_| {
+                    fail("expected the SHA-256 of a token (64 hex digits), env:NAME or file:PATH")
+                })?;
+                vec![digest]
+            }
+        };
         let mut scopes = words
             .next()
             .ok_or_else(|| fail("expected scopes after the hash"))?
@@ -209,7 +250,8 @@ fn parse(text: &str) -> Result<Vec<Known>, (usize, String)> {
         } else {
             name
         };
-        known.push((digest, Holder { name, scopes }));
+        let holder = Holder { name, scopes };
+        known.extend(digests.into_iter().map(|digest| (digest, holder.clone())));
     }
     if known.is_empty() {
         return Err((

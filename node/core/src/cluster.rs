@@ -17,6 +17,7 @@ pub mod gone;
 pub mod gossip;
 pub mod inspection;
 pub mod lease;
+mod machines;
 pub mod neighbours;
 pub mod placement;
 pub mod raft_status;
@@ -87,6 +88,13 @@ pub enum Command {
         node: NodeRef,
         /// Whether its disk is slow or full.
         is_stalled: bool,
+    },
+    /// Records the machine of a node. From format 2 on.
+    Machine {
+        /// The node.
+        node: NodeRef,
+        /// Empty if it is unknown.
+        machine: String,
     },
 }
 
@@ -175,6 +183,10 @@ pub struct Cluster {
     gone: Arc<Gone>,
     #[serde(default, skip_serializing_if = "Format::is_one")]
     format: Format,
+    /// The machines of the members that have one. Empty in format 1, where the field before it
+    /// is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    machines: BTreeMap<NodeId, String>,
     /// Encoded separately in snapshots.
     #[serde(skip)]
     destinations: Destinations,
@@ -188,6 +200,8 @@ impl Cluster {
     pub fn apply(&mut self, index: u64, command: Command) -> Outcome {
         let outcome = self.perform(index, command);
         self.end_moves();
+        self.machines
+            .retain(|name, _| self.members.contains_key(name));
         outcome
     }
 
@@ -210,6 +224,7 @@ impl Cluster {
             Command::Disk { node, is_stalled } => {
                 self.with_member(&node, |member| member.is_stalled = is_stalled)
             }
+            Command::Machine { node, machine } => self.set_machine(node, machine),
             Command::Remove(node) => self.remove(&node),
             Command::Format(format) => {
                 self.format = self.format.max(format);

@@ -28,6 +28,8 @@ pub struct Config {
     pub bootstrap_expect: Option<u16>,
     /// The rack or data centre of the node. Nodes of one zone may fail together.
     pub zone: String,
+    /// The machine of the node; empty if it is unknown.
+    pub machine: String,
     /// Whether it votes without owning shards.
     pub witness: bool,
     /// The directory with `ca.crt`, and `NAME.crt` and `NAME.key` or `tls.crt` and `tls.key`.

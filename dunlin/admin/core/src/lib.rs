@@ -27,6 +27,7 @@ pub mod overview;
 pub mod patch;
 pub mod plans;
 pub mod problems;
+pub mod rollout;
 pub mod roster;
 pub mod seen;
 pub mod upgrade;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::{BusServers, InvalidServers};
+use dunlin_config::{BusLogin, BusServers, InvalidServers};
 use proto::subject::ClusterName;
 
 #[derive(Debug, Clone, Args)]
@@ -43,6 +43,7 @@ impl BusOptions {
         Ok(bus.map(|servers| dunlin_config::Bus {
             cluster: self.cluster.clone(),
             bus: servers,
+            login: BusLogin::default(),
             bus_creds: self.bus_creds.clone(),
             bus_ca: self.bus_ca.clone(),
             bus_cert: self.bus_cert.clone(),

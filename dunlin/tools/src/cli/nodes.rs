@@ -1,5 +1,6 @@
-//! `dunlin nodes`: lists, drains, removes and recovers nodes.
+//! `dunlin nodes`: lists, drains, removes and recovers nodes, and checks changes of them.
 
+mod check;
 mod remove;
 
 use std::fmt::Write as _;
@@ -7,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use admin_core::api::inspect::Nodes;
+use check::Check;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use node::Recovery;
@@ -42,6 +44,12 @@ enum Command {
     /// With several names or --wait-s, the exit code is 65 if the cluster refuses to remove a node,
     /// and 69 if there is no decision. Otherwise it is 69 in both cases.
     Remove(Remove),
+    /// Check that a change of a StatefulSet of nodes is safe, before it is applied.
+    ///
+    /// The exit code is 1 if the change would take the majority away, or restart a node while
+    /// others stop or are not ready; the message says what to do instead. It is 69 if the nodes
+    /// cannot be asked. If no node runs, every change is safe.
+    Check(Check),
     /// Recover a cluster that has lost a majority of its nodes for good, from one remaining node.
     ///
     /// This is the last resort, and the only way to recover such a cluster: the remaining node then
@@ -116,6 +124,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             print(&at.drain(name, Duration::from_secs(*wait_s))?)
         }
         Command::Remove(remove) => remove.run(),
+        Command::Check(check) => check.run(),
         Command::Recover(recover) => print(&recover.run()?),
     }
 }

@@ -1,5 +1,7 @@
 //! `dunlin upgrade`: lists the format of each process, and raises that of the cluster.
 
+use std::time::Duration;
+
 use admin_core::upgrade::Upgrade;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
@@ -17,11 +19,19 @@ pub struct Options {
     /// Do not ask for a confirmation.
     #[arg(long, requires = "finish")]
     yes: bool,
+    /// Wait this long until the server answers and all processes run this version. Needs --yes.
+    #[arg(long, value_name = "SECONDS", requires = "yes")]
+    wait_s: Option<u64>,
     #[command(flatten)]
     at: At,
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
+    let patience = Duration::from_secs(options.wait_s.unwrap_or_default());
+    super::repeat(patience, || attempt(options))
+}
+
+fn attempt(options: &Options) -> Result<(), Failure> {
     let at = &options.at;
     let mut text = at.read("/admin/upgrade")?;
     let upgrade: Upgrade = at.understand(&text)?;

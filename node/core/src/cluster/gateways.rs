@@ -13,6 +13,8 @@
 //! Silence counts only while this node receives its own beats from the bus, and is on the
 //! main side of a [split](proto::split). Otherwise gateways that work appear silent.
 
+pub mod connections;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +65,8 @@ const COMPLAIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Gateways {
     known: BTreeMap<GatewayId, Gateway>,
+    /// Gateways that were declared dead in the last minute.
+    lost: BTreeMap<GatewayId, Gateway>,
     echo: Option<Echo>,
     /// Whether the bus is split, and this node cannot reach its main side.
     is_cut_off: bool,
@@ -134,6 +138,7 @@ impl Default for Gateways {
     fn default() -> Self {
         Self {
             known: BTreeMap::new(),
+            lost: BTreeMap::new(),
             echo: None,
             is_cut_off: false,
             gone: Arc::default(),
@@ -247,7 +252,7 @@ impl Gateways {
         for gateway in &lost {
             let known = self.known.get(&gateway.id);
             if known.is_some_and(|known| known.incarnation <= gateway.incarnation) {
-                self.known.remove(&gateway.id);
+                self.move_to_lost(&gateway.id);
             }
         }
         lost

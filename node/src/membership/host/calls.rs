@@ -265,6 +265,9 @@ impl Host {
             Command::Drain(_) | Command::Remove(_) | Command::App(_) | Command::Format(_) => {
                 return self.decide(&consensus, command).await;
             }
+            Command::Machine { node, .. } if node.id == from.name => {
+                return self.decide(&consensus, command).await;
+            }
             Command::Apps(_) => return self.decide(&consensus, command).await,
             // Likewise. All other assignments are up to the leader.
             _ if command.is_placement() => return self.decide(&consensus, command).await,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use admin_core::api::inspect::Nodes;
+use admin_core::rollout::Planned;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use hyper::StatusCode;
@@ -12,16 +13,25 @@ use serde_json::json;
 
 use crate::cli::inspect::{At, print};
 use crate::client::problem;
-use crate::terminal::{self, note};
-
-/// How often to try again.
-const POLL: Duration = Duration::from_secs(1);
+use crate::terminal;
 
 #[derive(Debug, Args)]
 pub(super) struct Remove {
     /// Names of the nodes.
-    #[arg(required = true, value_name = "NAME")]
+    #[arg(required_unless_present = "statefulset", value_name = "NAME")]
     names: Vec<NodeId>,
+    /// Instead of names: remove the members NAME-ORDINAL that this StatefulSet does not have with
+    /// --replicas pods.
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "replicas",
+        conflicts_with = "names"
+    )]
+    statefulset: Option<String>,
+    /// The number of nodes that the StatefulSet keeps.
+    #[arg(long, value_name = "N", requires = "statefulset", conflicts_with = "names", value_parser = clap::value_parser!(u32).range(1..))]
+    replicas: Option<u32>,
     /// Seconds to wait until the nodes have stopped, other nodes have taken over their shards, and
     /// the server can be reached; 0 does not wait.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
@@ -60,22 +70,39 @@ impl Attempt {
 impl Remove {
     /// Removes the nodes, and prints a line or a JSON object for each one.
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let runtime = crate::cli::runtime()?;
-        let until = crate::cli::now() + Duration::from_secs(self.wait_s);
-        let mut left = self.names.clone();
-        let mut has_noted = false;
-        while let Some(failure) = self.remove_all(&mut left)? {
-            if crate::cli::now() >= until {
-                return Err(failure);
-            }
-            if !has_noted {
-                let (seconds, why) = (self.wait_s, &failure.error);
-                note(format_args!("waiting for up to {seconds} s: {why:#}"));
-                has_noted = true;
-            }
-            runtime.block_on(crate::cli::wait(POLL));
+        let mut left = None;
+        crate::cli::repeat(Duration::from_secs(self.wait_s), || {
+            let left = match &mut left {
+                Some(left) => left,
+                None => left.insert(self.chosen()?),
+            };
+            self.remove_all(left)?.map_or(Ok(()), Err)
+        })
+    }
+
+    /// The nodes to remove.
+    fn chosen(&self) -> Result<Vec<NodeId>, Failure> {
+        let Some((name, replicas)) = self.statefulset.as_deref().zip(self.replicas) else {
+            return Ok(self.names.clone());
+        };
+        let planned = Planned {
+            name,
+            replicas,
+            revision: None,
+        };
+        let members: Nodes = self.at.understand(&self.at.fetch("nodes")?)?;
+        let dropped = members
+            .nodes
+            .iter()
+            .filter(|node| planned.drops(&node.name));
+        let dropped: Vec<NodeId> = dropped.filter_map(|node| node.name.parse().ok()).collect();
+        if dropped.is_empty() && !self.at.json {
+            print(&format!(
+                "no member is beyond {}\n",
+                planned.pod(replicas - 1)
+            ))?;
         }
-        Ok(())
+        Ok(dropped)
     }
 
     /// Tries to remove each node once. Returns why some are left.

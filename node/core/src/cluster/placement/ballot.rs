@@ -1,8 +1,9 @@
 //! Chooses the best voters among the members, and the next step towards them.
 //!
 //! Three or five nodes vote, because an even number tolerates no more failures than one voter
-//! less. For each size, the votes are spread over the zones as evenly as possible. Within that
-//! limit witnesses come first, and then present voters, because every change is a risk.
+//! less. For each size, the votes are spread over the zones as evenly as possible, then over
+//! machines. Within that limit witnesses come first, and then present voters, because every change
+//! is a risk.
 //!
 //! Members are always in the order of their names. Of the nodes that stop together, the first by
 //! name keep their votes, and [the same nodes](crate::cluster::stopping) stay while they are needed.
@@ -19,6 +20,7 @@ const SIZES: [usize; 2] = [3, 5];
 pub(super) struct Candidate<'a> {
     pub(super) id: RaftId,
     pub(super) zone: &'a str,
+    pub(super) machine: Option<&'a str>,
     pub(super) is_witness: bool,
     pub(super) votes: bool,
     pub(super) leads: bool,
@@ -104,7 +106,14 @@ fn choice<'a>(
         && let Some(at) = (0..open.len()).min_by_key(|at| {
             let node = &open[*at];
             let rank = [node.is_witness, node.votes, node.is_steady(), node.leads];
-            (in_zone(&chosen, node.zone), rank.map(|is_met| !is_met))
+            let shares =
+                |voter: &&Candidate<'_>| node.machine.is_some() && voter.machine == node.machine;
+            let on_machine = chosen.iter().filter(shares).count();
+            (
+                in_zone(&chosen, node.zone),
+                on_machine,
+                rank.map(|is_met| !is_met),
+            )
         })
     {
         chosen.push(open.remove(at));

@@ -10,7 +10,7 @@
 //! - **Zones.** Owner and standby are in different zones if possible, even if the shard
 //!   already has a standby in the same zone, and even if fewer nodes are left to share the
 //!   load. The failure of a zone takes all its nodes at once, while a node that takes over
-//!   more than its share is only busier.
+//!   more than its share is only busier. Within one zone, the same holds for machines.
 //! - **Spread.** The standbys of one node's shards are spread over all nodes, or at least
 //!   over [`SPREAD`] if there are that many. Among equal nodes, the one with the fewest
 //!   shards is chosen.
@@ -28,6 +28,7 @@
 //! A node that returns has no standbys. When no shard moves any more, standbys of other
 //! nodes are replaced by it until it has almost as many as they have.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::id::NodeRef;
@@ -35,6 +36,7 @@ use proto::shard::ShardId;
 
 use super::{eligible, owner, shards};
 use crate::cluster::detection::Unavailable;
+use crate::cluster::machines::Distance;
 use crate::cluster::{Assignment, AssignmentKind, Cluster, RaftId, Row};
 
 /// The standbys of one node's shards are spread over at least this many nodes, if other
@@ -72,7 +74,7 @@ pub fn targets(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Targets {
     let mut choice = Candidates::new(cluster, given_up);
     let mut targets = Targets::new();
     for (shard, row) in owned(cluster) {
-        let standby = recorded(cluster, &choice, row).cloned();
+        let standby = recorded(cluster, row).cloned();
         if let Some(node) = &standby {
             choice.count(&row.owner, node);
         }
@@ -95,11 +97,12 @@ pub fn targets(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Targets {
         } else if target
             .standby
             .as_ref()
-            .is_none_or(|node| !choice.are_apart(node, &row.owner))
+            .is_none_or(|node| cluster.distance(node, &row.owner) < Distance::OtherZone)
         {
             let best = choice.best(&[&row.owner]);
-            let is_better = |best: &NodeRef| choice.are_apart(best, &row.owner);
-            let best = best.filter(|best| target.standby.is_none() || is_better(best));
+            let distance = |node: &NodeRef| cluster.distance(node, &row.owner);
+            let present = target.standby.as_ref().map(distance);
+            let best = best.filter(|best| Some(distance(best)) > present);
             if let Some(node) = best {
                 choice.count(&row.owner, &node);
                 target.standby = Some(node);
@@ -186,19 +189,19 @@ fn owned(cluster: &Cluster) -> impl Iterator<Item = (ShardId, &Row)> {
     owned.filter(|(_, row)| cluster.may_hold(&row.owner))
 }
 
-/// The existing standby that stays. Of two, it is the one in another zone, or the newer
+/// The existing standby that stays. Of two, it is the one further away, or the newer
 /// one, which was added to replace the other. A shard that its owner gives away moves to
 /// the older one.
-fn recorded<'a>(cluster: &Cluster, choice: &Candidates<'_>, row: &'a Row) -> Option<&'a NodeRef> {
+fn recorded<'a>(cluster: &Cluster, row: &'a Row) -> Option<&'a NodeRef> {
     let standbys = row.standbys.iter().map(|standby| &standby.node);
     let able = standbys.filter(|node| {
         node.id != row.owner.id && cluster.may_hold(node) && !cluster.gives_away(node)
     });
-    let is_near = |node: &&NodeRef| !choice.are_apart(node, &row.owner);
+    let nearness = |node: &&NodeRef| Reverse(cluster.distance(node, &row.owner));
     if cluster.gives_away(&row.owner) {
-        able.min_by_key(is_near)
+        able.min_by_key(nearness)
     } else {
-        able.rev().min_by_key(is_near)
+        able.rev().min_by_key(nearness)
     }
 }
 
@@ -311,7 +314,7 @@ fn spread_standbys(cluster: &Cluster, choice: &mut Candidates<'_>, targets: &mut
         let Some(best) = best.or_insert_with(|| choice.best(&[owner])) else {
             continue;
         };
-        let is_as_far = choice.are_apart(best, owner) == choice.are_apart(standby, owner);
+        let is_as_far = cluster.distance(best, owner) == cluster.distance(standby, owner);
         let uneven = (owns[owner] / UNEVEN).max(2);
         if is_as_far && choice.pairs(owner, standby) >= choice.pairs(owner, best) + uneven {
             choice.discount(owner, standby);
@@ -416,18 +419,8 @@ impl<'a> Candidates<'a> {
         let others = self.load.iter().filter(|(node, _)| is_other(node));
         let best = others.min_by_key(|(node, load)| {
             let pairs = self.pairs(owner, node);
-            (!self.are_apart(node, owner), pairs, **load)
+            (Reverse(self.cluster.distance(node, owner)), pairs, **load)
         });
         best.map(|(node, _)| node.clone())
-    }
-
-    /// Whether two nodes are in different zones.
-    fn are_apart(&self, one: &NodeRef, other: &NodeRef) -> bool {
-        self.zone(one) != self.zone(other)
-    }
-
-    fn zone(&self, node: &NodeRef) -> Option<&'a str> {
-        let member = self.cluster.members().get(&node.id);
-        member.map(|member| member.registration.zone.as_str())
     }
 }

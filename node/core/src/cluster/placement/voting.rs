@@ -71,6 +71,7 @@ impl Voting {
             Candidate {
                 id,
                 zone: &member.registration.zone,
+                machine: cluster.machine(&member.registration.name),
                 is_witness: member.registration.witness,
                 votes: seen.voting.contains(&id),
                 leads: id == seen.leader,

@@ -490,9 +490,9 @@ fn operators_see_members_and_the_age_of_changes_from_format_two_on() {
 
     let mut world = World::new();
     let (first, second) = (gateway("g1", 1), gateway("g2", 1));
-    world.enter(&first, 1, "bob");
-    world.enter(&first, 2, "ann");
-    world.enter(&second, 3, "ann");
+    world.enter(&first, 1, "bob").unwrap();
+    world.enter(&first, 2, "ann").unwrap();
+    world.enter(&second, 3, "ann").unwrap();
     let later = world.now + Duration::from_secs(3);
     assert_eq!(world.shard.describe_members(&key()), None);
     assert_eq!(world.shard.latest(later, &key())[0].made, None);

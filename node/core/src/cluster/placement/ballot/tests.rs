@@ -12,6 +12,7 @@ fn members(text: &str) -> Vec<Candidate<'_>> {
             Candidate {
                 id,
                 zone,
+                machine: None,
                 is_witness: flags.contains('w'),
                 votes: flags.contains(['v', 'l']),
                 leads: flags.contains('l'),
@@ -74,6 +75,15 @@ fn a_node_in_a_third_zone_gets_a_vote_and_the_leader_keeps_its_own() {
 }
 
 #[test]
+fn voters_of_one_zone_are_on_different_machines() {
+    let mut members = members("Al Av Av A");
+    for (member, machine) in members.iter_mut().zip(["m", "m", "n", "o"]) {
+        member.machine = Some(machine);
+    }
+    assert_eq!(next(&voting(&members), &members), Some([0, 2, 3].into()));
+}
+
+#[test]
 fn three_vote_if_five_would_give_one_zone_the_majority() {
     assert_eq!(steps("Al Av Av Bv Cv"), [vec![0, 1, 3, 4], vec![0, 3, 4]]);
 }
@@ -121,6 +131,7 @@ fn any_members(faults: bool) -> impl Strategy<Value = Vec<Candidate<'static>>> {
             Candidate {
                 id,
                 zone,
+                machine: None,
                 is_witness,
                 votes: votes || id == 0,
                 leads: id == 0,
