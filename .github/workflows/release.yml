@@ -1,5 +1,5 @@
 # A tag such as v0.1.0 makes all packages, installs them on both architectures, and drafts a release.
-# Publishing the draft pushes its image and chart to ghcr.io.
+# Publishing the draft pushes its image and chart to the registry in the repository's variable REGISTRY.
 name: release
 on:
   push: { tags: ['v*'] }
@@ -62,18 +62,19 @@ jobs:
     permissions: { contents: read, packages: write }
     env:
       GH_TOKEN: ${{ github.token }}
+      REGISTRY: ${{ vars.REGISTRY }}
     steps:
       - uses: azure/setup-helm@v4
       - run: sudo apt-get update && sudo apt-get install -y skopeo
       - name: Push the image and the chart
         shell: bash
         run: |
-          version=${GITHUB_REF_NAME#v} registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
+          version=${GITHUB_REF_NAME#v} registry=${REGISTRY:?set this variable of the repository}/${GITHUB_REPOSITORY_OWNER,,}
           gh release download "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" \
             --pattern "dunlin-$version.tar" --pattern "dunlin-$version.tgz" --pattern SHA256SUMS
           sha256sum --check --ignore-missing SHA256SUMS
-          skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          skopeo login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           skopeo copy --all "oci-archive:dunlin-$version.tar" "docker://$registry/dunlin:$version"
           # The published chart uses the published image.
           tar -xzf "dunlin-$version.tgz"

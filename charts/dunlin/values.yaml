@@ -268,6 +268,8 @@ nats:
   existingSecret: ""
   # Whether `nats.existingSecret` has the credentials files `gateway.creds` and `node.creds` instead.
   credentialsFiles: false
+  # Whether `%2F` and the like are escapes in the passwords for your own NATS servers. Other characters need none.
+  passwordsEncoded: true
   # Secret with `ca.crt`, the authority of your NATS servers. It enables TLS.
   ca: ""
   # Names of the users of NATS.

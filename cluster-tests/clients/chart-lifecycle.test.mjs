@@ -175,7 +175,7 @@ withHelm("as a dependency, the chart follows its parent", async (t) => {
   cpSync(chart, join(from, "charts/dunlin"), { recursive: true });
   const dependencies = [{ name: "dunlin", version: "*", condition: "dunlin.enabled" }];
   writeFileSync(join(from, "Chart.yaml"), JSON.stringify({ apiVersion: "v2", name: "shop", version: "1.0.0", dependencies }));
-  const dunlin = { enabled: true, image: { repository: "ghcr.io/example/dunlin", tag: "1" }, nats: { image: { tag: "2" } }, commonLabels: { team: "007" } };
+  const dunlin = { enabled: true, image: { repository: "registry.example.com/example/dunlin", tag: "1" }, nats: { image: { tag: "2" } }, commonLabels: { team: "007" } };
   const all = await objects({ from, values: { dunlin, "global.imageRegistry": "mirror.example.com" }, more: ["--namespace", "2026"] });
   const images = new Set(podsOf(all).map(({ containers }) => containers[0].image));
   assert.deepEqual(images, new Set(["mirror.example.com/example/dunlin:1", "mirror.example.com/nats:2"]));

@@ -208,6 +208,7 @@ const CONDITIONS = {
   "gateway.autoscaling.prometheus": { "gateway.autoscaling": { enabled: true, connections: "keda", prometheus: "http://a" } },
   "nats.urls": { "nats.enabled": false, "nats.urls": ["nats://a:4222"] },
   "nats.credentialsFiles": { "nats.enabled": false, "nats.urls": ["nats://a:4222"] },
+  "nats.passwordsEncoded": { "nats.enabled": false, "nats.urls": ["nats://a:4222"], "nats.existingSecret": "mine" },
   "gateway.service": { "gateway.service.type": "LoadBalancer" },
   "admin.extraScopes": { "admin.plainTokens": true },
   "admin.tokens": { "admin.plainTokens": true },

@@ -1,6 +1,6 @@
 # What platform teams ask for, with texts that YAML would read as numbers or booleans.
 global: { imageRegistry: mirror.example.com, imagePullSecrets: [{ name: "1" }] }
-image: { repository: ghcr.io/example/dunlin, pullSecrets: ["2"] }
+image: { repository: registry.example.com/example/dunlin, pullSecrets: ["2"] }
 cluster: "2026"
 commonLabels: { team: "007" }
 commonAnnotations: { example.com/audited: "yes" }

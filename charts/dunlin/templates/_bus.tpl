@@ -19,6 +19,10 @@
   value: {{ index $nats.users $component | quote }}
 - name: DUNLIN_BUS_PASSWORD
   valueFrom: { secretKeyRef: { name: {{ quote $secret }}, key: {{ $component }}-password } }
+{{- if and (not $nats.enabled) $nats.passwordsEncoded }}
+- name: DUNLIN_BUS_PASSWORD_ENCODED
+  value: "true"
+{{- end }}
 {{- end }}
 - name: DUNLIN_BUS
   value: {{ $urls | join "," | quote }}

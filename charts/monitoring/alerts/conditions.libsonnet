@@ -30,7 +30,7 @@ function(config)
           unless on (%(installation)s, alert) label_replace(ALERTS{%(pages)s, alertname!="DunlinCondition"}, "alert", "$1", "alertname", "(.+)")
           unless on (%(installation)s) ALERTS{%(pages)s, alertname=~"%(total)s"}
           unless (
-            dunlin_conditions{condition="requests_fail"}
+            dunlin_conditions{condition=~"requests_fail|probes_fail"}
             and on (%(installation)s) ALERTS{%(pages)s, alertname=~"%(refusals)s"}
           )
         )

@@ -33,6 +33,15 @@ function(config)
             queries: [['{{reason}}', q.rate('dunlin_disconnects_total', ['reason'])]],
           },
           {
+            title: 'Clients sent to other gateways',
+            about: 'New clients are sent on, and connected ones are moved. If `full_delayed` lasts, the load balancer does not reach the gateways with room.',
+            unit: 'cps',
+            queries: [
+              ['{{reason}}', q.rate('dunlin_clients_sent_on_total', ['reason'])],
+              ['moved, resumes: {{resumes}}', q.rate('dunlin_clients_moved_total', ['resumes'])],
+            ],
+          },
+          {
             title: 'Connection lifetime',
             about: 'If most connections end after the same time, a proxy probably has a time limit.',
             type: 'heatmap',

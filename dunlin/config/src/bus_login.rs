@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use proto::app::Secret;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -23,6 +23,7 @@ pub struct BusLogin {
     bus_password: Option<Masked>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bus_password_file: Option<PathBuf>,
+    bus_password_encoded: bool,
     /// The URLs with the user and the password.
     #[serde(skip)]
     pub(super) servers: Option<BusServers>,
@@ -34,6 +35,7 @@ impl BusLogin {
             bus_user: keys.bus_user.clone(),
             bus_password: keys.bus_password.clone(),
             bus_password_file: keys.bus_password_file.clone(),
+            bus_password_encoded: keys.bus_password_encoded.unwrap_or_default(),
             servers: Some(add(servers, keys)?),
         })
     }
@@ -71,8 +73,12 @@ fn add(servers: &BusServers, keys: &BusKeys) -> Result<BusServers, String> {
                 .into(),
         );
     }
+    let password = match keys.bus_password_encoded {
+        Some(true) => percent_decode_str(&password).collect(),
+        Some(false) | None => password.into_bytes(),
+    };
     let [user, password] =
-        [user, &password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        [user.as_bytes(), &password].map(|text| percent_encode(text, NON_ALPHANUMERIC));
     // The user of one URL applies to all servers.
     let urls = servers
         .expose()
@@ -95,6 +101,12 @@ mod tests {
         let text = "bus_user = 'a@b'\nbus_password = 'x/,: %ä'";
         let expected = "tls://a%40b:x%2F%2C%3A%20%25%C3%A4@one,nats://two";
         assert_eq!(login("tls://one,nats://two", text).unwrap(), expected);
+    }
+
+    #[test]
+    fn only_valid_escapes_of_an_encoded_password_are_decoded() {
+        let text = "bus_user = 'u'\nbus_password = 'a%2F/%x'\nbus_password_encoded = true";
+        assert_eq!(login("nats://a", text).unwrap(), "nats://u:a%2F%2F%25x@a");
     }
 
     #[test]

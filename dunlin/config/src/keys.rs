@@ -211,6 +211,10 @@ pub(crate) struct BusKeys {
     #[arg(long, env = "DUNLIN_BUS_PASSWORD_FILE", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
     pub bus_password_file: Option<PathBuf>,
+    /// Whether the password is written as in a URL, with `%2F` for `/` [default: false].
+    #[arg(long, env = "DUNLIN_BUS_PASSWORD_ENCODED", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub bus_password_encoded: Option<bool>,
     /// Credentials for the bus (a NATS `.creds` file).
     #[arg(long, env = "DUNLIN_BUS_CREDS", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
