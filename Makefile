@@ -114,7 +114,7 @@ lint: lint-other
 lint-other:
 	cargo fmt --all --check
 	cargo deny --locked --log-level error check bans licenses sources
-	shellcheck scripts/* packaging/deb/* .ci/run
+	shellcheck --external-sources --check-sourced scripts/* packaging/deb/* .ci/run
 	cd cluster-tests/clients && npm run --silent lint
 
 # Not part of `make test`, because its result changes without a commit.
@@ -175,7 +175,7 @@ image:
 	scripts/image
 
 kubernetes:
-	scripts/kubernetes
+	OLDER=$(OLDER) scripts/kubernetes $(CHECKS)
 
 # Pictures of all screens stay in target/screenshots.
 screenshots:

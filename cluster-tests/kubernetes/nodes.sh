@@ -1,0 +1,76 @@
+# Checks of scripts/kubernetes about nodes: upgrades that must keep their majority, their machines, their dashboard.
+
+is_ready() { kube get pod "$1" -o jsonpath='{.status.conditions[?(@.type=="Ready")].status}' 2>/dev/null; }
+phase() { kube get pod "$1" -o jsonpath='{.status.phase}' 2>/dev/null; }
+
+degraded() { # an upgrade while node 0 is down, and the rollback of an upgrade that has stopped at node 2
+    upgrade_without_node() {
+        local before
+        # Another program does not understand the arguments of a node, and ends.
+        kube set image pod/$release-node-0 "node=$(pods nats 'spec.containers[0].image' | cut -d' ' -f1)" >/dev/null
+        await 100 'node 0 to be down' is False is_ready $release-node-0
+        before=$(pods node metadata.uid)
+        chart --set gateway.podLabels.upgraded=once || fail 'an upgrade of the gateways alone was refused'
+        ! chart --set node.podLabels.upgraded=once || fail 'an upgrade may stop a second node'
+        kube logs job/$release-node-check >"$log/refused"
+        grep -q "$release-node-0" "$log/refused" || fail "the refusal does not name the node: $(cat "$log/refused")"
+        is "$before" pods node metadata.uid || fail 'a node was replaced'
+        kube delete pod $release-node-0 >/dev/null
+        settled
+    }
+    undo_stuck_upgrade() {
+        chart --set gateway.podLabels.upgraded=once --set node.nodeSelector.absent=label
+        await 100 'node 2 to find no machine' is Pending phase $release-node-2
+        chart --set gateway.podLabels.upgraded=once || fail 'the values that worked were refused'
+        settled
+    }
+    during "$(service)" upgrade_without_node
+    during "$(service)" undo_stuck_upgrade
+}
+
+finish() { # a value finishes the upgrade from OLDER
+    prepare_older
+    values+=(--set nats.replicas=1)
+    older_chart
+    credentials
+    delivers
+    # Without --wait, the hook has to wait for the last gateway and node.
+    during "$(service)" chart --set hooks.finishUpgrade=true --timeout 10m
+    ask upgrade | grep -q 'The upgrade is finished' || fail "$(ask upgrade)"
+}
+
+machines() { # three nodes on two machines
+    local machine
+    for machine in $(kubectl get nodes --field-selector spec.unschedulable=false -o name | tail -n +3); do kubectl cordon "$machine" >/dev/null; done
+    values+=(--set nats.replicas=1 --set node.resources.requests.cpu=100m)
+    are_apart() { # every shard has a standby on another machine than its owner
+        { kube get pods -l app.kubernetes.io/component=node -o custom-columns=:metadata.name,:spec.nodeName --no-headers && ask shards list; } |
+            awk 'NF == 2 { machine[$1] = $2 } $1 ~ /^[0-9]+$/ { shards++; if (!($3 in machine) || machine[$2] == machine[$3]) together++ }
+                END { printf "%d of %d", together, shards; exit !shards || together }' >"$log/together"
+    }
+    install
+    [ "$(pods node spec.nodeName | xargs -n 1 | sort -u | wc -l)" = 2 ] || fail "two machines were expected: $(pods node spec.nodeName)"
+    are_apart || fail "$(cat "$log/together") shards are on one machine"
+    say "  without zones, $(cat "$log/together") shards are on one machine"
+    # Kubernetes 1.35 and newer copy this label from the machine.
+    chart --set 'node.podLabels.topology\.kubernetes\.io/zone=zone.a'
+    settled
+    are_apart || fail "$(cat "$log/together") shards are on one machine"
+    say "  in one zone, $(cat "$log/together") shards are on one machine"
+    uncordon
+}
+
+dashboard() { # its Service answers while all nodes are replaced. It includes nodes that start or stop, so the page tries again
+    local url pause
+    url=$(service dashboard):9611
+    get() { $ENTER curl --silent --fail --output /dev/null --max-time 2 --header "Authorization: Bearer $admin" "$url$1"; }
+    visit() { while sleep 0.2; do if get / && get /admin/status; then date +%s.%N; else echo failed; fi; done; }
+    date +%s.%N >"$log/start"
+    observe visits visit
+    restart statefulset/$release-node
+    dismiss
+    pause=$(date +%s.%N | cat "$log/start" "$log/visits" - | awk '$1 != "failed" { if (last && $1 - last > most) most = $1 - last; last = $1 }
+        END { printf "%d", most + 0.999 }')
+    say "  $(grep -c failed "$log/visits") of $(wc -l <"$log/visits") visits failed; at most $pause s between two that did not"
+    [ "$pause" -le 15 ] || fail 'at most 15 s were expected'
+}

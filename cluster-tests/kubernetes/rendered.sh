@@ -1,0 +1,48 @@
+# Checks of scripts/kubernetes with secrets that the operator has made.
+
+# As `openssl rand` makes them, and worse. Only that of routes has to fit into a URL.
+nats_secret() {
+    kube create secret generic nats --from-literal 'gateway-password=ab/cd+ef== a@b,c:"$X" #{\n}%41ä' \
+        --from-literal node-password=8e41aa07bc --from-literal 'route-password=123456+a@b:c==' >/dev/null
+}
+
+passwords() { # of NATS
+    nats_secret
+    install --set nats.existingSecret=nats
+    local address
+    for address in $(pods nats status.podIP); do
+        $ENTER curl --silent --max-time 5 "http://$address:8222/routez" | grep '"remote_name"' | sort -u >"$log/routes"
+        [ "$(wc -l <"$log/routes")" = 2 ] || fail "the NATS server at $address lacks a route"
+    done
+}
+
+rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
+    local before app_secret='a:b,c"d\e $F #ä'
+    app=app-id:app-key:$app_secret admin=$(openssl rand -base64 24) metrics=$(openssl rand -base64 24)
+    nats_secret
+    kube create secret generic app --from-literal "secret=$app_secret" >/dev/null
+    kube create secret generic tokens --from-literal "admin-token=$admin" --from-literal "metrics-token=$metrics" >/dev/null
+    make_certificates
+    kube create secret generic certificates --from-file "$log/ca.crt" --from-file "$log/tls.crt" --from-file "$log/tls.key" >/dev/null
+    values+=(--set nats.replicas=1 --set nats.existingSecret=nats --set admin.existingSecret=tokens --set admin.plainTokens=true
+        --set node.certificates.source=existingSecret --set node.certificates.existingSecret=certificates
+        --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"app","key":"secret"}}}]'
+        --set hooks.finishUpgrade=true)
+    sync() { render "$@" | node cluster-tests/clients/kubernetes/sync.mjs $namespace >"$log/sync" 2>&1; }
+    must_sync() { sync --set node.replicas="$1" || fail "$(cat "$log/sync")"; } # NODES
+    all_pods() { pods node metadata.uid && pods gateway metadata.uid && pods nats metadata.uid; }
+
+    [ "$(render)" = "$(render)" ] || fail 'two renderings differ'
+    must_sync 4
+    delivers
+    before=$(all_pods)
+    during "$(service)" must_sync 4
+    is "$before" all_pods || fail 'the second sync has replaced pods'
+
+    ! sync --set node.replicas=1 || fail 'three of four nodes may leave at once'
+    grep -q "^Job/$release-node-check has failed" "$log/sync" || fail "$(cat "$log/sync")"
+    is "$before" all_pods || fail 'the refused sync has replaced pods'
+    say "  $(head -n 1 "$log/sync")"
+    during "$(service)" must_sync 3
+    [ "$(members)" = 3 ] || fail "the node that left is still a member: $(members)"
+}
