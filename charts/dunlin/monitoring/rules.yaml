@@ -94,6 +94,13 @@ groups:
       - record: dunlin:connected_clients:median1d
         expr: |-
           quantile_over_time(0.5, dunlin:connected_clients:sum[1d])
+      - record: dunlin:gateway_fill:ratio
+        expr: |-
+          (
+            sum by (cluster, namespace, pod, instance) (dunlin_connected_clients) / (sum by (cluster, namespace, pod, instance) (dunlin_connections_max) > 0)
+            or 0 * sum by (cluster, namespace, pod, instance) (dunlin_connections_max)
+          )
+          unless on (cluster, namespace, pod, instance) dunlin_ready == 0
       - record: dunlin:messages_sent:rate5m
         expr: |-
           sum by (cluster, namespace) (rate(dunlin_messages_sent_total[5m]))
@@ -107,7 +114,11 @@ groups:
     rules:
       - alert: DunlinDown
         expr: |-
-          (dunlin:up:sum or 0 * max_over_time(dunlin:up:sum[1d])) == 0
+          (
+            dunlin:up:sum
+            or 0 * max_over_time(dunlin:up:sum[1d])
+            or label_replace(0 * dunlin:up:sum{job="dunlin-node"} unless on (cluster, namespace) dunlin_connections_max, "job", "dunlin-gateway", "", "")
+          ) == 0
         for: 2m
         labels:
           severity: critical
@@ -183,6 +194,24 @@ groups:
           description: |-
             Clients stay connected, but nothing is published or delivered. First step: Check the NATS servers. The log of each gateway and node has the reason.
           runbook_url: https://dunlin.example/operating/alerts.md#dunlinbusdown
+          dashboard_url: https://grafana.example/d/dunlin-nodes
+      - alert: DunlinNodeOffBus
+        expr: |-
+          max by (cluster, namespace) (dunlin_nodes_silent and on (cluster, namespace, pod, instance) dunlin_bus_connected == 1) > 0
+          and on (cluster, namespace) dunlin_raft_is_leader == 1
+          unless on (cluster, namespace) (
+            changes(dunlin_gossip_members{state="alive"}[2m]) > 0
+            or changes(process_start_time_seconds{job="dunlin-node"}[2m]) > 0
+          )
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: |-
+            Gateways receive nothing from a node
+          description: |-
+            The node still owns shards, so their channels fail at these gateways. NATS is probably split. First step: `dunlin status` names the node. Check the routes between the NATS servers.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlinnodeoffbus
           dashboard_url: https://grafana.example/d/dunlin-nodes
       - alert: DunlinDeliveryStalled
         expr: |-
@@ -289,7 +318,10 @@ groups:
           dashboard_url: https://grafana.example/d/dunlin-nodes
       - alert: DunlinQuorumAtRisk
         expr: |-
-          max by (cluster, namespace) (dunlin_gossip_members{state="alive"}) <= floor(max by (cluster, namespace) (dunlin_raft_voters) / 2) + 1
+          (
+            max by (cluster, namespace) (dunlin_raft_voters_alive)
+            or max by (cluster, namespace) (dunlin_gossip_members{state="alive"})
+          ) <= floor(max by (cluster, namespace) (dunlin_raft_voters) / 2) + 1
           and max by (cluster, namespace) (dunlin_raft_voters) >= 3
         for: 30m
         labels:
@@ -606,6 +638,33 @@ groups:
     rules:
       - alert: DunlinGatewaysFull
         expr: |-
+          min by (cluster, namespace) (dunlin:gateway_fill:ratio) >= 0.95
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: |-
+            All gateways are full
+          description: |-
+            Each has at least 95 % of the clients that it accepts. New clients have no other gateway to go to. First step: Add gateways.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewaysfull
+          dashboard_url: https://grafana.example/d/dunlin-gateways
+      - alert: DunlinGatewayFull
+        expr: |-
+          dunlin:gateway_fill:ratio >= 0.95
+          or sum by (cluster, namespace, pod, instance) (rate(dunlin_connects_total{result="overload"}[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: |-
+            A gateway has no room for new clients
+          description: |-
+            {{ $labels.pod }} {{ $labels.instance }} refuses new clients, or sends them on to other gateways. First step: The panel "Share of the clients that a gateway accepts" shows whether the others have room.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlingatewayfull
+          dashboard_url: https://grafana.example/d/dunlin-gateways
+      - alert: DunlinGatewaysFull
+        expr: |-
           sum by (cluster, namespace) (dunlin_connected_clients) / (sum by (cluster, namespace) (dunlin_connections_max) > 0) > 0.8
         for: 15m
         labels:
@@ -713,6 +772,71 @@ groups:
             New clients of Mastodon are refused, and public statuses are withheld. First step: Read the reason in the log of {{ $labels.pod }} {{ $labels.instance }}.
           runbook_url: https://dunlin.example/operating/alerts.md#dunlinpostgresfails
           dashboard_url: https://grafana.example/d/dunlin-mastodon
+  - name: dunlin-conditions
+    rules:
+      - alert: DunlinCondition
+        expr: |-
+          count by (cluster, namespace, condition) (
+            dunlin_conditions{impact="outage"} > 0
+            unless on (cluster, namespace, alert) label_replace(ALERTS{alertstate="firing", severity="critical", alertname!="DunlinCondition"}, "alert", "$1", "alertname", "(.+)")
+            unless on (cluster, namespace) ALERTS{alertstate="firing", severity="critical", alertname=~"Dunlin(BusDown|NoLeader|Down|NotReady)"}
+            unless (
+              dunlin_conditions{condition=~"requests_fail|probes_fail"}
+              and on (cluster, namespace) ALERTS{alertstate="firing", severity="critical", alertname=~"Dunlin(ShardsUnassigned|NodeOffBus|LogFull|MemoryFull|GatewaysFull|PostgresFails)"}
+            )
+          )
+        for: 3m
+        labels:
+          impact: outage
+          severity: critical
+        annotations:
+          summary: |-
+            Clients or backends are not served
+          description: |-
+            The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
+          dashboard_url: https://grafana.example/d/dunlin-overview
+      - alert: DunlinCondition
+        expr: |-
+          count by (cluster, namespace, condition) (dunlin_conditions{impact="loss", alert=""} > 0)
+        labels:
+          impact: loss
+          severity: warning
+        annotations:
+          summary: |-
+            Messages or webhooks are lost
+          description: |-
+            The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
+          dashboard_url: https://grafana.example/d/dunlin-overview
+      - alert: DunlinCondition
+        expr: |-
+          count by (cluster, namespace, condition) (dunlin_conditions{impact="possible_loss", alert=""} > 0)
+        for: 1m
+        labels:
+          impact: possible_loss
+          severity: warning
+        annotations:
+          summary: |-
+            Messages or webhooks may be lost
+          description: |-
+            The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
+          dashboard_url: https://grafana.example/d/dunlin-overview
+      - alert: DunlinCondition
+        expr: |-
+          count by (cluster, namespace, condition) (dunlin_conditions{impact="risk", alert=""} > 0)
+        for: 10m
+        labels:
+          impact: risk
+          severity: warning
+        annotations:
+          summary: |-
+            Everything is served, but a person has to act
+          description: |-
+            The condition {{ $labels.condition }} is raised. Processes that report it: {{ $value }}. First step: `dunlin status` names the processes, the cause and what to do.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlincondition
+          dashboard_url: https://grafana.example/d/dunlin-overview
   - name: dunlin-budgets
     rules:
       - alert: DunlinErrorBudgetBurn

@@ -19,7 +19,7 @@
   value: {{ index $nats.users $component | quote }}
 - name: DUNLIN_BUS_PASSWORD
   valueFrom: { secretKeyRef: { name: {{ quote $secret }}, key: {{ $component }}-password } }
-{{- if and (not $nats.enabled) $nats.passwordsEncoded }}
+{{- if and (not $nats.enabled) (ne (toString $nats.passwordsEncoded) "false") }}
 - name: DUNLIN_BUS_PASSWORD_ENCODED
   value: "true"
 {{- end }}

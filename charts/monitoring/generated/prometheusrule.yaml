@@ -788,7 +788,7 @@ spec:
               unless on (cluster, namespace, alert) label_replace(ALERTS{alertstate="firing", severity="critical", alertname!="DunlinCondition"}, "alert", "$1", "alertname", "(.+)")
               unless on (cluster, namespace) ALERTS{alertstate="firing", severity="critical", alertname=~"Dunlin(BusDown|NoLeader|Down|NotReady)"}
               unless (
-                dunlin_conditions{condition="requests_fail"}
+                dunlin_conditions{condition=~"requests_fail|probes_fail"}
                 and on (cluster, namespace) ALERTS{alertstate="firing", severity="critical", alertname=~"Dunlin(ShardsUnassigned|NodeOffBus|LogFull|MemoryFull|GatewaysFull|PostgresFails)"}
               )
             )
