@@ -275,7 +275,8 @@ test("the page works without NATS and without a majority, and fades without its 
   const page = await dashboard(t);
   await answers(page, "served", "Yes");
   process.kill(pids.nats, "SIGKILL");
-  await reads(page, "h1", "A process has lost NATS.");
+  await reads(page, "h1", "NATS is down.");
+  await answers(page, "served", "No");
   await answers(page, "slow", "Not known");
   await reads(page, ".nodes tr", /n1.*figures \d+ s old/);
   await picture(page, "no-bus");

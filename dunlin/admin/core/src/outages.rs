@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::condition::Depth;
 use proto::time::UnixTime;
 
 use crate::journal::{Entry, Happening, Journal};
@@ -14,6 +15,8 @@ use crate::notices::OUTAGE;
 const PROCESSES_MAX: usize = 1_024;
 /// An outage that returns within this time, with the same cause, is the same one.
 const SAME: Duration = Duration::from_secs(20);
+/// A symptom that begins this soon after an outage belongs to it: requests time out late.
+const AFTERMATH: Duration = Duration::from_secs(5);
 /// How often the length of a lasting outage is recorded, in case this process ends first.
 const UPDATE_MS: u64 = 10_000;
 
@@ -57,9 +60,10 @@ impl Outages {
         if let Some(((cause, began), seen_at)) = deepest.zip(began).zip(seen_at) {
             let continues = |spell: &Spell| {
                 let is_over = matches!(spell.entry.what, Happening::Outage { is_over: true, .. });
-                let is_same =
-                    spell.cause.summary == cause.summary || spell.cause.depth < cause.depth;
-                !is_over || is_same && now.since(spell.seen_at) <= SAME
+                let pause = began.since(spell.seen_at);
+                !is_over
+                    || spell.cause.summary == cause.summary && pause <= SAME
+                    || cause.depth == Depth::Symptom && pause <= AFTERMATH
             };
             let earlier = self.latest.as_ref().map(|spell| spell.seen_at);
             let spell = self.latest.take().filter(continues);
@@ -105,8 +109,6 @@ impl Spell {
 
 #[cfg(test)]
 mod tests {
-    use proto::condition::Depth;
-
     use super::*;
     use crate::incidents::tell;
 
@@ -144,6 +146,17 @@ mod tests {
         assert_eq!(
             told("sssssssssssss"),
             ["Outage: Requests fail. It has lasted at least 10 s, and no end is recorded."]
+        );
+    }
+
+    #[test]
+    fn a_later_outage_with_another_cause_is_an_event_of_its_own() {
+        assert_eq!(
+            told("ccc......ss."),
+            [
+                "Outage: A disk is full. It lasted 2 s.",
+                "Outage: Requests fail. It lasted 1 s."
+            ]
         );
     }
 

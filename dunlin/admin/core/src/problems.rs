@@ -93,7 +93,13 @@ impl Problem {
             alert: oldest.alert.clone(),
             lasted_s: oldest.lasted_s,
             count: number,
-            headline: format!("{} ({concerns}). {}", oldest.summary, oldest.step),
+            headline: match oldest.depth {
+                // It concerns the whole cluster.
+                Depth::Root => format!("{}. {}", oldest.summary, oldest.step),
+                Depth::Cause | Depth::Symptom => {
+                    format!("{} ({concerns}). {}", oldest.summary, oldest.step)
+                }
+            },
             lines,
         })
     }

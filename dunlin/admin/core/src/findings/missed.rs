@@ -157,7 +157,7 @@ fn cut_off(seen: &Seen<'_>, ended: &[Ended<'_>], has_failed: bool) -> Option<Ans
         counted(clients, "client"),
         briefly(&Vec::from_iter(names), "gateway"),
     );
-    Some(Answer::new(state, MAY_HAVE, why))
+    Some(Answer::new(state, MAY_HAVE, why).step("Find the cause in the log there."))
 }
 
 fn losses_of_ended(ended: &[Ended<'_>]) -> Option<Answer> {
