@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use axum::response::{IntoResponse, Response};
@@ -58,7 +58,8 @@ pub(super) async fn connect(
         Ok((Outcome::SentOn(app, why), stream)) => {
             // An `EventSource` reconnects only after status 200.
             let body = sse::send_on(why.delay(), &stream.cursor);
-            let mut response = (STREAM_HEAD, body).into_response();
+            // On the same connection, the next attempt would reach this gateway again.
+            let mut response = (STREAM_HEAD, [(CONNECTION, "close")], body).into_response();
             allow_origin(response.headers_mut(), &app, origin);
             return response;
         }
