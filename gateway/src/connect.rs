@@ -22,7 +22,7 @@ use crate::core::rebalance::SendOn;
 use crate::door::{NotAdmitted, Seat};
 use crate::problem::Problem;
 use crate::protocol::Protocol;
-use crate::server::PAIR_FILES;
+use crate::server::{GoAway, PAIR_FILES};
 
 mod event_stream;
 pub(crate) mod mastodon;
@@ -75,6 +75,9 @@ fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<Seat, Not
         NotAdmitted::SentOn(why) => {
             let sent_on = &context.metrics.clients_sent_on;
             sent_on.with_label_values(&[why.as_str()]).inc();
+            if let Some(go_away) = request.extensions.get::<GoAway>() {
+                go_away.send();
+            }
             if why.delay().is_some() {
                 let cause =
                     "it sends new clients on, and the load balancer keeps bringing them back";

@@ -37,7 +37,7 @@ use crate::metrics::Metrics;
 use crate::tls::{self, Tls};
 use crate::worker;
 use connection::{Connection, RoundRobin};
-pub(crate) use http2::PAIR_FILES;
+pub(crate) use http2::{GoAway, PAIR_FILES};
 use idlers::Idlers;
 pub(crate) use listener::Bound;
 use listener::Listener;

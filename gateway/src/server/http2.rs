@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -92,6 +93,17 @@ where
     }
 }
 
+/// An extension of each request. It makes the client open another connection for its next
+/// requests, so that a balancer of TCP chooses again. Open streams continue.
+#[derive(Clone, Default)]
+pub(crate) struct GoAway(Arc<Notify>);
+
+impl GoAway {
+    pub(crate) fn send(&self) {
+        self.0.notify_one();
+    }
+}
+
 /// Serves a connection until it ends or has been idle for too long.
 pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -100,7 +112,12 @@ pub(super) async fn serve(
     idle: Duration,
     mut shutdown: watch::Receiver<bool>,
 ) {
-    let service = hyper::service::service_fn(answering);
+    let go_away = GoAway::default();
+    let asked_to_go = Arc::clone(&go_away.0);
+    let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
+        request.extensions_mut().insert(go_away.clone());
+        answering(request)
+    });
     let connection = http2::Builder::new(Executor)
         .timer(TokioTimer::new())
         .enable_connect_protocol()
@@ -129,6 +146,7 @@ pub(super) async fn serve(
                 return;
             },
             _ = shutdown.wait_for(|stop| *stop), if !stopping => {}
+            () = asked_to_go.notified(), if !stopping => {}
         }
         stopping = true;
         connection.as_mut().graceful_shutdown();
