@@ -146,7 +146,7 @@ impl<S: io::Write> Worker<S> {
             return self.send(client, &frame);
         };
         for (channel, cursor) in wanted {
-            let recover = cursor.map_or(Recover::No, Recover::From);
+            let recover = cursor.map_or(Recover::OptIn, Recover::From);
             self.perform(client, Decided::Subscribe(channel, recover));
         }
     }
