@@ -232,14 +232,15 @@ async fn without_the_permission_each_gateway_gets_its_own_copy() -> Result<()> {
         assert_eq!(follower.received().await?[&channels[0]], numbers(50));
     }
     assert_eq!(batches(&cluster).await?[0], 0.0);
-    assert_eq!(
-        cluster
+    let warnings = eventually("the gateway names the permission", async || {
+        let warnings = cluster
             .gateway("g1")
             .log()
-            .matches("permission that saves traffic")
-            .count(),
-        1
-    );
+            .matches("a copy of its own")
+            .count();
+        (warnings > 0).then_some(warnings)
+    });
+    assert_eq!(warnings.await, 1);
     // The dashboard has no vitals either, and does not guess.
     let findings = get(&cluster.node("n1").admin, "/admin/findings")
         .await?

@@ -36,7 +36,7 @@ pub enum ToAll {
     Watch(Watch),
 }
 
-/// What nodes must know of a process although nobody watches, to record it as an event. A process
+/// What nodes must know of a process without a viewer, to record it as an event. A process
 /// sends it when it changes. A release that does not know it answers with vitals for some seconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

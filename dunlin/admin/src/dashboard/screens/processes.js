@@ -32,9 +32,7 @@ const SERVICE = [
 const GATEWAY = [
   ...SERVICE,
   numbers("~Delivered/s", (row) => row.delivered_per_s, count),
-  numbers("Delay, p99", (row) => row.delay_us, delay),
-  numbers("~Waiting", (row) => row.waiting_bytes, size),
-  numbers("~Slow clients", (row) => row.last_hour?.slow_clients, count),
+  numbers("~Delay, p99", (row) => row.delay_us, delay),
   ...PROCESS,
 ];
 /** @type {import("../table.js").Column<Requests>[]} */
@@ -144,7 +142,7 @@ export function gateways(state, [name]) {
       answer(state, "served"),
       answer(state, "slow"),
       list("Gateways", state.gateways, GATEWAY),
-      h("p.dim", {}, "Failed and refused requests are counted over 10 seconds, and slow clients over an hour."),
+      h("p.dim", {}, "Failed and refused requests are counted over the last 10 seconds."),
     ];
   const row = state.gateways[name];
   return [
@@ -153,6 +151,8 @@ export function gateways(state, [name]) {
       ? facts([
           ...cells({ ...row, name }, GATEWAY),
           ["Most clients", count(row.clients_max)],
+          ["Waiting", size(row.waiting_bytes)],
+          ["Slow clients in the last hour", count(row.last_hour?.slow_clients)],
           ["Over a limit in the last hour", count(row.last_hour?.limited)],
           ["Version", row.process?.version],
         ])
