@@ -13,7 +13,8 @@ dissolve() { # NAME
 }
 
 replicas() { kube get deployment $release-gateway -o jsonpath='{.spec.replicas}'; }
-spread() { for address in $(pods gateway status.podIP); do metric "$address:9601" dunlin_connected_clients; done | sort -rn | xargs; }
+of_gateways() { for address in $(pods gateway status.podIP); do metric "$address:9601" "$1"; done; } # METRIC
+spread() { of_gateways dunlin_connected_clients | sort -rn | xargs; }
 is_even() { # CLIENTS: all are connected, and the fullest gateway has at most 1.25 times the mean
     spread | awk -v all="$1" '{ for (n = 1; n <= NF; n++) sum += $n; exit !(sum == all && $1 <= 1.25 * all / NF) }'
 }
@@ -46,7 +47,7 @@ prepare_autoscaling() { # ends the check on a cluster without custom metrics
 show_metrics() { [ -z "${METRICS_TOKEN:-}" ] || echo "$metrics" >"$METRICS_TOKEN"; }
 
 autoscaling() { # two gateways that are almost full become four, and two again
-    local start moves
+    local start moves sent_on
     prepare_autoscaling
     values+=(--set gateway.autoscaling.behavior.scaleDown.stabilizationWindowSeconds=10
         --set-json 'gateway.autoscaling.behavior.scaleDown.policies=[{"type":"Pods","value":1,"periodSeconds":15}]')
@@ -55,13 +56,16 @@ autoscaling() { # two gateways that are almost full become four, and two again
     audience leaving 160
     say "  clients of each gateway: $(spread)"
     show_metrics
-    chart "${autoscaled[@]}"
-    becomes 4
+    # Nothing waits for the nodes here, so that the next clients come before the first ones have moved.
+    chart "${autoscaled[@]}" --set hooks.removeNodes=false
+    await 90 '4 ready gateways' is 4 kube get deployment $release-gateway -o jsonpath='{.status.readyReplicas}'
     start=$SECONDS
     # The Service gives half of them to the first two gateways, which have 20 places left.
     audience late 80
     [ "$(awk '/^subscribed/ { print $4 }' "$log/late")" -le 5000 ] || fail 'clients waited for more than 5 s'
-    say "  clients of each gateway: $(spread)"
+    sent_on=$(of_gateways dunlin_clients_sent_on_total | awk '{ sum += $1 } END { print sum }')
+    [ "$sent_on" -gt 0 ] || fail 'no client has met a gateway that sent it on'
+    say "  sent on $sent_on times; clients of each gateway: $(spread)"
     await $((start + 120 - SECONDS)) 'an even spread' is_even 360
     say "  even after $((SECONDS - start)) s: $(spread)"
     is_calm() { moves=$(reconnects staying leaving late) && sleep 20 && is "$moves" reconnects staying leaving late; }

@@ -3,7 +3,7 @@
 is_ready() { kube get pod "$1" -o jsonpath='{.status.conditions[?(@.type=="Ready")].status}' 2>/dev/null; }
 phase() { kube get pod "$1" -o jsonpath='{.status.phase}' 2>/dev/null; }
 
-degraded() { # an upgrade while node 0 is down, and the rollback of an upgrade that has stopped at node 2
+degraded() { # an upgrade while node 0 is down
     upgrade_without_node() {
         local before
         # Another program does not understand the arguments of a node, and ends.
@@ -18,13 +18,16 @@ degraded() { # an upgrade while node 0 is down, and the rollback of an upgrade t
         kube delete pod $release-node-0 >/dev/null
         settled
     }
+    during "$(service)" upgrade_without_node
+}
+
+stuck() { # the rollback of an upgrade that has stopped at node 2
     undo_stuck_upgrade() {
-        chart --set gateway.podLabels.upgraded=once --set node.nodeSelector.absent=label
+        chart --set node.nodeSelector.absent=label
         await 100 'node 2 to find no machine' is Pending phase $release-node-2
-        chart --set gateway.podLabels.upgraded=once || fail 'the values that worked were refused'
+        run_helm rollback $release || fail 'the rollback was refused'
         settled
     }
-    during "$(service)" upgrade_without_node
     during "$(service)" undo_stuck_upgrade
 }
 
@@ -48,15 +51,17 @@ machines() { # three nodes on two machines
             awk 'NF == 2 { machine[$1] = $2 } $1 ~ /^[0-9]+$/ { shards++; if (!($3 in machine) || machine[$2] == machine[$3]) together++ }
                 END { printf "%d of %d", together, shards; exit !shards || together }' >"$log/together"
     }
+    judge() { # CASE
+        [ "$(pods node spec.nodeName | xargs -n 1 | sort -u | wc -l)" = 2 ] || fail "two machines were expected: $(pods node spec.nodeName)"
+        are_apart || fail "$1, $(cat "$log/together") shards are on one machine"
+        say "  $1, $(cat "$log/together") shards are on one machine"
+    }
     install
-    [ "$(pods node spec.nodeName | xargs -n 1 | sort -u | wc -l)" = 2 ] || fail "two machines were expected: $(pods node spec.nodeName)"
-    are_apart || fail "$(cat "$log/together") shards are on one machine"
-    say "  without zones, $(cat "$log/together") shards are on one machine"
+    judge 'without zones'
+    empty_namespace
     # Kubernetes 1.35 and newer copy this label from the machine.
-    chart --set 'node.podLabels.topology\.kubernetes\.io/zone=zone.a'
-    settled
-    are_apart || fail "$(cat "$log/together") shards are on one machine"
-    say "  in one zone, $(cat "$log/together") shards are on one machine"
+    install --set 'node.podLabels.topology\.kubernetes\.io/zone=zone.a'
+    judge 'in one zone'
     uncordon
 }
 

@@ -9,10 +9,11 @@ nats_secret() {
 passwords() { # of NATS
     nats_secret
     install --set nats.existingSecret=nats
-    local address
-    for address in $(pods nats status.podIP); do
-        $ENTER curl --silent --max-time 5 "http://$address:8222/routez" | grep '"remote_name"' | sort -u >"$log/routes"
-        [ "$(wc -l <"$log/routes")" = 2 ] || fail "the NATS server at $address lacks a route"
+    local pod
+    for pod in $(pods nats metadata.name); do
+        kube logs "$pod" >"$log/nats"
+        grep -q 'Route connection created' "$log/nats" || fail "$pod has no route"
+        ! grep -i 'authentication error\|authorization violation' "$log/nats" || fail "$pod has met a wrong password"
     done
 }
 

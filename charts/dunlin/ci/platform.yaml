@@ -11,8 +11,8 @@ gateway:
   service: { type: LoadBalancer, nodePort: 30080, loadBalancerSourceRanges: [10.0.0.0/8] }
   ingress: { enabled: true, className: "5", path: /app }
   topologySpreadConstraints: [{ maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: DoNotSchedule }]
-  initContainers: [{ name: first, image: example }]
-  extraContainers: [{ name: beside, image: example }]
+  initContainers: [{ name: first, image: example, securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } } }]
+  extraContainers: [{ name: beside, image: example, securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } } }]
 node:
   updateStrategy: OnDelete
   persistence: { size: "4294967296", storageClass: "6" }
