@@ -400,9 +400,15 @@ async fn two_nodes_are_warned_and_one_alone_is_not_ready() -> Result<()> {
         (answer.status == 503 && answer.body.contains("no leader")).then_some(())
     })
     .await;
-    let began = Instant::now();
-    assert!(left.terminate().await?.success());
-    assert!(began.elapsed() < END, "{:?}", began.elapsed());
+    left.signal(rustix::process::Signal::TERM)?;
+    // A stopping node waits up to 3 s for a majority, in case the other node is only slow.
+    eventually("the node stops waiting for a majority", async || {
+        let log = left.log();
+        log.contains("there is no leader, so no shards can be moved away")
+            .then_some(())
+    })
+    .await;
+    assert!(left.ended_within(END).await?.success());
     Ok(())
 }
 
