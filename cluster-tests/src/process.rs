@@ -192,7 +192,7 @@ impl Running {
         self.ended_within(PATIENCE).await
     }
 
-    pub async fn ended_within(&mut self, patience: Duration) -> Result<ExitStatus> {
+    async fn ended_within(&mut self, patience: Duration) -> Result<ExitStatus> {
         Ok(timeout(patience, self.child.wait())
             .await
             .context("the server did not end")??)

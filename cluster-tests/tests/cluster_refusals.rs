@@ -400,15 +400,13 @@ async fn two_nodes_are_warned_and_one_alone_is_not_ready() -> Result<()> {
         (answer.status == 503 && answer.body.contains("no leader")).then_some(())
     })
     .await;
-    left.signal(rustix::process::Signal::TERM)?;
-    // A stopping node waits up to 3 s for a majority, in case the other node is only slow.
-    eventually("the node stops waiting for a majority", async || {
-        let log = left.log();
-        log.contains("there is no leader, so no shards can be moved away")
-            .then_some(())
-    })
-    .await;
-    assert!(left.ended_within(END).await?.success());
+    // A stopping node waits this long for a majority, in case the other node is only slow.
+    let wait = Duration::from_secs(3);
+    let began = Instant::now();
+    assert!(left.terminate().await?.success());
+    assert!(began.elapsed() < wait + END, "{:?}", began.elapsed());
+    let log = left.log();
+    assert!(log.contains("no shards can be moved away"), "{log}");
     Ok(())
 }
 
