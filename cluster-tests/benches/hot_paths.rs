@@ -23,12 +23,14 @@ use node::core::shard::{Input, Shard, Tenure};
 use prometheus::Registry;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::content::Content;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{
     Batch, Entry, Join, Joined, Message, Missed, Publish, Replies, Reply, Request, Sequenced, Since,
 };
 use proto::namespace::Namespaces;
 use proto::position::{Epoch, Offset, Position};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::{Timestamp, UnixTime};
@@ -50,11 +52,8 @@ fn key() -> ChannelKey {
 fn publication(offset: u64) -> Arc<Publication> {
     Arc::new(Publication {
         offset: Offset(offset),
-        event: "message".into(),
-        data: "x".repeat(128).into(),
-        exclude: None,
+        body: Body::Message(Content::new("message", "x".repeat(128))),
         accepted_at: UnixTime(0),
-        mark: None,
     })
 }
 
@@ -147,12 +146,9 @@ fn publish_at_owner(bencher: Bencher<'_, '_>) {
         let publish = Publish {
             place,
             key: key(),
-            event: "message".into(),
-            data: "x".repeat(128).into(),
-            exclude: None,
+            content: Content::new("message", "x".repeat(128)),
             accepted_at: UnixTime(0),
             idempotency: None,
-            by: None,
         };
         effects.clear();
         let input = Input::Request {

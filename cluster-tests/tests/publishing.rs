@@ -2,6 +2,7 @@
 //! and replies are lost, duplicated and delayed, and the owner is replaced by one without
 //! its memory.
 
+use gateway_core::uplink::Action;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use node::core::shard::effect::{Count, Decision};
 use node::core::shard::{Input, Shard, Tenure};
 use proptest::prelude::*;
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{Digest, Idempotency, PublishResult, Refusal, Reply, Request};
@@ -168,12 +170,12 @@ impl World {
                 app: "a".parse().unwrap(),
                 channel: "c".parse().unwrap(),
             },
-            event: format!("{gateway}-{}", ticket.0).into(),
-            data: wish.to_string().into(),
-            exclude: None,
+            action: Action::Publish(Content::new(
+                format!("{gateway}-{}", ticket.0),
+                wish.to_string(),
+            )),
             accepted_at: UnixTime(0),
             idempotency: self.keys.then_some(idempotency),
-            by: None,
         };
         let uplink = &mut self.uplinks[gateway];
         uplink.push(self.now, ticket, order).unwrap();
@@ -218,7 +220,13 @@ impl World {
     }
 
     fn publish(&mut self, entry: &proto::message::Entry) {
-        let (gateway, ticket) = entry.publication.event.split_once('-').unwrap();
+        let (gateway, ticket) = entry
+            .publication
+            .content()
+            .unwrap()
+            .event
+            .split_once('-')
+            .unwrap();
         let done = Done {
             fence: self.fence,
             position: Position {
@@ -227,7 +235,9 @@ impl World {
             },
             gateway: gateway.parse().unwrap(),
             ticket: Ticket(ticket.parse().unwrap()),
-            wish: entry.publication.data.parse().unwrap(),
+            wish: String::from_utf8_lossy(entry.publication.data())
+                .parse()
+                .unwrap(),
         };
         for earlier in self.done.iter().filter(|done| done.fence == self.fence) {
             assert_ne!(earlier.ticket, done.ticket, "an order twice");

@@ -574,7 +574,7 @@ impl Worker {
                 let gateways = to.len();
                 self.sketch.count(entry, gateways, *is_wide);
                 if let Some(metrics) = self.by_shard.get(&entry.shard) {
-                    let bytes = entry.publication.data.len();
+                    let bytes = entry.publication.data().len();
                     metrics.publish(gateways, *is_wide, bytes);
                 }
             }

@@ -9,6 +9,7 @@ use prometheus::Registry;
 use prometheus::proto::MetricFamily;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::content::Content;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{Answer, NodeInfo, Question};
@@ -84,12 +85,9 @@ fn publish(fence: u64, sequence: u64) -> Request {
     Request::Publish(Publish {
         place,
         key: key(),
-        event: "e".into(),
-        data: "d".into(),
-        exclude: None,
+        content: Content::new("e", "d"),
         accepted_at: UnixTime(0),
         idempotency: None,
-        by: None,
     })
 }
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::channel::{CHANNEL_BYTES_MAX, ChannelKind, ChannelName, InvalidChannelName};
+use crate::content::EVENT_BYTES_MAX;
 use crate::id::AppId;
 use crate::presence::INFO_BYTES_MAX;
-use crate::publication::EVENT_BYTES_MAX;
 use crate::webhook::Hidden;
 
 pub mod changes;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::Format;
 use crate::id::AppId;
 use crate::presence::USER_BYTES_MAX;
 
@@ -16,8 +17,62 @@ pub const CACHE_AGE: Duration = Duration::from_secs(30 * 60);
 /// Prefix of the channel of a user; the user's id follows.
 const USER: &str = "#server-to-user-";
 
-/// Longest channel name, in bytes.
+/// Longest channel name of [`Alphabet::Basic`], in bytes.
 pub const CHANNEL_BYTES_MAX: usize = 200;
+
+/// The names that a client protocol accepts. All protocols accept the channels of users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Alphabet {
+    /// Letters, digits and `_ - = @ , . ;`. All protocols and formats can carry these names, and
+    /// [`FromStr`] accepts them.
+    Basic,
+    /// Printable ASCII. Since format 2.
+    Wide,
+}
+
+impl Alphabet {
+    /// Longest name, in bytes.
+    pub fn bytes_max(self) -> usize {
+        match self {
+            Self::Basic => CHANNEL_BYTES_MAX,
+            Self::Wide => 255,
+        }
+    }
+
+    fn contains(self, c: char) -> bool {
+        match self {
+            Self::Basic => {
+                c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '=' | '@' | ',' | '.' | ';')
+            }
+            Self::Wide => matches!(c, ' '..='~'),
+        }
+    }
+
+    fn description(self) -> &'static str {
+        match self {
+            Self::Basic => "A-Z a-z 0-9 _ - = @ , . ;",
+            Self::Wide => "printable ASCII",
+        }
+    }
+
+    fn check(self, text: &str) -> Result<(), InvalidChannelName> {
+        let too_long = || InvalidChannelName::TooLong(text.chars().count(), self);
+        if text.len() > self.bytes_max() {
+            return Err(too_long());
+        }
+        let user = text.strip_prefix(USER);
+        let invalid = match user {
+            Some(user) => user.chars().find(|c| c.is_control()),
+            None => text.chars().find(|c| !self.contains(*c)),
+        };
+        match (invalid, user) {
+            (Some(c), _) => Err(InvalidChannelName::Character(c, self)),
+            _ if user.unwrap_or(text).is_empty() => Err(InvalidChannelName::Empty),
+            (_, Some(user)) if user.len() > USER_BYTES_MAX => Err(too_long()),
+            _ => Ok(()),
+        }
+    }
+}
 
 /// Which clients may subscribe to a channel. The prefix of the name decides, as in the [Pusher
 /// protocol](https://pusher.com/docs/channels/using_channels/channels/).
@@ -59,12 +114,12 @@ pub enum InvalidChannelName {
     /// The text is empty.
     #[error("a channel name cannot be empty")]
     Empty,
-    /// Longer than [`CHANNEL_BYTES_MAX`].
-    #[error("a channel name has at most {CHANNEL_BYTES_MAX} characters, this one has {0}")]
-    TooLong(usize),
-    /// A character outside the alphabet of the Pusher protocol.
-    #[error("a channel name cannot contain {0:?}: use A-Z a-z 0-9 _ - = @ , . ;")]
-    Character(char),
+    /// It has this number of characters, which is too many.
+    #[error("a channel name has at most {most} characters, this one has {0}", most = .1.bytes_max())]
+    TooLong(usize, Alphabet),
+    /// A character outside the alphabet.
+    #[error("a channel name cannot contain {0:?}: use {allowed}", allowed = .1.description())]
+    Character(char, Alphabet),
 }
 
 /// A text that is not a valid user id.
@@ -73,6 +128,22 @@ pub enum InvalidChannelName {
 pub struct InvalidUserId;
 
 impl ChannelName {
+    /// Reads a name in the alphabet of a client protocol.
+    ///
+    /// # Errors
+    /// When the text is not a name in this alphabet.
+    pub fn new(text: &str, alphabet: Alphabet) -> Result<Self, InvalidChannelName> {
+        alphabet.check(text).map(|()| Self(text.into()))
+    }
+
+    /// The lowest format that can carry the name.
+    pub fn format(&self) -> Format {
+        match Alphabet::Basic.check(&self.0) {
+            Ok(()) => Format::One,
+            Err(_) => Format::Two,
+        }
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -97,7 +168,7 @@ impl ChannelName {
     /// # Errors
     /// When the id is not valid.
     pub fn of_user(id: &str) -> Result<Self, InvalidUserId> {
-        Self::try_from(Arc::from(format!("{USER}{id}"))).map_err(|_| InvalidUserId)
+        format!("{USER}{id}").parse().map_err(|_| InvalidUserId)
     }
 
     /// The id of the user, if this is the channel of a user.
@@ -125,38 +196,15 @@ impl TryFrom<Arc<str>> for ChannelName {
     type Error = InvalidChannelName;
 
     fn try_from(text: Arc<str>) -> Result<Self, InvalidChannelName> {
-        if text.is_empty() {
-            return Err(InvalidChannelName::Empty);
-        }
-        if text.len() > CHANNEL_BYTES_MAX {
-            return Err(InvalidChannelName::TooLong(text.chars().count()));
-        }
-        if let Some(user) = text.strip_prefix(USER) {
-            return match user.chars().find(|c| c.is_control()) {
-                Some(c) => Err(InvalidChannelName::Character(c)),
-                None if user.is_empty() => Err(InvalidChannelName::Empty),
-                None if user.len() > USER_BYTES_MAX => {
-                    Err(InvalidChannelName::TooLong(text.chars().count()))
-                }
-                None => Ok(Self(text)),
-            };
-        }
-        match text.chars().find(|c| !is_channel_character(*c)) {
-            Some(c) => Err(InvalidChannelName::Character(c)),
-            None => Ok(Self(text)),
-        }
+        Alphabet::Wide.check(&text).map(|()| Self(text))
     }
-}
-
-fn is_channel_character(c: char) -> bool {
-    c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '=' | '@' | ',' | '.' | ';')
 }
 
 impl FromStr for ChannelName {
     type Err = InvalidChannelName;
 
     fn from_str(text: &str) -> Result<Self, InvalidChannelName> {
-        Self::try_from(Arc::from(text))
+        Self::new(text, Alphabet::Basic)
     }
 }
 
@@ -260,15 +308,15 @@ mod tests {
         assert_eq!("".parse::<ChannelName>(), Err(InvalidChannelName::Empty));
         assert_eq!(
             "a b".parse::<ChannelName>(),
-            Err(InvalidChannelName::Character(' '))
+            Err(InvalidChannelName::Character(' ', Alphabet::Basic))
         );
         assert_eq!(
             "a\0".parse::<ChannelName>(),
-            Err(InvalidChannelName::Character('\0'))
+            Err(InvalidChannelName::Character('\0', Alphabet::Basic))
         );
         assert_eq!(
             "x".repeat(201).parse::<ChannelName>(),
-            Err(InvalidChannelName::TooLong(201))
+            Err(InvalidChannelName::TooLong(201, Alphabet::Basic))
         );
     }
 }

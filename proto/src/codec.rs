@@ -5,6 +5,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::compat::commands;
+use crate::content::Content;
 use crate::format::Format;
 use crate::message::{Entry, Message};
 
@@ -38,6 +40,10 @@ pub fn encode(format: Format, message: &Message) -> Bytes {
         Message::GatewayDeliveries(report) if format.is_one() => {
             versioned(format, &Message::GatewayCounts(report.into()), 256)
         }
+        Message::Requests(requests) if format.is_one() => {
+            let compatible = commands::write(requests).map(Message::Requests);
+            versioned(format, compatible.as_ref().unwrap_or(message), 256)
+        }
         _ => versioned(format, message, 256),
     }
 }
@@ -45,8 +51,10 @@ pub fn encode(format: Format, message: &Message) -> Bytes {
 /// Decodes a message. The bytes may be anything.
 pub fn decode(bytes: &[u8]) -> Result<Message, Error> {
     let (format, mut message) = unversioned(bytes)?;
-    if let Message::NodeBeat(beat) = &mut message {
-        beat.format = format;
+    match &mut message {
+        Message::NodeBeat(beat) => beat.format = format,
+        Message::Requests(requests) => commands::read(requests),
+        _ => {}
     }
     Ok(message)
 }
@@ -54,8 +62,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, Error> {
 /// Encodes an entry of a link. The batches and rings of many links share the result, so its
 /// allocation is only as large as needed. Entries are the same in both formats, and have version 1.
 pub fn encode_entry(entry: &Entry) -> Bytes {
-    let publication = &entry.publication;
-    let texts = publication.data.len() + publication.event.len();
+    let texts = entry.publication.content().map_or(0, Content::bytes);
     let names = entry.key.app.as_str().len() + entry.key.channel.as_str().len();
     versioned(Format::One, entry, texts + names + ENTRY_REST_BYTES)
 }

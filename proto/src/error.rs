@@ -92,6 +92,8 @@ error_codes! {
     DiskFull = "disk_full", 503, "Try again after the time in Retry-After. Make room on the disk of the data directory; no restart is needed.";
     /// The channel's owner cannot be reached. Nothing was published.
     Unavailable = "unavailable", 503, "Try again after the time in Retry-After.";
+    /// The request needs format 2, and the cluster has format 1. Nothing was published.
+    UpgradePending = "upgrade_pending", 409, "When all processes run this version, run `dunlin upgrade --finish`.";
     /// The channel's owner did not answer in time. The publication may or may not be in the channel.
     UnknownOutcome = "unknown_outcome", 503, "Try again with the same Idempotency-Key. Without one, try again only if a duplicate does no harm.";
 }

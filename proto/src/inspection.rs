@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::channel::ChannelKey;
+use crate::compat::TERMINATE;
 use crate::id::{GatewayId, GatewayRef, Incarnation, NodeId, NodeRef};
 use crate::position::{Offset, Position};
-use crate::publication::Publication;
+use crate::publication::{Body, Publication};
 use crate::shard::{Fence, MapUpdate, ShardId};
 use crate::time::UnixTime;
 use crate::webhook::{JobAction, JobFilter, Jobs};
@@ -304,12 +305,20 @@ impl Excerpt {
 
     /// The excerpt of a publication.
     pub fn of(publication: &Publication) -> Self {
-        let data = &publication.data;
+        let content = publication.content();
+        let data = content
+            .map(|content| content.data.to_text())
+            .unwrap_or_default();
+        let event = match &publication.body {
+            Body::Message(content) => &content.event,
+            Body::Disconnect => TERMINATE,
+            _ => "",
+        };
         Self {
             offset: publication.offset,
             accepted_at: publication.accepted_at,
-            event: publication.event.to_string(),
-            bytes: data.len() as u32,
+            event: event.to_owned(),
+            bytes: publication.data().len() as u32,
             data: data[..data.floor_char_boundary(Self::BYTES_MAX)].to_owned(),
             made: None,
         }

@@ -20,6 +20,7 @@ pub mod channel;
 pub mod codec;
 mod compat;
 pub mod condition;
+pub mod content;
 pub mod deliveries;
 pub mod error;
 pub mod format;
@@ -42,6 +43,7 @@ pub mod publication;
 )]
 pub mod random;
 pub mod recent;
+pub mod rules;
 pub mod shard;
 pub mod split;
 pub mod subject;

@@ -12,13 +12,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::channel::{ChannelKey, ChannelName};
+use crate::compat::PublishWire;
+use crate::content::Content;
 use crate::deliveries::GatewayDeliveries;
 use crate::format::Format;
 use crate::id::{AppId, ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use crate::inspection::{Answer, Question};
 use crate::namespace::Namespaces;
 use crate::position::{Epoch, Gap, Position};
-use crate::presence::{Member, RosterPage};
+use crate::presence::{Member, MembersPage, RosterPage};
 use crate::publication::Publication;
 use crate::shard::{Fence, MapUpdate, ShardId};
 use crate::time::UnixTime;
@@ -70,6 +72,8 @@ pub struct Requests {
 pub enum Request {
     /// Publish into a channel.
     Publish(Publish),
+    /// Do something that has a place among the publishes, and is no message.
+    Command(Command),
     /// Cancels a publish, so that its sequence number leaves no gap.
     Skip(Sequenced),
     /// Start to follow a channel.
@@ -114,6 +118,7 @@ impl Request {
     pub fn fence(&self) -> Option<Fence> {
         match self {
             Self::Publish(publish) => Some(publish.place.fence),
+            Self::Command(command) => Some(command.place.fence),
             Self::Skip(place) => Some(place.fence),
             Self::Join(join) => Some(join.fence),
             Self::Leave(leave) => Some(leave.fence),
@@ -145,25 +150,44 @@ pub struct Sequenced {
 }
 
 /// A publish request.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(from = "PublishWire")]
 pub struct Publish {
     /// Its number in the sequence.
     pub place: Sequenced,
     /// The channel.
     pub key: ChannelKey,
-    /// The name of the event.
-    pub event: Arc<str>,
-    /// The payload.
-    pub data: Arc<str>,
-    /// The connection that does not receive the event: the publisher's own.
-    pub exclude: Option<ConnectionId>,
+    /// The message.
+    pub content: Content,
     /// When the gateway accepted it.
     pub accepted_at: UnixTime,
     /// The publisher's idempotency key, if it gave one.
     pub idempotency: Option<Idempotency>,
-    /// The id of the publishing user, if it is a member of the channel.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by: Option<Arc<str>>,
+}
+
+/// A request that is numbered, repeated and answered like a publish.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Command {
+    /// Its number in the sequence.
+    pub place: Sequenced,
+    /// The channel.
+    pub key: ChannelKey,
+    /// What the owner does.
+    pub kind: CommandKind,
+    /// When the gateway accepted it.
+    pub accepted_at: UnixTime,
+}
+
+/// What an owner does for a [`Command`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CommandKind {
+    /// Appends [`Body::Disconnect`](crate::publication::Body::Disconnect) to a user's channel.
+    Disconnect,
+    /// Sends the webhook for a cache channel that a client has found empty.
+    CacheMiss,
+    /// Sends an echo for the [probe](crate::probe) with this number.
+    Probe(u64),
 }
 
 /// Identifies a publish that its publisher may repeat, also through another gateway. It has
@@ -319,6 +343,13 @@ pub enum QueryKind {
         /// Only users after this one, in order of their ids.
         after: Option<Arc<str>>,
     },
+    /// The connections that are present in a channel. Since format 2.
+    Members {
+        /// The channel.
+        key: ChannelKey,
+        /// Only connections after this one.
+        after: Option<ConnectionId>,
+    },
     /// The numbers of users and subscribers of a channel.
     Channel {
         /// The channel.
@@ -341,10 +372,24 @@ pub enum QueryKind {
 }
 
 impl QueryKind {
+    /// The lowest format that can carry the question.
+    pub fn format(&self) -> Format {
+        match self {
+            Self::Members { .. } => Format::Two,
+            Self::Roster { key, .. } | Self::Channel { key } | Self::Cached { key } => {
+                key.channel.format()
+            }
+            Self::Channels { after, .. } => after.as_ref().map_or(Format::One, ChannelName::format),
+        }
+    }
+
     /// The channel of the question, if it is about a single one.
     pub fn key(&self) -> Option<&ChannelKey> {
         match self {
-            Self::Roster { key, .. } | Self::Channel { key } | Self::Cached { key } => Some(key),
+            Self::Roster { key, .. }
+            | Self::Members { key, .. }
+            | Self::Channel { key }
+            | Self::Cached { key } => Some(key),
             Self::Channels { .. } => None,
         }
     }
@@ -356,6 +401,8 @@ impl QueryKind {
 pub enum QueryAnswer {
     /// To [`QueryKind::Roster`].
     Roster(RosterPage),
+    /// To [`QueryKind::Members`].
+    Members(MembersPage),
     /// To [`QueryKind::Channel`].
     Channel(ChannelCounts),
     /// To [`QueryKind::Cached`].
@@ -426,6 +473,7 @@ impl QueryAnswer {
     pub fn fence(&self) -> Fence {
         match self {
             Self::Roster(page) => page.fence,
+            Self::Members(page) => page.fence,
             Self::Channel(attendance) => attendance.fence,
             Self::Cached { fence, .. } => *fence,
             Self::Channels(page) => page.fence,

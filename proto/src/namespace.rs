@@ -116,7 +116,7 @@ static MASTODON: Namespace = Namespace {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespaces {
     rules: Vec<Namespace>,
-    rest: HistoryLimits,
+    pub(crate) rest: HistoryLimits,
     #[serde(skip)]
     is_durable_by_default: bool,
 }
@@ -178,7 +178,7 @@ impl Namespaces {
         xxhash_rust::xxh3::xxh3_64_with_seed(&flags, self.digest())
     }
 
-    fn makes_durable(&self, rule: &Namespace) -> bool {
+    pub(crate) fn makes_durable(&self, rule: &Namespace) -> bool {
         rule.is_durable || self.is_durable_by_default && rule.standby != Standby::None
     }
 
@@ -218,7 +218,7 @@ impl Namespaces {
             .map_or(Presence::default(), |rule| rule.presence)
     }
 
-    fn rule(&self, key: &ChannelKey) -> Option<&Namespace> {
+    pub(crate) fn rule(&self, key: &ChannelKey) -> Option<&Namespace> {
         if crate::mastodon::is_app(&key.app) {
             return Some(&MASTODON);
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::ConnectionId;
-use crate::position::{Epoch, Position};
+use crate::position::Position;
 use crate::shard::Fence;
 
 /// Longest user id, in bytes.
@@ -37,30 +37,6 @@ pub struct User {
     /// What other members learn about the user: JSON, byte for byte as the application
     /// signed it.
     pub info: Option<Arc<str>>,
-}
-
-/// How a publication is related to presence, or to the epoch of its channel.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mark {
-    /// It is a change of the roster instead of a message. Event and data are empty.
-    Change(Change),
-    /// A message that this user published.
-    By(Arc<str>),
-    /// The channel has a new epoch from this entry on, which continues the named one. The named
-    /// epoch is valid only below this offset. Event and data are empty. Since format 2.
-    Branch(Epoch),
-}
-
-impl Mark {
-    /// Size, for the byte limits of histories and logs.
-    pub fn bytes(&self) -> usize {
-        match self {
-            Self::Change(change) => change.bytes(),
-            Self::By(user) => user.len(),
-            Self::Branch(_) => size_of::<Epoch>(),
-        }
-    }
 }
 
 /// A change of a roster, as an entry in the channel's sequence.
@@ -170,6 +146,25 @@ impl FromIterator<User> for Users {
     fn from_iter<T: IntoIterator<Item = User>>(users: T) -> Self {
         Self(users.into_iter().map(|user| (user.id, user.info)).collect())
     }
+}
+
+/// Some of the members of a channel, from its owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembersPage {
+    /// The owner's fence.
+    pub fence: Fence,
+    /// The position of the channel at that time; `None`: the channel has no state, and
+    /// therefore no members.
+    pub position: Option<Position>,
+    /// The first members after the connection that the query named, in order of their
+    /// connections. Each has the information that the first connection of its user gave.
+    pub members: Vec<Member>,
+    /// Number of members in the channel.
+    pub count: u32,
+    /// Whether more members follow.
+    pub has_more: bool,
+    /// Whether each gateway has stated its members to this owner.
+    pub is_complete: bool,
 }
 
 /// Some of the users of a channel, from its owner.

@@ -9,10 +9,6 @@
 //! The owner treats a probe like any publish until it would append it to a channel. It sends an
 //! [`Echo`] to the gateway instead. So no channel exists that a client could read, or that could
 //! appear in a list, a history or a webhook.
-//!
-//! The event of a probe is [`CACHE_MISS`], the only one that owners never publish. An owner that
-//! does not know probes therefore replicates the sequence number, answers `skipped`, and keeps no
-//! channel either. No client can cause such a publish: real misses are in cache channels.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -23,12 +19,10 @@ use serde::{Deserialize, Serialize};
 use crate::channel::ChannelKey;
 use crate::codec;
 use crate::id::NodeId;
-use crate::message::{Entry, Publish, Published, Reply, Request};
+use crate::message::{Command, CommandKind, Entry, Published, Reply, Request};
 use crate::position::{Epoch, Offset, Position};
-use crate::publication::Publication;
+use crate::publication::{Body, Publication};
 use crate::shard::{Fence, ShardId};
-use crate::time::UnixTime;
-use crate::webhook::CACHE_MISS;
 
 const APP: &str = "_dunlin_probe";
 
@@ -53,14 +47,17 @@ pub fn key() -> &'static ChannelKey {
     &KEY
 }
 
-/// Whether a publish is a probe. Its data is then the number of the probe.
-pub fn is_probe(publish: &Publish) -> bool {
-    &*publish.event == CACHE_MISS && publish.key == *key()
-}
-
 /// Whether all these requests are probes. Metrics count such a message as a beat.
 pub fn are_probes(requests: &[Request]) -> bool {
-    let is_one = |request: &Request| matches!(request, Request::Publish(sent) if is_probe(sent));
+    let is_one = |request: &Request| {
+        matches!(
+            request,
+            Request::Command(Command {
+                kind: CommandKind::Probe(_),
+                ..
+            })
+        )
+    };
     !requests.is_empty() && requests.iter().all(is_one)
 }
 
@@ -78,7 +75,7 @@ pub fn are_acknowledgements(replies: &[Reply]) -> bool {
 
 /// Whether an entry of a link is an echo.
 pub fn is_echo(entry: &Entry) -> bool {
-    entry.publication.offset == Offset::ZERO && entry.key == *key()
+    matches!(entry.publication.body, Body::Echo(_))
 }
 
 /// Whether all these encoded entries are echoes. Publications of other apps are not decoded.
@@ -91,7 +88,7 @@ pub fn are_echoes(entries: &[bytes::Bytes]) -> bool {
 }
 
 /// The place of a gateway among those that an owner knows. Gateways divide the nodes by it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rank {
     /// The number of gateways with a lower id.
     pub index: usize,
@@ -100,7 +97,7 @@ pub struct Rank {
 }
 
 /// What an owner delivers for a probe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Echo {
     /// The number of the probe.
     pub number: u64,
@@ -109,33 +106,20 @@ pub struct Echo {
 }
 
 impl Echo {
-    /// The entry for the link. Its data are the three numbers, separated by spaces.
+    /// The entry for the link.
     pub fn entry(self, shard: ShardId, fence: Fence) -> Entry {
-        let Rank { index, of } = self.rank;
         Entry {
             shard,
             fence,
             key: key().clone(),
             epoch: POSITION.epoch,
-            publication: Arc::new(Publication {
-                offset: POSITION.offset,
-                event: Arc::default(),
-                data: format!("{} {index} {of}", self.number).into(),
-                exclude: None,
-                accepted_at: UnixTime(0),
-                mark: None,
-            }),
+            publication: Arc::new(Publication::of_owner(POSITION.offset, Body::Echo(self))),
         }
     }
 
-    /// Reads the data of an entry. `None`: they are not valid.
-    pub fn read(data: &str) -> Option<Self> {
-        let mut words = data.split(' ');
-        let number = words.next()?.parse().ok()?;
-        let index = words.next()?.parse().ok()?;
-        let of = words.next()?.parse().ok()?;
-        let rank = Rank { index, of };
-        (index < of).then_some(Self { number, rank })
+    /// Whether the rank is one that an owner can send.
+    pub fn is_valid(self) -> bool {
+        self.rank.index < self.rank.of
     }
 }
 
@@ -167,17 +151,19 @@ mod tests {
             },
         };
         let mut entry = echo.entry(ShardId(u16::MAX), Fence(u64::MAX));
-        assert_eq!(Echo::read(&entry.publication.data), Some(echo));
+        let bytes = codec::encode_entry(&entry);
+        assert_eq!(codec::decode_entry(&bytes).unwrap(), entry);
         assert!(are_echoes(&[codec::encode_entry(&entry)]));
 
-        Arc::make_mut(&mut entry.publication).offset = Offset(1);
+        Arc::make_mut(&mut entry.publication).body = Body::Blank;
         assert!(!are_echoes(&[codec::encode_entry(&entry)]));
     }
 
     #[test]
     fn an_echo_without_a_valid_rank_is_rejected() {
-        for data in ["", "1 0", "1 0 0", "1 2 2", "x 0 1"] {
-            assert_eq!(Echo::read(data), None, "{data}");
+        for (index, of, is_valid) in [(0, 0, false), (2, 2, false), (1, 2, true)] {
+            let rank = Rank { index, of };
+            assert_eq!(Echo { number: 1, rank }.is_valid(), is_valid, "{rank:?}");
         }
     }
 

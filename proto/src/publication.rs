@@ -1,91 +1,104 @@
-//! One message in a channel.
-
-use std::sync::Arc;
+//! One entry in the sequence of a channel.
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::ConnectionId;
+use crate::compat::PublicationWire;
+use crate::content::Content;
 use crate::position::{Epoch, Offset};
-use crate::presence::{Change, Mark};
+use crate::presence::Change;
+use crate::probe::Echo;
 use crate::time::UnixTime;
 
-/// Longest event name, in bytes.
-pub const EVENT_BYTES_MAX: usize = 200;
-
-/// The event that closes all connections of a user, published in the channel of the user.
-/// Applications cannot publish it: names that begin with `dunlin:` are reserved.
-pub const TERMINATE: &str = "dunlin:terminate";
-
-/// One message with its offset. History, links and replies share it, and nothing changes it
+/// An entry with its offset. History, links and replies share it, and nothing changes it
 /// after the owner has assigned the offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PublicationWire", into = "PublicationWire")]
 pub struct Publication {
     /// Its offset in the epoch of the channel.
     pub offset: Offset,
-    /// The name of the event.
-    pub event: Arc<str>,
-    /// The payload as the publisher sent it, except for lone [surrogates](crate::surrogates).
-    pub data: Arc<str>,
-    /// The connection that does not receive it: the publisher's own.
-    pub exclude: Option<ConnectionId>,
-    /// When a gateway accepted it, for latency metrics.
+    /// When a gateway accepted it, for latency metrics. Zero if the owner has made it.
     pub accepted_at: UnixTime,
-    /// Its relation to presence or to the epoch, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mark: Option<Box<Mark>>,
+    /// What it says.
+    pub body: Body,
+}
+
+/// The kinds of entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Body {
+    /// A message for the subscribers.
+    Message(Content),
+    /// A change of the roster.
+    Member(Change),
+    /// In the channel of a user: closes the connections that receive it.
+    Disconnect,
+    /// The channel has a new epoch from this entry on, which continues the named one. The named
+    /// epoch is valid only below this offset. Since format 2.
+    Branch(Epoch),
+    /// The answer to a probe. It is in no channel, and goes only to the gateway that asked.
+    Echo(Echo),
+    /// It only occupies an offset.
+    Blank,
 }
 
 impl Publication {
-    /// The change of the roster, if this is one.
-    pub fn change(&self) -> Option<&Change> {
-        match self.mark.as_deref() {
-            Some(Mark::Change(change)) => Some(change),
-            Some(Mark::By(_) | Mark::Branch(_)) | None => None,
+    /// An entry that an owner makes itself.
+    pub fn of_owner(offset: Offset, body: Body) -> Self {
+        Self {
+            offset,
+            accepted_at: UnixTime(0),
+            body,
         }
     }
 
-    /// The id of the publishing user, if known.
-    pub fn by(&self) -> Option<&Arc<str>> {
-        match self.mark.as_deref() {
-            Some(Mark::By(user)) => Some(user),
-            Some(Mark::Change(_) | Mark::Branch(_)) | None => None,
+    /// The message, if this is one.
+    pub fn content(&self) -> Option<&Content> {
+        match &self.body {
+            Body::Message(content) => Some(content),
+            _ => None,
+        }
+    }
+
+    /// The change of the roster, if this is one.
+    pub fn change(&self) -> Option<&Change> {
+        match &self.body {
+            Body::Member(change) => Some(change),
+            _ => None,
         }
     }
 
     /// The previous epoch, if a new one continues it from this entry on.
     pub fn branch(&self) -> Option<Epoch> {
-        match self.mark.as_deref() {
-            Some(Mark::Branch(previous)) => Some(*previous),
-            Some(Mark::Change(_) | Mark::By(_)) | None => None,
+        match self.body {
+            Body::Branch(previous) => Some(previous),
+            _ => None,
         }
     }
 
-    /// Whether clients receive nothing for it, so that it only occupies an offset. Every
-    /// message has an event name.
+    /// The payload of a message; empty for other entries.
+    pub fn data(&self) -> &[u8] {
+        self.content()
+            .map_or(&[], |content| content.data.as_bytes())
+    }
+
+    /// Whether it has no effect on clients, so that it only occupies an offset.
     pub fn is_blank(&self) -> bool {
-        self.event.is_empty() && self.change().is_none()
+        matches!(self.body, Body::Branch(_) | Body::Echo(_) | Body::Blank)
     }
 
-    /// Whether it closes the connections that receive it: see [`TERMINATE`].
-    pub fn is_end(&self) -> bool {
-        &*self.event == TERMINATE
-    }
-
-    /// Whether a cache channel keeps it for new subscribers. Only publications of backends
-    /// are kept, not those of clients.
+    /// Whether a cache channel keeps it for new subscribers: it is a message of a backend.
     pub fn is_cached(&self) -> bool {
-        !self.event.is_empty() && !self.event.starts_with("client-")
+        self.content()
+            .is_some_and(|content| content.publisher().is_none())
     }
 
-    /// The publication for a watcher of users: a change of connections only becomes blank.
+    /// The publication for a watcher of users: each change of connections is one of users.
     #[must_use]
     pub fn of_users(&self) -> Self {
         let mut all = self.clone();
-        if let Some(Mark::Change(change)) = all.mark.as_deref_mut() {
-            match change {
-                Change::Came { is_first, .. } => *is_first = true,
-                Change::Went { is_last, .. } => *is_last = true,
-            }
+        match &mut all.body {
+            Body::Member(Change::Came { is_first, .. }) => *is_first = true,
+            Body::Member(Change::Went { is_last, .. }) => *is_last = true,
+            _ => {}
         }
         all
     }
@@ -94,12 +107,8 @@ impl Publication {
     #[must_use]
     pub fn blank(&self) -> Self {
         Self {
-            offset: self.offset,
-            event: Arc::default(),
-            data: Arc::default(),
-            exclude: None,
-            accepted_at: self.accepted_at,
-            mark: None,
+            body: Body::Blank,
+            ..*self
         }
     }
 
@@ -107,7 +116,13 @@ impl Publication {
     pub fn bytes(&self) -> usize {
         /// The struct, the headers of its two shared texts, and its slot in a ring.
         const OVERHEAD: usize = 128;
-        let mark = self.mark.as_ref().map_or(0, |mark| mark.bytes());
-        self.event.len() + self.data.len() + mark + OVERHEAD
+        const { assert!(size_of::<Self>() <= 80) };
+        OVERHEAD
+            + match &self.body {
+                Body::Message(content) => content.bytes(),
+                Body::Member(change) => change.bytes(),
+                Body::Branch(_) => size_of::<Epoch>(),
+                Body::Disconnect | Body::Echo(_) | Body::Blank => 0,
+            }
     }
 }

@@ -10,10 +10,6 @@ use crate::id::AppId;
 
 pub mod masking;
 
-/// The event by which a gateway reports an empty cache channel to its owner. The owner does not
-/// publish it.
-pub const CACHE_MISS: &str = "dunlin:cache_miss";
-
 /// The kinds of events, with Pusher's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gateway_core::attachment::{FollowId, Step};
 use gateway_core::edge::{self, Edge};
+use gateway_core::uplink::Action;
 use gateway_core::uplink::{Order, Ticket};
 use gateway_core::workers::WorkerId;
 use node_core::cluster::agreed::Agreed;
@@ -19,6 +20,7 @@ use node_core::shard::effect::{Effect, ToEgress};
 use node_core::shard::replication::Leases;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::content::Content;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{Message, Request};
 use proto::namespace::Namespaces;
@@ -139,12 +141,9 @@ impl Fleet {
         self.ids += 1;
         let order = Order {
             key: key(channel),
-            event: "e".into(),
-            data: "x".repeat(bytes).into(),
-            exclude: None,
+            action: Action::Publish(Content::new("e", "x".repeat(bytes))),
             accepted_at: UnixTime(self.now.0),
             idempotency: None,
-            by: None,
         };
         self.at_gateway(
             self.edges.len() - 1,

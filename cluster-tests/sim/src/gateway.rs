@@ -236,7 +236,12 @@ impl Gateway {
             if let Wish::Publish(order, publish) = wish {
                 serving.tickets += 1;
                 let ticket = Ticket(serving.tickets);
-                let first = publish.data.parse().expect("our payloads are numbers");
+                let content = publish.content().expect("the workload sends no commands");
+                let first = content
+                    .data
+                    .to_text()
+                    .parse()
+                    .expect("our payloads are numbers");
                 serving.orders.insert(ticket, Asked { order, first });
                 let order = publish;
                 self.tell(now, Input::Publish { ticket, order }, out);

@@ -20,6 +20,7 @@ use node_core::shard::Tenure;
 use node_core::shard::effect::{Effect, ToEgress, ToWorker};
 use node_core::shard::replication::Leases;
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{
@@ -249,15 +250,12 @@ impl World {
         let publish = Publish {
             place,
             key,
-            event: "e".into(),
-            data: number.to_string().into(),
-            exclude: None,
+            content: Content::new("e", number.to_string()),
             accepted_at: UnixTime(0),
             idempotency: Some(Idempotency {
                 key: Digest(number.into()),
                 body: Digest(0),
             }),
-            by: None,
         };
         self.request(server, shard, Request::Publish(publish))
     }
@@ -372,7 +370,10 @@ impl World {
                 };
                 if self
                     .named
-                    .insert(position, Arc::clone(&entry.publication.data))
+                    .insert(
+                        position,
+                        String::from_utf8_lossy(entry.publication.data()).into(),
+                    )
                     .is_some()
                 {
                     return Err(format!("{position} names two publications"));
@@ -436,8 +437,11 @@ impl World {
 impl Client {
     fn receive(&mut self, epoch: Epoch, publication: &Publication) {
         if publication.branch().is_none() {
-            self.received
-                .push(publication.data.parse().expect("a number"));
+            self.received.push(
+                String::from_utf8_lossy(publication.data())
+                    .parse()
+                    .expect("a number"),
+            );
         }
         self.cursor = Some(Position {
             epoch,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_core::uplink;
+use gateway_core::uplink::Action;
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::message::{Digest, Idempotency};
 use proto::namespace::{HistoryLimits, Namespace, Namespaces, Slow, Standby};
 use proto::position::Position;
@@ -64,7 +66,7 @@ pub fn channel_of(key: &ChannelKey) -> Channel {
 
 /// The publish request of a publication: its payload is the number.
 pub fn order_of(publication: &Publication) -> Order {
-    let number = publication.data.parse();
+    let number = String::from_utf8_lossy(publication.data()).parse();
     number.expect("our payloads are numbers")
 }
 
@@ -145,9 +147,7 @@ pub fn publish(
 ) -> uplink::Order {
     uplink::Order {
         key: key.clone(),
-        event: Arc::clone(event),
-        data: order.to_string().into(),
-        exclude: None,
+        action: Action::Publish(Content::new(Arc::clone(event), order.to_string())),
         accepted_at,
         idempotency: is_keyed(order).then(|| {
             let digest = Digest(u128::from(order));
@@ -156,7 +156,6 @@ pub fn publish(
                 body: digest,
             }
         }),
-        by: None,
     }
 }
 

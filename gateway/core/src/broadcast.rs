@@ -7,6 +7,7 @@ use bytes::Bytes;
 use proto::channel::{CACHE_AGE, ChannelKey, ChannelKind};
 use proto::position::{Epoch, Gap, Position};
 use proto::presence::{Change, User};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
 use proto::surrogates;
@@ -77,7 +78,8 @@ impl Broadcast {
             epoch,
             offset: publication.offset,
         };
-        let is_end = key.channel.kind() == ChannelKind::User && publication.is_end();
+        let is_end =
+            key.channel.kind() == ChannelKind::User && matches!(publication.body, Body::Disconnect);
         Self {
             is_end,
             ..Self::new(key, position, Content::Publication(publication))
@@ -160,7 +162,10 @@ impl Broadcast {
         match &self.content {
             Content::Publication(publication) => {
                 let change = publication.change();
-                publication.is_blank() || change.is_some_and(|change| !change.is_of_users())
+                publication.is_blank()
+                    || matches!(publication.body, Body::Disconnect)
+                        && self.key.channel.kind() != ChannelKind::User
+                    || change.is_some_and(|change| !change.is_of_users())
             }
             Content::Gap(_) | Content::Members { .. } | Content::Count(_) => false,
         }
@@ -303,7 +308,12 @@ impl Broadcast {
     fn block(&self) -> String {
         match &self.content {
             Content::Publication(publication) => {
-                sse::body(&publication.event, &surrogates::replaced(&publication.data))
+                publication.content().map_or_else(String::new, |content| {
+                    sse::body(
+                        &content.event,
+                        &surrogates::replaced(&content.data.to_text()),
+                    )
+                })
             }
             Content::Gap(gap) => sse::gap(self.key.channel.as_str(), gap),
             Content::Members { .. } | Content::Count(_) => String::new(),
@@ -320,11 +330,8 @@ mod tests {
     fn broadcast(event: &str, data: &str) -> Broadcast {
         let publication = Publication {
             offset: Offset(3),
-            event: event.into(),
-            data: data.into(),
-            exclude: None,
+            body: Body::Message(proto::content::Content::new(event, data)),
             accepted_at: UnixTime(0),
-            mark: None,
         };
         let key = ChannelKey {
             app: "a".parse().unwrap(),

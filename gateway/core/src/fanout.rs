@@ -199,7 +199,9 @@ mod tests {
     use super::*;
     use crate::hub::{ConnectionIndex, Subscribed, Wish};
     use proto::channel::ChannelKey;
+    use proto::content::Content;
     use proto::position::{Epoch, Offset, Position};
+    use proto::publication::Body;
     use proto::publication::Publication;
     use proto::time::UnixTime;
 
@@ -213,11 +215,8 @@ mod tests {
     fn broadcast(channel: &str, offset: u64) -> Arc<Broadcast> {
         let publication = Publication {
             offset: Offset(offset),
-            event: "e".into(),
-            data: "d".into(),
-            exclude: None,
+            body: Body::Message(Content::new("e", "d")),
             accepted_at: UnixTime(0),
-            mark: None,
         };
         Arc::new(Broadcast::publication(
             key(channel),

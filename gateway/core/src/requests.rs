@@ -49,7 +49,7 @@ pub fn batches(requests: impl IntoIterator<Item = Request>) -> Vec<Vec<Request>>
 /// Upper bound for the encoded size of a request.
 fn estimate(request: &Request) -> usize {
     match request {
-        Request::Publish(publish) => publish.data.len() + publish.event.len() + REST_BYTES,
+        Request::Publish(publish) => publish.content.bytes() + REST_BYTES,
         Request::Enter(enter) => {
             let User { id, info } = &enter.member.user;
             id.len() + info.as_ref().map_or(0, |info| info.len()) + REST_BYTES
@@ -58,9 +58,10 @@ fn estimate(request: &Request) -> usize {
             QueryKind::Roster { after, .. } => {
                 after.as_ref().map_or(0, |user| user.len()) + REST_BYTES
             }
-            QueryKind::Channel { .. } | QueryKind::Cached { .. } | QueryKind::Channels { .. } => {
-                REST_BYTES
-            }
+            QueryKind::Members { .. }
+            | QueryKind::Channel { .. }
+            | QueryKind::Cached { .. }
+            | QueryKind::Channels { .. } => REST_BYTES,
         },
         Request::NoMembersExcept(greet) => greet.except.len() * SHARD_BYTES + REST_BYTES,
         Request::Repair(repair) => repair.spans.len() * SPAN_BYTES + REST_BYTES,
@@ -75,9 +76,10 @@ mod tests {
     use proto::app::PAYLOAD_BYTES_LIMIT;
     use proto::channel::{CHANNEL_BYTES_MAX, ChannelKey};
     use proto::codec;
+    use proto::content::Content;
+    use proto::content::EVENT_BYTES_MAX;
     use proto::id::{ConnectionId, GatewayRef, ID_BYTES_MAX, Incarnation};
     use proto::message::{Digest, Idempotency, Message, Publish, Requests, Sequenced};
-    use proto::publication::EVENT_BYTES_MAX;
     use proto::shard::{Fence, ShardId};
     use proto::time::UnixTime;
 
@@ -95,18 +97,17 @@ mod tests {
                 app: "a".repeat(ID_BYTES_MAX).parse().unwrap(),
                 channel: "c".repeat(CHANNEL_BYTES_MAX).parse().unwrap(),
             },
-            event: "e".repeat(EVENT_BYTES_MAX).into(),
-            data: "d".repeat(data).into(),
-            exclude: Some(ConnectionId {
-                gateway: u64::MAX,
-                number: u64::MAX,
-            }),
+            content: Content::new("e".repeat(EVENT_BYTES_MAX), "d".repeat(data)).excluding(Some(
+                ConnectionId {
+                    gateway: u64::MAX,
+                    number: u64::MAX,
+                },
+            )),
             accepted_at: UnixTime(u64::MAX),
             idempotency: Some(Idempotency {
                 key: Digest(u128::MAX),
                 body: Digest(u128::MAX),
             }),
-            by: None,
         })
     }
 

@@ -20,15 +20,17 @@
 //! never becomes a skip: no other process would repeat it.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::error::ErrorCode;
+use proto::format::Format;
 use proto::id::ConnectionId;
 use proto::message::{
-    Enter, Exit, Idempotency, MembersComplete, Publish, PublishResult, Published, Refusal, Request,
-    Sequenced,
+    Command, CommandKind, Enter, Exit, Idempotency, MembersComplete, Publish, PublishResult,
+    Published, Refusal, Request, Sequenced,
 };
 use proto::position::Position;
 use proto::presence::Member;
@@ -60,23 +62,71 @@ const WAITING_MAX: usize = 8_192;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// An event to publish.
+/// A publish or a command for the owner of a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
     /// The channel.
     pub key: ChannelKey,
-    /// The name of the event.
-    pub event: Arc<str>,
-    /// The data of the event.
-    pub data: Arc<str>,
-    /// A connection that does not receive the event.
-    pub exclude: Option<ConnectionId>,
+    /// What the owner does.
+    pub action: Action,
     /// When the gateway accepted the request.
     pub accepted_at: UnixTime,
-    /// The publisher's idempotency key.
+    /// The publisher's idempotency key. Commands have none.
     pub idempotency: Option<Idempotency>,
-    /// The user id of the publisher, if it is a member of the channel.
-    pub by: Option<Arc<str>>,
+}
+
+/// What an [`Order`] asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Publish this message.
+    Publish(Content),
+    /// Perform this command.
+    Command(CommandKind),
+}
+
+impl Order {
+    /// A command without the time of its acceptance.
+    pub fn command(key: ChannelKey, kind: CommandKind) -> Self {
+        Self {
+            key,
+            action: Action::Command(kind),
+            accepted_at: UnixTime(0),
+            idempotency: None,
+        }
+    }
+
+    /// The message, unless this is a command.
+    pub fn content(&self) -> Option<&Content> {
+        match &self.action {
+            Action::Publish(content) => Some(content),
+            Action::Command(_) => None,
+        }
+    }
+
+    /// The lowest format that can carry the order.
+    pub fn format(&self) -> Format {
+        let content = self.content().map_or(Format::One, Content::format);
+        content.max(self.key.channel.format())
+    }
+
+    fn request(&self, place: Sequenced) -> Request {
+        let (key, accepted_at) = (self.key.clone(), self.accepted_at);
+        match &self.action {
+            Action::Publish(content) => Request::Publish(Publish {
+                place,
+                key,
+                content: content.clone(),
+                accepted_at,
+                idempotency: self.idempotency,
+            }),
+            Action::Command(kind) => Request::Command(Command {
+                place,
+                key,
+                kind: *kind,
+                accepted_at,
+            }),
+        }
+    }
 }
 
 /// What a gateway reports about its members.
@@ -425,16 +475,7 @@ impl Sent {
         match &self.stage {
             Stage::Skipped => Request::Skip(place),
             Stage::Open(Item::Statement(statement)) => statement.request(place),
-            Stage::Open(Item::Publish { order, .. }) => Request::Publish(Publish {
-                place,
-                key: order.key.clone(),
-                event: Arc::clone(&order.event),
-                data: Arc::clone(&order.data),
-                exclude: order.exclude,
-                accepted_at: order.accepted_at,
-                idempotency: order.idempotency,
-                by: order.by.clone(),
-            }),
+            Stage::Open(Item::Publish { order, .. }) => order.request(place),
         }
     }
 }
@@ -471,12 +512,9 @@ mod tests {
                 app: "a".parse().unwrap(),
                 channel: "c".parse().unwrap(),
             },
-            event: "e".into(),
-            data: data.into(),
-            exclude: None,
+            action: Action::Publish(Content::new("e", data)),
             accepted_at: UnixTime(0),
             idempotency: None,
-            by: None,
         }
     }
 

@@ -94,7 +94,11 @@ async fn add_cached(
     };
     let kept = |cached: Cached| {
         let ttl = CACHE_AGE.saturating_sub(Duration::from_millis(cached.age_ms));
-        let data = surrogates::replaced(&cached.publication.data);
+        let content = cached.publication.content();
+        let text = content
+            .map(|content| content.data.to_text())
+            .unwrap_or_default();
+        let data = surrogates::replaced(&text);
         json!({"data": data, "ttl": ttl.as_secs()})
     };
     attributes.insert("cache".into(), cached.map_or(Value::Null, kept));

@@ -12,6 +12,7 @@ use axum::routing::any;
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
+use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::message::Digest;
 use proto::outcome::{Operation, Outcome};
@@ -22,6 +23,7 @@ use super::access::{admit, allowed, failed, refused, signed, too_often, unknown_
 use super::{BODY_OVERHEAD, channel, read_body};
 use crate::context::Context;
 use crate::core::limits::Limiter;
+use crate::core::uplink::Action;
 use crate::core::uplink::{Accepted, Order};
 use crate::core::{idempotency, token};
 use crate::problem::Problem;
@@ -302,11 +304,11 @@ async fn publish_batch(
             channels.push(channel.clone());
             orders.push(Order {
                 idempotency,
-                by: None,
                 key: channel_key,
-                event: Arc::clone(&event.name),
-                data: Arc::clone(&event.data),
-                exclude: event.exclude,
+                action: Action::Publish(
+                    Content::new(Arc::clone(&event.name), Arc::clone(&event.data))
+                        .excluding(event.exclude),
+                ),
                 accepted_at,
             });
         }
@@ -338,11 +340,11 @@ pub(crate) async fn publish(
         };
         Order {
             idempotency: repeatable.map(|(name, body)| name.in_channel(&key, body)),
-            by: None,
             key,
-            event: Arc::clone(&event.name),
-            data: Arc::clone(&event.data),
-            exclude: event.exclude,
+            action: Action::Publish(
+                Content::new(Arc::clone(&event.name), Arc::clone(&event.data))
+                    .excluding(event.exclude),
+            ),
             accepted_at,
         }
     });

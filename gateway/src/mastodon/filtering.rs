@@ -146,7 +146,7 @@ impl Task {
         ) {
             return None;
         }
-        let status = Status::parse(&waiting.publication.data);
+        let status = Status::parse(&String::from_utf8_lossy(waiting.publication.data()));
         if status.is_none() {
             self.metrics.withhold("malformed");
         }

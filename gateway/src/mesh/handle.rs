@@ -9,14 +9,15 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
-use proto::message::{QueryAnswer, QueryKind};
-use proto::publication::TERMINATE;
+use proto::message::{CommandKind, QueryAnswer, QueryKind};
+
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::core::edge::{ASK_PATIENCE, Input};
+use crate::core::uplink::Action;
 use crate::core::uplink::{Accepted, DEADLINE, Order, Ticket};
 use crate::core::worker::Publisher;
 use crate::in_flight::{Permit, SharedInFlight};
@@ -135,13 +136,8 @@ impl Handle {
     /// user's channel, to which these connections are subscribed.
     pub(crate) async fn disconnect(&self, user: ChannelKey) -> Result<(), ErrorCode> {
         let order = Order {
-            key: user,
-            event: Arc::from(TERMINATE),
-            data: Arc::from(""),
-            exclude: None,
             accepted_at: UnixTime::now(),
-            idempotency: None,
-            by: None,
+            ..Order::command(user, CommandKind::Disconnect)
         };
         self.publish(order).await.map(drop)
     }
@@ -254,8 +250,12 @@ impl Handle {
     /// user needs none.
     fn admit(&self, orders: &[Order]) -> Option<Arc<Permit>> {
         let mut permit = self.publishes.permit(&orders.first()?.key.app);
-        let counted = orders.iter().filter(|order| &*order.event != TERMINATE);
-        let bytes = counted.map(|order| order.data.len() + ORDER_BYTES).sum();
+        let bytes = orders.iter().map(|order| match &order.action {
+            Action::Publish(content) => content.bytes() - content.event.len() + ORDER_BYTES,
+            Action::Command(CommandKind::Disconnect) => 0,
+            Action::Command(_) => ORDER_BYTES,
+        });
+        let bytes = bytes.sum();
         permit.grow(bytes).then(|| Arc::new(permit))
     }
 

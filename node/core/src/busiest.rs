@@ -102,7 +102,7 @@ impl Sketch {
 
     /// Counts a publication that goes to this many gateways.
     pub fn count(&mut self, entry: &Entry, gateways: usize, is_shared: bool) {
-        let bytes = entry.publication.data.len() as u64;
+        let bytes = entry.publication.data().len() as u64;
         let load = 1 + gateways as u64 + bytes / 1_024;
         self.load += load;
         let gateways = gateways as u32;

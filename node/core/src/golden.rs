@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::format::Format;
 use proto::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use proto::message::{Cached, Digest, Idempotency, Published, Refusal};
 use proto::position::{Epoch, Offset, Position};
-use proto::presence::{Change, Mark, User};
+use proto::presence::{Change, User};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId, Sharding};
 use proto::time::UnixTime;
@@ -246,14 +248,13 @@ fn position() -> Position {
 fn publication() -> Arc<Publication> {
     Arc::new(Publication {
         offset: Offset(5),
-        event: "message".into(),
-        data: "hello".into(),
-        exclude: Some(ConnectionId {
-            gateway: 12,
-            number: 34,
-        }),
+        body: Body::Message(
+            Content::new("message", "hello").excluding(Some(ConnectionId {
+                gateway: 12,
+                number: 34,
+            })),
+        ),
         accepted_at: UnixTime(1_000_000),
-        mark: None,
     })
 }
 
@@ -508,7 +509,7 @@ fn what_standbys_are_told_of_members() {
             key: key(),
             epoch: position().epoch,
             publication: Arc::new(Publication {
-                mark: Some(Box::new(Mark::Change(went))),
+                body: Body::Member(went),
                 ..publication().blank()
             }),
         },

@@ -52,7 +52,8 @@ use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayId, GatewayRef, NodeRef};
 use proto::inspection::ChannelState;
 use proto::message::{
-    InterestDigest, Missed, PublishResult, Published, Refusal, Reply, Request, Sequenced, Since,
+    Command, CommandKind, InterestDigest, Missed, PublishResult, Published, Refusal, Reply,
+    Request, Sequenced, Since,
 };
 use proto::namespace::{HistoryLimits, Namespaces, Standby};
 use proto::position::{Epoch, Position};
@@ -416,10 +417,15 @@ impl Shard {
             return;
         }
         match &request {
-            Request::Publish(probe) if proto::probe::is_probe(probe) => {
-                return self.probe(from, probe, decisions);
+            Request::Command(Command {
+                place,
+                kind: CommandKind::Probe(number),
+                ..
+            }) => {
+                return self.probe(from, *place, *number, decisions);
             }
-            Request::Publish(publish) => self.work.publish(publish.data.len()),
+            Request::Publish(publish) => self.work.publish(publish.content.data.as_bytes().len()),
+            Request::Command(_) => self.work.publish(0),
             _ => self.work.request(),
         }
         // A skip does not name its channel, so the default applies to it.
@@ -430,6 +436,14 @@ impl Shard {
                 standby = self.namespaces.standby(&publish.key);
                 let result = self.sequenced(from, place, |shard, done| {
                     shard.publish_once(now, publish, standby, done, decisions)
+                });
+                published(place, result)
+            }
+            Request::Command(command) => {
+                let place = command.place;
+                standby = self.namespaces.standby(&command.key);
+                let result = self.sequenced(from, place, |shard, done| {
+                    shard.command(now, command, standby, done, decisions)
                 });
                 published(place, result)
             }

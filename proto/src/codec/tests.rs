@@ -5,13 +5,15 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::channel::ChannelKey;
+use crate::content::Publisher;
 use crate::deliveries::{Audience, DeliveryDetails, GatewayDeliveries};
 use crate::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use crate::inspection::*;
 use crate::message::*;
 use crate::namespace::{HistoryLimits, Namespace, Namespaces, Standby};
 use crate::position::{Epoch, Gap, GapReason, Offset, Position};
-use crate::presence::{Change, Mark, Member, RosterPage, User};
+use crate::presence::{Change, Member, RosterPage, User};
+use crate::publication::Body;
 use crate::publication::Publication;
 use crate::shard::{Fence, MapUpdate, Row, ShardId, Sharding};
 use crate::time::UnixTime;
@@ -47,14 +49,13 @@ fn position() -> Position {
 fn publication() -> Arc<Publication> {
     Arc::new(Publication {
         offset: Offset(5),
-        event: "message".into(),
-        data: "hello".into(),
-        exclude: Some(ConnectionId {
-            gateway: 12,
-            number: 34,
-        }),
+        body: Body::Message(
+            Content::new("message", "hello").excluding(Some(ConnectionId {
+                gateway: 12,
+                number: 34,
+            })),
+        ),
         accepted_at: UnixTime(1_000_000),
-        mark: None,
     })
 }
 
@@ -104,12 +105,9 @@ fn golden_publish() {
         &requests(Request::Publish(Publish {
             place: place(),
             key: key(),
-            event: "message".into(),
-            data: "hello".into(),
-            exclude: None,
+            content: Content::new("message", "hello"),
             accepted_at: UnixTime(1_000_000),
             idempotency: None,
-            by: None,
         })),
         expect![
             "0181a872657175657374739392a467772d3107029181a77075626c697368979409040b0a92a66170702d6964a4726f6f6da76d657373616765a568656c6c6fc0ce000f4240c0"
@@ -123,15 +121,12 @@ fn golden_publish_with_a_key() {
         &requests(Request::Publish(Publish {
             place: place(),
             key: key(),
-            event: "message".into(),
-            data: "hello".into(),
-            exclude: None,
+            content: Content::new("message", "hello"),
             accepted_at: UnixTime(1_000_000),
             idempotency: Some(Idempotency {
                 key: Digest(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef),
                 body: Digest(7),
             }),
-            by: None,
         })),
         expect![
             "0181a872657175657374739392a467772d3107029181a77075626c697368979409040b0a92a66170702d6964a4726f6f6da76d657373616765a568656c6c6fc0ce000f424092c4100123456789abcdef0123456789abcdefc41000000000000000000000000000000007"
@@ -927,10 +922,9 @@ fn golden_caches_and_lists() {
 
 #[test]
 fn golden_marks() {
-    let marked = |mark| {
-        let mark = Some(Box::new(mark));
+    let marked = |body| {
         let publication = Arc::new(Publication {
-            mark,
+            body,
             ..(*publication()).clone()
         });
         replies(Reply::Joined {
@@ -943,16 +937,25 @@ fn golden_marks() {
             }),
         })
     };
+    let exclude = Some(member().connection);
+    let publisher = Publisher {
+        connection: exclude,
+        user: Some("u".into()),
+        info: None,
+    };
+    let by_user = Content::new("client-", "hello")
+        .excluding(exclude)
+        .with_publisher(publisher);
     check(
-        &marked(Mark::By("u".into())),
+        &marked(Body::Message(by_user)),
         expect![
-            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a76d657373616765a568656c6c6f920c22ce000f424081a26279a175"
+            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a7636c69656e742da568656c6c6f920c22ce000f424081a26279a175"
         ],
     );
     check(
-        &marked(Mark::Branch(position().epoch)),
+        &marked(Body::Branch(position().epoch)),
         expect![
-            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a76d657373616765a568656c6c6f920c22ce000f424081a66272616e6368cf1122334455667788"
+            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a0a0c0ce000f424081a66272616e6368cf1122334455667788"
         ],
     );
     let came = Change::Came {
@@ -960,9 +963,9 @@ fn golden_marks() {
         is_first: true,
     };
     check(
-        &marked(Mark::Change(came)),
+        &marked(Body::Member(came)),
         expect![
-            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a76d657373616765a568656c6c6f920c22ce000f424081a66368616e676581a463616d659292920c2292a175a27b7dc3"
+            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a0a0c0ce000f424081a66368616e676581a463616d659292920c2292a175a27b7dc3"
         ],
     );
     let went = Change::Went {
@@ -971,9 +974,9 @@ fn golden_marks() {
         is_last: true,
     };
     check(
-        &marked(Mark::Change(went)),
+        &marked(Body::Member(went)),
         expect![
-            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a76d657373616765a568656c6c6f920c22ce000f424081a66368616e676581a477656e7493920c22a175c3"
+            "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919605a0a0c0ce000f424081a66368616e676581a477656e7493920c22a175c3"
         ],
     );
 }
@@ -1136,7 +1139,7 @@ fn replace(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
 fn any_publication() -> impl Strategy<Value = Arc<Publication>> {
     (
         any::<u64>(),
-        ".{0,40}",
+        ".{1,40}",
         ".{0,300}",
         any::<Option<(u64, u64)>>(),
         any::<u64>(),
@@ -1144,11 +1147,12 @@ fn any_publication() -> impl Strategy<Value = Arc<Publication>> {
         .prop_map(|(offset, event, data, exclude, at)| {
             Arc::new(Publication {
                 offset: Offset(offset),
-                event: event.into(),
-                data: data.into(),
-                exclude: exclude.map(|(gateway, number)| ConnectionId { gateway, number }),
+                body: Body::Message(
+                    Content::new(event, data).excluding(
+                        exclude.map(|(gateway, number)| ConnectionId { gateway, number }),
+                    ),
+                ),
                 accepted_at: UnixTime(at),
-                mark: None,
             })
         })
 }

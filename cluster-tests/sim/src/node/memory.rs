@@ -6,6 +6,7 @@ use node_core::budget::{Budget, Pressure, Refused, Schedule, Usage};
 use node_core::serving::shards::Input;
 use node_core::shard::effect::Effect;
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::id::{AppId, GatewayRef};
 use proto::message::{Digest, Idempotency, Join, Publish, Request, Sequenced, Since};
 use proto::time::{Timestamp, UnixTime};
@@ -83,15 +84,12 @@ impl Node {
                         .parse()
                         .expect("a valid name"),
                 },
-                event: "e".into(),
-                data: Arc::clone(&memory.payload),
-                exclude: None,
+                content: Content::new("e", Arc::clone(&memory.payload)),
                 accepted_at: UnixTime(0),
                 idempotency: number.is_multiple_of(5).then_some(Idempotency {
                     key: digest,
                     body: digest,
                 }),
-                by: None,
             };
             let from = GatewayRef {
                 id: format!("{FLOOD}-{}", self.number)

@@ -24,7 +24,12 @@ impl World {
         if let Wish::Publish(order, publish) = &wish
             && gateway.serves()
         {
-            let first = publish.data.parse().expect("our payloads are numbers");
+            let content = publish.content().expect("the workload sends no commands");
+            let first = content
+                .data
+                .to_text()
+                .parse()
+                .expect("our payloads are numbers");
             self.trace.add(Fact::Asked {
                 order: *order,
                 gateway: gateway.number,

@@ -1,6 +1,7 @@
 //! `dunlin bench publish`: latency, rate and CPU time of publishing, over HTTP or over the
 //! bus like a gateway.
 
+use gateway::core::uplink::Action;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use hdrhistogram::Histogram;
 use hyper::StatusCode;
 use proto::app::Apps;
 use proto::channel::{ChannelKey, ChannelName};
+use proto::content::Content;
 use proto::id::{AppId, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::time::UnixTime;
@@ -228,12 +230,9 @@ impl Way {
                         app: app.clone(),
                         channel: channel.clone(),
                     },
-                    event: "b".into(),
-                    data: Arc::clone(data),
-                    exclude: None,
+                    action: Action::Publish(Content::new("b", Arc::clone(data))),
                     accepted_at: UnixTime::now(),
                     idempotency: None,
-                    by: None,
                 };
                 match publisher.publish(order).await {
                     Ok(accepted) => Ok(Outcome::Acked(Some(accepted.copies))),

@@ -4,6 +4,7 @@
 //! The gateways have no clients. Each is the core of a gateway with its own connection to the
 //! bus, and follows one channel.
 
+use gateway::core::uplink::Action;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use gateway::core::uplink::{Order, Ticket};
 use gateway::core::workers::WorkerId;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::content::Content;
 use proto::format::Format;
 use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::message::{Message, Request, Requests};
@@ -348,12 +350,9 @@ impl Follower {
             *published += 1;
             let order = Order {
                 key: self.key.clone(),
-                event: "b".into(),
-                data: frames::data(now_ns(), size as usize).into(),
-                exclude: None,
+                action: Action::Publish(Content::new("b", frames::data(now_ns(), size as usize))),
                 accepted_at: UnixTime::now(),
                 idempotency: None,
-                by: None,
             };
             let ticket = Ticket(*published);
             edge.handle(Timestamp::now(), Input::Publish { ticket, order }, out);

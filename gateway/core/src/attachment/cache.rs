@@ -60,8 +60,11 @@ impl Attachment {
 
 #[cfg(test)]
 mod tests {
+    use proto::content::Content;
+    use proto::content::Publisher;
     use proto::message::{Joined, Missed};
     use proto::position::{Gap, GapReason, Offset};
+    use proto::publication::Body;
     use proto::shard::Fence;
     use proto::time::UnixTime;
 
@@ -73,13 +76,14 @@ mod tests {
     const NOW: Timestamp = Timestamp(5_000_000);
 
     fn publication(offset: u64, event: &str) -> Arc<Publication> {
+        let content = match event {
+            "client-e" => Content::new(event, "d").with_publisher(Publisher::default()),
+            _ => Content::new(event, "d"),
+        };
         Arc::new(Publication {
             offset: Offset(offset),
-            event: event.into(),
-            data: "d".into(),
-            exclude: None,
+            body: Body::Message(content),
             accepted_at: UnixTime(0),
-            mark: None,
         })
     }
 

@@ -1,5 +1,7 @@
 use proptest::prelude::*;
+use proto::content::Content;
 use proto::position::GapReason;
+use proto::publication::Body;
 use proto::shard::Fence;
 use proto::time::UnixTime;
 
@@ -14,11 +16,8 @@ const NOW: Timestamp = Timestamp(5_000_000);
 fn publication(offset: u64) -> Arc<Publication> {
     Arc::new(Publication {
         offset: Offset(offset),
-        event: "e".into(),
-        data: "d".into(),
-        exclude: None,
+        body: Body::Message(Content::new("e", "d")),
         accepted_at: UnixTime(0),
-        mark: None,
     })
 }
 
@@ -258,7 +257,7 @@ fn what_found_no_room_to_wait_is_asked_for_again() {
     let mut attachment = attached(5);
     let large = |offset| {
         let mut publication = (*publication(offset)).clone();
-        publication.data = "x".repeat(HELD_BYTES_MAX / 4).into();
+        publication.body = Body::Message(Content::new("e", "x".repeat(HELD_BYTES_MAX / 4)));
         Arc::new(publication)
     };
     let mut steps = Vec::new();

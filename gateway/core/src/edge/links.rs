@@ -10,6 +10,7 @@ use proto::codec;
 use proto::id::{NodeId, NodeRef};
 use proto::message::{Batch, Entry, LinkKind, Repair, Request, SharedBatch, Span};
 use proto::position::Position;
+use proto::publication::Body;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
@@ -262,7 +263,7 @@ impl Edge {
     /// Returns whether this gateway follows the channel.
     fn receive(&mut self, arrival: &Arrival<'_>, entry: Entry, effects: &mut Vec<Effect>) -> bool {
         let (now, from) = (arrival.now, arrival.from);
-        let is_echo = proto::probe::is_echo(&entry);
+
         let Entry {
             shard: id,
             fence,
@@ -278,8 +279,8 @@ impl Edge {
             return false;
         }
         self.heard_from_owner(now, id, from, fence, None, effects);
-        if is_echo {
-            self.echoed(now, &from.id, &publication.data, effects);
+        if let Body::Echo(echo) = publication.body {
+            self.echoed(now, &from.id, echo, effects);
             return false;
         }
         let offset = publication.offset;

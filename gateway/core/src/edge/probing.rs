@@ -1,9 +1,9 @@
 //! Connects the [`Prober`] to the uplinks and links, which treat probes like publications.
 
 use proto::id::NodeId;
+use proto::message::CommandKind;
 use proto::probe::{self, Echo};
-use proto::time::{Timestamp, UnixTime};
-use proto::webhook::CACHE_MISS;
+use proto::time::Timestamp;
 
 use super::{Edge, Effect};
 use crate::prober::{self, Prober, Record};
@@ -47,7 +47,8 @@ impl Edge {
         for effect in std::mem::take(&mut probing.effects) {
             match effect {
                 prober::Effect::Send(number, shard) => {
-                    self.publish_in(now, shard, Ticket(PROBE | number), order(number), effects);
+                    let order = Order::command(probe::key().clone(), CommandKind::Probe(number));
+                    self.publish_in(now, shard, Ticket(PROBE | number), order, effects);
                 }
                 prober::Effect::Ended(outcome) => effects.push(Effect::Probed(outcome)),
                 prober::Effect::Record(record) => effects.push(Effect::Probes(record)),
@@ -79,18 +80,18 @@ impl Edge {
         }
     }
 
-    /// An echo with these data has arrived by the link.
+    /// An echo  has arrived by the link.
     pub(super) fn echoed(
         &mut self,
         now: Timestamp,
         from: &NodeId,
-        data: &str,
+        echo: Echo,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(echo) = Echo::read(data) else {
+        if !echo.is_valid() {
             effects.push(Effect::Malformed);
             return;
-        };
+        }
         if let Some(probing) = &mut self.probing {
             probing
                 .prober
@@ -98,17 +99,5 @@ impl Edge {
         }
         // At once, so that a gateway has its evidence right after the start.
         self.tick_probes(now, effects);
-    }
-}
-
-fn order(number: u64) -> Order {
-    Order {
-        key: probe::key().clone(),
-        event: CACHE_MISS.into(),
-        data: number.to_string().into(),
-        exclude: None,
-        accepted_at: UnixTime(0),
-        idempotency: None,
-        by: None,
     }
 }

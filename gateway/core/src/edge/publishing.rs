@@ -1,5 +1,6 @@
 //! Publishing: the uplinks of all shards.
 
+use proto::error::ErrorCode;
 use proto::id::NodeRef;
 use proto::message::{PublishResult, Published, Refusal};
 use proto::shard::ShardId;
@@ -16,6 +17,10 @@ impl Edge {
         order: Order,
         effects: &mut Vec<Effect>,
     ) {
+        if self.format.is_one() && !order.format().is_one() {
+            let refusal = (ticket, Err(ErrorCode::UpgradePending));
+            return self.answer_publisher(now, refusal, false, effects);
+        }
         let id = self.sharding.shard_of(&order.key);
         self.publish_in(now, id, ticket, order, effects);
     }

@@ -1,7 +1,9 @@
+use crate::uplink::Action;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::codec;
+use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::id::ClusterUuid;
@@ -11,6 +13,7 @@ use proto::message::{
 };
 use proto::namespace::Namespaces;
 use proto::position::{Epoch, Offset, Position};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::shard::ShardMap;
 use proto::time::UnixTime;
@@ -158,11 +161,8 @@ impl Bench {
             epoch: EPOCH,
             publication: Arc::new(Publication {
                 offset: Offset(offset),
-                event: "e".into(),
-                data: "d".into(),
-                exclude: None,
+                body: Body::Message(Content::new("e", "d")),
                 accepted_at: UnixTime(0),
-                mark: None,
             }),
         }
     }
@@ -245,12 +245,9 @@ fn publish(ticket: u64) -> Input {
         ticket: Ticket(ticket),
         order: Order {
             key: key("c"),
-            event: "e".into(),
-            data: "d".into(),
-            exclude: None,
+            action: Action::Publish(Content::new("e", "d")),
             accepted_at: UnixTime(0),
             idempotency: None,
-            by: None,
         },
     }
 }

@@ -1,6 +1,8 @@
 use super::*;
 use proptest::prelude::*;
+use proto::content::Content;
 use proto::position::{Epoch, Gap, GapReason, Offset};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::time::UnixTime;
 use std::sync::Arc;
@@ -264,11 +266,8 @@ proptest! {
 fn publications(offsets: std::ops::RangeInclusive<u64>) -> Vec<Arc<Publication>> {
     let publication = |offset| Publication {
         offset: Offset(offset),
-        event: "e".into(),
-        data: "d".into(),
-        exclude: None,
+        body: Body::Message(Content::new("e", "d")),
         accepted_at: UnixTime(0),
-        mark: None,
     };
     offsets
         .map(|offset| Arc::new(publication(offset)))

@@ -56,7 +56,9 @@ impl ClientProtocol for Lines {
         publication: &Publication,
         _position: Option<Position>,
     ) -> String {
-        format!("{channel} {} {}", publication.event, publication.data)
+        publication.content().map_or_else(String::new, |content| {
+            format!("{channel} {} {}", content.event, content.data.to_text())
+        })
     }
 
     fn members(&self, _: &ChannelName, _came: &[User], _went: &[Arc<str>]) -> Vec<String> {

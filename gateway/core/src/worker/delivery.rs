@@ -135,7 +135,11 @@ impl<S: io::Write> Worker<S> {
                 }
                 break;
             }
-            let is_own = |publication: &Arc<Publication>| publication.exclude == Some(id);
+            let is_own = |publication: &Arc<Publication>| {
+                publication
+                    .content()
+                    .is_some_and(|content| content.exclude == Some(id))
+            };
             let is_left_out = match &broadcast.content {
                 Content::Publication(publication) => is_own(publication),
                 Content::Gap(_) | Content::Members { .. } | Content::Count(_) => false,

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::channel::{ChannelKey, ChannelName};
+use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
+use proto::message::CommandKind;
 use proto::outcome::Outcome;
 use proto::time::{Timestamp, UnixTime};
-use proto::webhook::CACHE_MISS;
 
 use super::channels::index;
 use super::client::{Client, EventStream, NewClient, Opening, Session, Wire};
@@ -21,6 +22,7 @@ use crate::limits::Limiter;
 use crate::protocol::mastodon::message::Format;
 use crate::protocol::session::{Effect as Decided, Held, Publish};
 use crate::protocol::{Close, CloseCode, Command, Frame, Protocol, Recover};
+use crate::uplink::Action;
 use crate::uplink::Order;
 use crate::websocket::{Event, PING};
 use crate::workers::WORKERS_MAX;
@@ -315,15 +317,20 @@ impl<S: io::Write> Worker<S> {
             connection,
             event: Arc::clone(&event),
         };
+        let identity = proto::content::Publisher {
+            connection: Some(connection),
+            user: by,
+            info: None,
+        };
+        let content = Content::new(event, data)
+            .excluding(Some(connection))
+            .with_publisher(identity);
         let order = Order {
             key,
-            event,
-            data,
-            exclude: Some(connection),
+            action: Action::Publish(content),
             // The driver sets it.
             accepted_at: UnixTime(0),
             idempotency: None,
-            by,
         };
         self.effects.push(Effect::Publish(publisher, order));
     }
@@ -341,22 +348,13 @@ impl<S: io::Write> Worker<S> {
             reported.clear();
         }
         if reported.insert(key.clone()) {
-            let event: Arc<str> = CACHE_MISS.into();
             let publisher = Publisher {
                 worker: self.id,
                 index: index(client),
                 connection,
-                event: Arc::clone(&event),
+                event: Arc::default(),
             };
-            let order = Order {
-                key: key.clone(),
-                event,
-                data: Arc::default(),
-                exclude: None,
-                accepted_at: UnixTime(0),
-                idempotency: None,
-                by: None,
-            };
+            let order = Order::command(key.clone(), CommandKind::CacheMiss);
             self.effects.push(Effect::Publish(publisher, order));
         }
     }
@@ -364,9 +362,7 @@ impl<S: io::Write> Worker<S> {
     /// Informs a client that its event was not published, or that the outcome is unknown.
     pub(super) fn not_published(&mut self, publisher: &Publisher, code: ErrorCode) {
         let client = publisher.index.0 as usize;
-        if self.connection_id(client) == Some(publisher.connection)
-            && &*publisher.event != CACHE_MISS
-        {
+        if self.connection_id(client) == Some(publisher.connection) && !publisher.event.is_empty() {
             let event = Arc::clone(&publisher.event);
             self.send(client, &Frame::NotPublished { event, code });
         }

@@ -2,9 +2,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use proto::content::Content;
 use proto::id::{GatewayRef, Incarnation};
 use proto::namespace::{Namespace, Presence, Slow};
 use proto::position::{Epoch, Offset, Position};
+use proto::publication::Body;
 use proto::publication::Publication;
 
 use super::*;
@@ -146,11 +148,8 @@ impl Bench {
     fn publish_to(&mut self, key: ChannelKey, offset: u64, data: &str) {
         let publication = Publication {
             offset: Offset(offset),
-            event: "e".into(),
-            data: data.into(),
-            exclude: None,
+            body: Body::Message(Content::new("e", data)),
             accepted_at: UnixTime(0),
-            mark: None,
         };
         let deliver = Step::Deliver {
             workers: Workers::only(WorkerId(0)),

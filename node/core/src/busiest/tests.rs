@@ -2,8 +2,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use proto::content::Content;
 use proto::id::Incarnation;
 use proto::position::{Epoch, Offset};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::shard::Fence;
 use proto::time::UnixTime;
@@ -24,11 +26,8 @@ fn entry(channel: &str, shard: u16, bytes: usize) -> Entry {
         epoch: Epoch(1),
         publication: Arc::new(Publication {
             offset: Offset(1),
-            event: "e".into(),
-            data: "x".repeat(bytes).into(),
-            exclude: None,
+            body: Body::Message(Content::new("e", "x".repeat(bytes))),
             accepted_at: UnixTime(0),
-            mark: None,
         }),
     }
 }

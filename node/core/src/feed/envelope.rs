@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::publication::EVENT_BYTES_MAX;
+use proto::content::EVENT_BYTES_MAX;
 use proto::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -50,15 +50,6 @@ impl Message {
             received_at,
         })
         .ok_or("too_large")
-    }
-
-    /// A message of which clients receive nothing.
-    pub(crate) fn blank() -> Self {
-        Self {
-            event: Arc::default(),
-            payload: Arc::default(),
-            received_at: UnixTime(0),
-        }
     }
 
     pub(super) fn bytes(&self) -> usize {

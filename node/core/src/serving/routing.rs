@@ -18,6 +18,7 @@ pub enum Route {
 pub fn route(sharding: &Sharding, request: &Request) -> Route {
     Route::Shard(match request {
         Request::Publish(publish) => publish.place.shard,
+        Request::Command(command) => command.place.shard,
         Request::Enter(enter) => enter.place.shard,
         Request::Exit(exit) => exit.place.shard,
         Request::MembersComplete(stated) => stated.place.shard,
@@ -69,6 +70,7 @@ pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Elsewhere
     };
     Elsewhere::Answer(match request {
         Request::Publish(publish) => published(shard, publish.place.sequence, refusal),
+        Request::Command(command) => published(shard, command.place.sequence, refusal),
         Request::Skip(place) => published(shard, place.sequence, refusal),
         Request::Enter(enter) => published(shard, enter.place.sequence, refusal),
         Request::Exit(exit) => published(shard, exit.place.sequence, refusal),

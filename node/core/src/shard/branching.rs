@@ -12,13 +12,12 @@
 //! The history contains the branch, so it is replicated, stored and expired like any publication.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::format::Format;
 use proto::message::Refusal;
 use proto::position::{Epoch, Offset};
-use proto::presence::Mark;
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::time::{Timestamp, UnixTime};
 
@@ -131,10 +130,7 @@ impl Shard {
 fn branch(offset: Offset, before: Epoch) -> Publication {
     Publication {
         offset,
-        event: Arc::default(),
-        data: Arc::default(),
-        exclude: None,
+        body: Body::Branch(before),
         accepted_at: UnixTime(0),
-        mark: Some(Box::new(Mark::Branch(before))),
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use proto::channel::{ChannelKey, ChannelKind};
 use proto::inspection::{Excerpt, Made, MembersInfo};
-use proto::presence::{Change, Mark};
+use proto::presence::Change;
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
@@ -55,10 +56,10 @@ impl Shard {
 }
 
 fn made(publication: &Publication) -> Option<Made> {
-    match publication.mark.as_deref()? {
-        Mark::Change(Change::Came { member, .. }) => Some(Made::Joined(member.user.id.to_string())),
-        Mark::Change(Change::Went { user, .. }) => Some(Made::Left(user.to_string())),
-        Mark::Branch(_) => Some(Made::Branched),
-        Mark::By(_) => None,
+    match &publication.body {
+        Body::Member(Change::Came { member, .. }) => Some(Made::Joined(member.user.id.to_string())),
+        Body::Member(Change::Went { user, .. }) => Some(Made::Left(user.to_string())),
+        Body::Branch(_) => Some(Made::Branched),
+        Body::Message(_) | Body::Disconnect | Body::Echo(_) | Body::Blank => None,
     }
 }

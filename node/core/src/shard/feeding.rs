@@ -3,15 +3,17 @@
 use std::slice;
 
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::mastodon;
 use proto::message::Since;
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
 use super::effect::Decision;
 use super::record::Record;
 use super::{OpenChannel, Shard};
-use crate::feed::envelope::Message;
+
 use crate::feed::{Demand, Fed};
 
 impl Shard {
@@ -61,19 +63,19 @@ impl Shard {
         Fed { key, message, .. }: Fed,
         decisions: &mut Vec<Decision>,
     ) {
-        let message = message.unwrap_or_else(|| {
+        if message.is_none() {
             self.begin_epoch(&key);
+        }
+        self.work
+            .publish(message.as_ref().map_or(0, |message| message.payload.len()));
+        let appended = self.append(now, &key, decisions, |offset| match message {
+            Some(message) => Publication {
+                offset,
+                accepted_at: message.received_at,
+                body: Body::Message(Content::new(message.event, message.payload)),
+            },
             // Gateways notice a new epoch by its first publication.
-            Message::blank()
-        });
-        self.work.publish(message.payload.len());
-        let appended = self.append(now, &key, decisions, |offset| Publication {
-            offset,
-            event: message.event,
-            data: message.payload,
-            exclude: None,
-            accepted_at: message.received_at,
-            mark: None,
+            None => Publication::of_owner(offset, Body::Blank),
         });
         // A full shard refuses only channels that no gateway follows.
         if let Ok((position, publication)) = appended {

@@ -301,17 +301,16 @@ impl History {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proto::content::Content;
+    use proto::publication::Body;
     use proto::time::UnixTime;
     use std::time::Duration;
 
     fn publication(offset: u64, len: usize) -> Arc<Publication> {
         Arc::new(Publication {
             offset: Offset(offset),
-            event: "e".into(),
-            data: "x".repeat(len).into(),
-            exclude: None,
+            body: Body::Message(Content::new("e", "x".repeat(len))),
             accepted_at: UnixTime(0),
-            mark: None,
         })
     }
 

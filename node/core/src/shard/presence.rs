@@ -17,7 +17,8 @@ use proto::message::{
     QueryAnswer, QueryKind, Refusal, Reply,
 };
 use proto::position::Position;
-use proto::presence::{Change, Mark, RosterPage};
+use proto::presence::{Change, MembersPage, RosterPage};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::time::{Timestamp, UnixTime};
 
@@ -316,6 +317,9 @@ impl Shard {
             QueryKind::Roster { key, after } => {
                 QueryAnswer::Roster(self.page(now, key, after.as_deref()))
             }
+            QueryKind::Members { key, after } => {
+                QueryAnswer::Members(self.members_page(now, key, *after))
+            }
             QueryKind::Channel { key } => QueryAnswer::Channel(self.channel_counts(now, key)),
             QueryKind::Channels { app, prefix, after } => {
                 QueryAnswer::Channels(self.occupied(now, app, prefix, after.as_ref()))
@@ -377,6 +381,25 @@ impl Shard {
             count: roster.users() as u32,
             more,
             complete: roster.is_confirmed() && self.is_stated(now),
+        }
+    }
+
+    fn members_page(
+        &self,
+        now: Timestamp,
+        key: &ChannelKey,
+        after: Option<ConnectionId>,
+    ) -> MembersPage {
+        let empty = Roster::default();
+        let roster = self.rosters.get(key).unwrap_or(&empty);
+        let (members, has_more) = roster.members_page(after);
+        MembersPage {
+            fence: self.tenure.fence,
+            position: self.channels.get(key).map(Channel::position),
+            members,
+            count: roster.members() as u32,
+            has_more,
+            is_complete: roster.is_confirmed() && self.is_stated(now),
         }
     }
 
@@ -498,11 +521,8 @@ impl Shard {
     ) -> Result<(Position, Arc<Publication>), Refusal> {
         let appended = self.append(now, key, decisions, |offset| Publication {
             offset,
-            event: Arc::default(),
-            data: Arc::default(),
-            exclude: None,
+            body: Body::Member(change.clone()),
             accepted_at: UnixTime(0),
-            mark: Some(Box::new(Mark::Change(change.clone()))),
         })?;
         self.apply_change(key, &change, from);
         self.tell_change(now, key, &change, decisions);

@@ -2,7 +2,7 @@
 //! for, and changes no channel.
 
 use proto::id::GatewayRef;
-use proto::message::{Publish, PublishResult, Published, Refusal};
+use proto::message::{PublishResult, Published, Refusal, Sequenced};
 use proto::probe::{self, Echo, Rank};
 
 use super::effect::Decision;
@@ -16,18 +16,17 @@ impl Shard {
     pub(super) fn probe(
         &mut self,
         from: &GatewayRef,
-        probe: &Publish,
+        place: Sequenced,
+        number: u64,
         decisions: &mut Vec<Decision>,
     ) {
         // Otherwise each restart of a single server would add a table to its stored state.
         self.silent
             .retain(|(known, _)| known.id != from.id || known.incarnation >= from.incarnation);
-        let result = self.sequenced(from, probe.place, |shard, _| {
-            shard.echo(from, &probe.data, decisions)
-        });
+        let result = self.sequenced(from, place, |shard, _| shard.echo(from, number, decisions));
         decisions.push(Decision::Acknowledge {
             to: from.clone(),
-            reply: published(probe.place, result),
+            reply: published(place, result),
             may_be_alone: true,
         });
     }
@@ -36,12 +35,9 @@ impl Shard {
     fn echo(
         &mut self,
         from: &GatewayRef,
-        number: &str,
+        number: u64,
         decisions: &mut Vec<Decision>,
     ) -> PublishResult {
-        let Ok(number) = number.parse() else {
-            return Ok(Published::Skipped);
-        };
         if self.namespaces.requires_standby() && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
         }

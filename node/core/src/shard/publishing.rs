@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::id::GatewayRef;
-use proto::message::{Entry, Idempotency, Publish, PublishResult, Published, Refusal, Sequenced};
+use proto::message::{
+    Command, CommandKind, Entry, Idempotency, Publish, PublishResult, Published, Refusal, Sequenced,
+};
 use proto::namespace::Standby;
 use proto::position::{Epoch, Offset, Position};
-use proto::presence::Mark;
-use proto::publication::{Publication, TERMINATE};
-use proto::time::Timestamp;
-use proto::webhook::CACHE_MISS;
+use proto::publication::{Body, Publication};
+use proto::time::{Timestamp, UnixTime};
 
 use super::effect::{Count, Decision};
 use super::idempotency;
@@ -32,6 +32,14 @@ pub(super) enum Done {
     /// A channel that is not replicated. The standbys receive only the result and the
     /// idempotency key, and no decision waits for their confirmation.
     Alone(Option<Idempotency>),
+}
+
+/// An entry that a gateway wants appended.
+struct Draft {
+    key: ChannelKey,
+    body: Body,
+    accepted_at: UnixTime,
+    idempotency: Option<Idempotency>,
 }
 
 impl Shard {
@@ -130,6 +138,12 @@ impl Shard {
         done: &mut Option<Done>,
         decisions: &mut Vec<Decision>,
     ) -> PublishResult {
+        let publish = Draft {
+            key: publish.key,
+            body: Body::Message(publish.content),
+            accepted_at: publish.accepted_at,
+            idempotency: publish.idempotency,
+        };
         let Some(idempotency) = publish.idempotency else {
             return self.publish(now, publish, standby, done, decisions);
         };
@@ -162,41 +176,59 @@ impl Shard {
         Ok(result)
     }
 
+    /// Performs a command that is not a probe.
+    pub(super) fn command(
+        &mut self,
+        now: Timestamp,
+        command: Command,
+        standby: Standby,
+        done: &mut Option<Done>,
+        decisions: &mut Vec<Decision>,
+    ) -> PublishResult {
+        if command.kind != CommandKind::Disconnect {
+            self.tell_miss(now, &command.key, decisions);
+            return Ok(Published::Skipped);
+        }
+        let draft = Draft {
+            key: command.key,
+            body: Body::Disconnect,
+            accepted_at: command.accepted_at,
+            idempotency: None,
+        };
+        self.publish(now, draft, standby, done, decisions)
+    }
+
     /// Delivers the publication and returns the result that acknowledges it. Both
     /// wait together until the standbys have confirmed the publication.
     fn publish(
         &mut self,
         now: Timestamp,
-        publish: Publish,
+        publish: Draft,
         standby: Standby,
         done: &mut Option<Done>,
         decisions: &mut Vec<Decision>,
     ) -> PublishResult {
-        let key = publish.key.clone();
-        if &*publish.event == CACHE_MISS {
-            self.tell_miss(now, &key, decisions);
-            return Ok(Published::Skipped);
-        }
+        let key = publish.key;
         if standby == Standby::Require && !self.replication.is_protected() {
             return Err(Refusal::NoStandby);
         }
         if self.is_disk_full && self.namespaces.is_durable(&key) {
             return Err(Refusal::DiskFull);
         }
-        if &*publish.event != TERMINATE {
+        if !matches!(publish.body, Body::Disconnect) {
             self.check_room(&key.app, decisions)?;
         }
         let idempotency = publish.idempotency;
         let (position, publication) = self.append(now, &key, decisions, |offset| Publication {
             offset,
-            event: publish.event,
-            data: publish.data,
-            exclude: publish.exclude,
             accepted_at: publish.accepted_at,
-            mark: publish.by.map(|user| Box::new(Mark::By(user))),
+            body: publish.body,
         })?;
         self.set_check(now, &key);
-        if publication.exclude.is_some() && publication.event.starts_with("client-") {
+        let publisher = publication
+            .content()
+            .and_then(|content| content.publisher());
+        if publisher.is_some_and(|publisher| publisher.connection.is_some()) {
             self.tell(now, &key, What::Client(Arc::clone(&publication)), decisions);
         }
         *done = match standby {
@@ -256,9 +288,9 @@ impl Shard {
         let to = channel.interest.recipients();
         let is_wide = to.are_many(sharing);
         if is_wide {
-            self.work.shared_copy(publication.data.len());
+            self.work.shared_copy(publication.data().len());
         } else {
-            self.work.direct_copies(to.len(), publication.data.len());
+            self.work.direct_copies(to.len(), publication.data().len());
         }
         decisions.push(Decision::Deliver {
             is_wide,

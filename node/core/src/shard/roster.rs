@@ -18,6 +18,8 @@ use super::record::{RosterPiece, UserPiece};
 const PAGE_BYTES_MAX: usize = 256 * 1_024;
 /// Bytes of a user in an answer, in addition to its texts.
 const USER_BYTES: usize = 16;
+/// Bytes of a member in an answer, in addition to its texts.
+const MEMBER_BYTES: usize = USER_BYTES + 24;
 
 /// The memory of a connection, and of a user without its texts.
 const MEMBER_MEMORY: usize = 192;
@@ -236,6 +238,26 @@ impl Roster {
         (page, false)
     }
 
+    /// The first members after a connection, as many as fit into an answer, and whether there are
+    /// more.
+    pub fn members_page(&self, after: Option<ConnectionId>) -> (Vec<Member>, bool) {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for (&connection, held) in self.members.range((from, Bound::Unbounded)) {
+            let here = &self.users[&held.user];
+            bytes += MEMBER_BYTES + here.texts(&held.user);
+            if bytes > PAGE_BYTES_MAX && !page.is_empty() {
+                return (page, true);
+            }
+            let user = User {
+                id: Arc::clone(&held.user),
+                info: here.info.clone(),
+            };
+            page.push(Member { connection, user });
+        }
+        (page, false)
+    }
+
     /// The roster for a standby. `None`: there are no members.
     pub fn piece(&self) -> Option<RosterPiece> {
         if self.members.is_empty() {
@@ -355,6 +377,23 @@ mod tests {
         let more = USERS_MAX as u64;
         let admit = |user| roster.admit(&gateway(1), &member(more, user), None);
         assert_eq!([admit("u0"), admit("v")], [Admission::New, Admission::Full]);
+    }
+
+    #[test]
+    fn members_are_listed_by_connection_in_pages() {
+        let mut roster = Roster::default();
+        for number in 0..10_000 {
+            here(&mut roster, number, &format!("user-{}", number % 7));
+        }
+        let (first, has_more) = roster.members_page(None);
+        assert!(has_more);
+        let (second, has_more) = roster.members_page(first.last().map(|last| last.connection));
+        assert!(!has_more);
+        for (number, listed) in (0..).zip(first.iter().chain(&second)) {
+            assert_eq!(listed.connection, connection(number));
+            assert_eq!(*listed.user.id, format!("user-{}", number % 7));
+        }
+        assert_eq!(first.len() + second.len(), 10_000);
     }
 
     #[test]

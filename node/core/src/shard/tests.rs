@@ -6,6 +6,8 @@ mod probing;
 use super::effect::Count;
 use super::idempotency;
 use super::*;
+use proto::content::Content;
+use proto::content::Publisher;
 use proto::id::Incarnation;
 use proto::message::{
     Digest, Idempotency, Join, Joined, Leave, Publish, Query, QueryAnswer, QueryKind, RestateEnd,
@@ -71,12 +73,9 @@ fn publish(channel: &str, sequence: u64) -> Request {
     Request::Publish(Publish {
         place: place(sequence),
         key: key(channel),
-        event: "e".into(),
-        data: format!("{sequence}").into(),
-        exclude: None,
+        content: Content::new("e", format!("{sequence}")),
         accepted_at: UnixTime(0),
         idempotency: None,
-        by: None,
     })
 }
 
@@ -340,7 +339,7 @@ fn a_full_repair_log_covers_less_time() {
     for sequence in 1..=published as u64 {
         let mut request = publish("c", sequence);
         if let Request::Publish(publish) = &mut request {
-            publish.data = "x".repeat(large).into();
+            publish.content.data = "x".repeat(large).into();
             publish.place.low_mark = sequence;
         }
         ask(&mut shard, 0, gateway(1), request);
@@ -370,7 +369,7 @@ fn a_large_answer_is_split_and_the_gateway_requests_the_rest() {
     for sequence in 1..=3 {
         let mut request = publish("c", sequence);
         if let Request::Publish(publish) = &mut request {
-            publish.data = "x".repeat(300_000).into();
+            publish.content.data = "x".repeat(300_000).into();
         }
         ask(&mut shard, 0, gateway(1), request);
     }
@@ -915,7 +914,7 @@ fn a_cache_channel_keeps_its_last_publication_for_half_an_hour() {
     assert_eq!(cached(&mut owner, 0, 1), None);
     let mut by_client = publish("cache-x", 3);
     if let Request::Publish(publish) = &mut by_client {
-        publish.event = "client-e".into();
+        publish.content = Content::new("client-e", "").with_publisher(Publisher::default());
     }
     ask(&mut owner, 0, gateway(1), publish("cache-x", 1));
     ask(&mut owner, 0, gateway(1), publish("cache-x", 2));

@@ -25,10 +25,16 @@ impl Serialize for Json<'_> {
             What::Added(user) | What::Removed(user) => map.serialize_entry("user_id", user)?,
             What::Count(count) => map.serialize_entry("subscription_count", count)?,
             What::Client(publication) => {
-                map.serialize_entry("event", &publication.event)?;
-                map.serialize_entry("data", &surrogates::replaced(&publication.data))?;
-                map.serialize_entry("socket_id", &publication.exclude.map(|id| id.to_string()))?;
-                if let Some(user) = publication.by() {
+                let Some(content) = publication.content() else {
+                    return map.end();
+                };
+                let connection = content
+                    .publisher()
+                    .and_then(|publisher| publisher.connection);
+                map.serialize_entry("event", &content.event)?;
+                map.serialize_entry("data", &surrogates::replaced(&content.data.to_text()))?;
+                map.serialize_entry("socket_id", &connection.map(|id| id.to_string()))?;
+                if let Some(user) = content.user() {
                     map.serialize_entry("user_id", user)?;
                 }
             }

@@ -2,8 +2,10 @@ use std::collections::BTreeMap;
 
 use proto::app::Secret;
 use proto::catalog::{Catalog, Entry};
+use proto::content::Content;
+use proto::content::Publisher;
 use proto::position::Offset;
-use proto::presence::Mark;
+use proto::publication::Body;
 use proto::time::UnixTime;
 use proto::webhook::{Endpoint, JobAction, JobFilter, JobState, Jobs, Webhooks};
 
@@ -24,11 +26,12 @@ fn event(channel: &str, what: What) -> Arc<Event> {
 fn client(event: &str, data: &str, user: Option<&str>) -> What {
     What::Client(Arc::new(Publication {
         offset: Offset(1),
-        event: event.into(),
-        data: data.into(),
-        exclude: Some("123.456".parse().unwrap()),
+        body: Body::Message(Content::new(event, data).with_publisher(Publisher {
+            connection: "123.456".parse().ok(),
+            user: user.map(Into::into),
+            info: None,
+        })),
         accepted_at: UnixTime(0),
-        mark: user.map(|user| Box::new(Mark::By(user.into()))),
     }))
 }
 

@@ -1,9 +1,11 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use proto::content::Content;
 use proto::message::{Joined, Missed, Since};
 use proto::position::{Gap, GapReason, Offset};
-use proto::presence::{Change, Mark, Member};
+use proto::presence::{Change, Member};
+use proto::publication::Body;
 use proto::shard::Fence;
 use proto::time::{Timestamp, UnixTime};
 
@@ -64,22 +66,16 @@ impl Owner {
         self.users.apply(&change);
         self.entries.push(Arc::new(Publication {
             offset: self.position().offset.next(),
-            event: "".into(),
-            data: "".into(),
-            exclude: None,
+            body: Body::Member(change),
             accepted_at: UnixTime(0),
-            mark: Some(Box::new(Mark::Change(change))),
         }));
     }
 
     fn publish(&mut self) {
         self.entries.push(Arc::new(Publication {
             offset: self.position().offset.next(),
-            event: "e".into(),
-            data: "d".into(),
-            exclude: None,
+            body: Body::Message(Content::new("e", "d")),
             accepted_at: UnixTime(0),
-            mark: None,
         }));
     }
 

@@ -1,6 +1,8 @@
 //! An attachment while its channel continues in new epochs.
 
-use proto::presence::{Mark, RosterPage};
+use proto::content::Content;
+use proto::presence::RosterPage;
+use proto::publication::Body;
 use proto::shard::Fence;
 use proto::time::UnixTime;
 
@@ -22,11 +24,11 @@ fn entry(offset: u64) -> Arc<Publication> {
     let previous = [(6, 1), (9, 2)].into_iter().find(|it| it.0 == offset);
     Arc::new(Publication {
         offset: Offset(offset),
-        event: if previous.is_some() { "" } else { "e" }.into(),
-        data: "".into(),
-        exclude: None,
+        body: match previous {
+            Some((_, epoch)) => Body::Branch(Epoch(epoch)),
+            None => Body::Message(Content::new("e", "")),
+        },
         accepted_at: UnixTime(0),
-        mark: previous.map(|(_, epoch)| Box::new(Mark::Branch(Epoch(epoch)))),
     })
 }
 

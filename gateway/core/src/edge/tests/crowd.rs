@@ -1,7 +1,8 @@
 //! Members of channels that only count them.
 
 use proto::message::{ChannelCounts, Query, Subscribers};
-use proto::presence::{Change, Mark, Member, User, Users};
+use proto::presence::{Change, Member, User, Users};
+use proto::publication::Body;
 
 use super::*;
 use crate::attachment::Place;
@@ -199,8 +200,7 @@ fn changes_of_a_member_list_are_not_delivered() {
         is_first: true,
     };
     let publication = Arc::make_mut(&mut entry.publication);
-    publication.event = "".into();
-    publication.mark = Some(Box::new(Mark::Change(change)));
+    publication.body = Body::Member(change);
     let effects = bench.batch("a", 1, &[entry]);
     let [
         Effect::Step {

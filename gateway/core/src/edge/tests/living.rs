@@ -1,7 +1,9 @@
 //! A gateway that was declared dead, and continues.
 
 use super::*;
+use crate::uplink::Action;
 use crate::uplink::{Accepted, Order};
+use proto::content::Content;
 
 impl Bench {
     fn declare_gone(&mut self, at: u64, from: &str, through: u64) -> &[Effect] {
@@ -23,12 +25,9 @@ impl Bench {
     fn publish(&mut self, at: u64, ticket: u64) -> &[Effect] {
         let order = Order {
             key: key("c"),
-            event: "e".into(),
-            data: "d".into(),
-            exclude: None,
+            action: Action::Publish(Content::new("e", "d")),
             accepted_at: UnixTime(0),
             idempotency: None,
-            by: None,
         };
         let ticket = Ticket(ticket);
         self.tell(at, Input::Publish { ticket, order })

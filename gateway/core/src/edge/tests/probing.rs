@@ -6,7 +6,7 @@ use crate::prober::Outcome;
 /// An edge whose first probe has this answer.
 fn answered(published: Published) -> Bench {
     let mut bench = Bench::new();
-    let is_probe = |effect: &Effect| matches!(effect, Effect::Request { request: Request::Publish(sent), .. } if probe::is_probe(sent));
+    let is_probe = |effect: &Effect| matches!(effect, Effect::Request { request, .. } if probe::are_probes(std::slice::from_ref(request)));
     assert!(bench.tell(0, Input::Probe(true)).iter().any(is_probe));
     let reply = Reply::Published {
         shard: ShardId(0),

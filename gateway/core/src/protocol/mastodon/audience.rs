@@ -6,6 +6,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use proto::channel::ChannelName;
+use proto::content::Content;
+use proto::content::Payload;
 use proto::publication::Publication;
 use proto::time::UnixTime;
 use serde::Deserialize;
@@ -113,7 +115,14 @@ impl Audience {
             .iter()
             .filter_map(|it| it.excludes(&status))
             .collect();
-        let Publication { event, data, .. } = publication;
+        let Some(Content {
+            event,
+            data: Payload::Text(data),
+            ..
+        }) = publication.content()
+        else {
+            return Message::Nothing;
+        };
         let with = |results: &str| match data.strip_suffix('}').filter(|_| status.html.is_some()) {
             Some(open) => Event::new(event, format!(r#"{open},"filtered":[{results}]}}"#).into()),
             None => Event::new(event, Arc::clone(data)),

@@ -6,6 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use proto::channel::ChannelName;
+use proto::content::Content;
+use proto::content::Payload;
 use proto::mastodon::{is_shared, is_system};
 use proto::publication::Publication;
 use serde_json::json;
@@ -72,7 +74,15 @@ pub struct Event {
 }
 
 impl Message {
-    pub fn of(channel: &ChannelName, Publication { event, data, .. }: &Publication) -> Self {
+    pub fn of(channel: &ChannelName, publication: &Publication) -> Self {
+        let Some(Content {
+            event,
+            data: Payload::Text(data),
+            ..
+        }) = publication.content()
+        else {
+            return Self::Nothing;
+        };
         let account = || channel.base().strip_prefix("system.")?.parse().ok();
         match (&**event, is_system(channel)) {
             ("kill", true) => Self::Kill,

@@ -70,7 +70,7 @@ pub(super) fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::publication::EVENT_BYTES_MAX;
+    use proto::content::EVENT_BYTES_MAX;
 
     fn check(change: impl Fn(&mut App, &mut ClientEvent)) -> Result<String, String> {
         let mut app = App::new("a".parse().unwrap(), "key", "secret");

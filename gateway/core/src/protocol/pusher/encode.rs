@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proto::channel::ChannelName;
 use proto::position::Position;
 use proto::presence::{Change, User, Users};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::surrogates;
 use serde::ser::SerializeStruct;
@@ -56,15 +57,19 @@ pub fn positioned(channel: &ChannelName, publication: &Publication, position: Po
 
 fn published(channel: &ChannelName, publication: &Publication, position: Option<Place>) -> String {
     let channel = Some(channel.as_str());
-    let Some(change) = publication.change() else {
-        let user = publication.by().map(|user| surrogates::literal(user));
-        return surrogates::write(text(&Envelope {
-            event: &surrogates::literal(&publication.event),
-            channel,
-            data: &*publication.data,
-            user_id: user.as_deref(),
-            position,
-        }));
+    let change = match &publication.body {
+        Body::Member(change) => change,
+        Body::Message(content) => {
+            let user = content.user().map(|user| surrogates::literal(user));
+            return surrogates::write(text(&Envelope {
+                event: &surrogates::literal(&content.event),
+                channel,
+                data: &*content.data.to_text(),
+                user_id: user.as_deref(),
+                position,
+            }));
+        }
+        Body::Disconnect | Body::Branch(_) | Body::Echo(_) | Body::Blank => return String::new(),
     };
     let (event, data) = match change {
         Change::Came { member, .. } => (MEMBER_ADDED, added(&member.user)),
@@ -345,6 +350,7 @@ fn text(value: &impl Serialize) -> String {
 mod tests {
     use super::*;
     use expect_test::{Expect, expect};
+    use proto::content::Content;
     use proto::id::ConnectionId;
     use proto::position::{Epoch, Gap, GapReason, Offset};
     use proto::time::UnixTime;
@@ -458,11 +464,8 @@ mod tests {
             &"room".parse().unwrap(),
             &Publication {
                 offset: Offset(1),
-                event: "m\"x".into(),
-                data: data.into(),
-                exclude: None,
+                body: Body::Message(Content::new("m\"x", data)),
                 accepted_at: UnixTime(0),
-                mark: None,
             },
         );
         let value: serde_json::Value = serde_json::from_str(&frame).unwrap();
@@ -477,11 +480,8 @@ mod tests {
     fn a_publication_has_its_position_for_those_that_ask_for_it() {
         let published = Publication {
             offset: Offset(3),
-            event: "e".into(),
-            data: "d".into(),
-            exclude: None,
+            body: Body::Message(Content::new("e", "d")),
             accepted_at: UnixTime(0),
-            mark: None,
         };
         let position = Position {
             epoch: Epoch(1),

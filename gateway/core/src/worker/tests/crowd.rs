@@ -1,7 +1,8 @@
 //! Members of channels that only count them.
 
 use proto::position::{Gap, GapReason};
-use proto::presence::{Change, Mark, Member, User, Users};
+use proto::presence::{Change, Member, User, Users};
+use proto::publication::Body;
 
 use super::*;
 use crate::attachment::Resumption;
@@ -121,11 +122,8 @@ fn a_member_that_has_missed_changes_of_a_list_does_not_receive_them() {
     };
     let publication = Publication {
         offset: cursor.offset.next(),
-        event: "".into(),
-        data: "".into(),
-        exclude: None,
+        body: Body::Member(change),
         accepted_at: UnixTime(0),
-        mark: Some(Box::new(Mark::Change(change))),
     };
     let resumed = Step::Resumed {
         worker: WorkerId(0),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{Answer, ChannelState};
 use proto::message::{Publish, Published, Reply, Request, Sequenced};
@@ -314,12 +315,9 @@ impl Three {
         let request = Request::Publish(Publish {
             place,
             key,
-            event: "e".into(),
-            data: self.sequence.to_string().into(),
-            exclude: None,
+            content: Content::new("e", self.sequence.to_string()),
             accepted_at: UnixTime(0),
             idempotency: None,
-            by: None,
         });
         let (from, shard) = (gateway(), SHARD);
         self.tell(

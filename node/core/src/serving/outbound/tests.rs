@@ -3,9 +3,11 @@ use crate::cluster::lease::PairLease;
 use crate::shard::effect::Leased;
 use crate::shard::interest::Interest;
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::id::ClusterUuid;
 use proto::message::{Batch, Entry, Joined, LinkKind, Missed, Span};
 use proto::position::{Epoch, Offset, Position};
+use proto::publication::Body;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
 use proto::time::UnixTime;
@@ -35,11 +37,8 @@ fn outbound() -> Outbound {
 fn publication(len: usize) -> Arc<Publication> {
     Arc::new(Publication {
         offset: Offset(1),
-        event: "e".into(),
-        data: "x".repeat(len).into(),
-        exclude: None,
+        body: Body::Message(Content::new("e", "x".repeat(len))),
         accepted_at: UnixTime(0),
-        mark: None,
     })
 }
 
@@ -577,7 +576,7 @@ fn waiting_effects_are_performed_before_later_ones() {
                     ..
                 }),
             ..
-        } => missed[0].data.len(),
+        } => missed[0].data().len(),
         other => panic!("{other:?}"),
     });
     assert_eq!(lengths.collect::<Vec<_>>(), [1, 2]);

@@ -1,6 +1,7 @@
 use super::*;
 use crate::cluster::agreed::Replicas;
 use crate::cluster::lease::PairLease;
+use proto::content::Content;
 use proto::id::{ClusterUuid, Incarnation};
 use proto::inspection::{ReplicaState, ShardState};
 use proto::message::{
@@ -151,12 +152,9 @@ fn published(shards: &mut Shards, shard: u16, fence: u64) -> (Epoch, u64) {
     let publish = Publish {
         place,
         key: key(),
-        event: "e".into(),
-        data: "d".into(),
-        exclude: None,
+        content: Content::new("e", "d"),
         accepted_at: UnixTime(0),
         idempotency: None,
-        by: None,
     };
     let effects = ask(shards, gateway(1), shard, Request::Publish(publish));
     match effects.last() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use proto::content::Content;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
     Digest, Idempotency, Join, Missed, Publish, PublishResult, Refusal, Reply, Request, Sequenced,
@@ -59,12 +60,9 @@ fn publish(
     Request::Publish(Publish {
         place,
         key,
-        event: "e".into(),
-        data: data.into(),
-        exclude: None,
+        content: Content::new("e", data),
         accepted_at: UnixTime(0),
         idempotency,
-        by: None,
     })
 }
 
@@ -729,7 +727,7 @@ proptest! {
             }
             for effect in std::mem::take(&mut two.performed) {
                 if let ToEgress::Deliver { entry, .. } = effect {
-                    told.insert((entry.key, entry.epoch, entry.publication.offset, entry.publication.data.clone()));
+                    told.insert((entry.key, entry.epoch, entry.publication.offset, entry.publication.data().to_vec()));
                 }
             }
         }

@@ -1,17 +1,14 @@
 use proto::probe::{self, Echo, Rank};
-use proto::webhook::CACHE_MISS;
 
 use super::*;
 use crate::shard::effect::ToEgress;
 
 fn probe(sequence: u64) -> Request {
-    let Request::Publish(publish) = publish("any", sequence) else {
-        unreachable!()
-    };
-    Request::Publish(Publish {
+    Request::Command(Command {
+        place: place(sequence),
         key: probe::key().clone(),
-        event: CACHE_MISS.into(),
-        ..publish
+        kind: CommandKind::Probe(sequence),
+        accepted_at: UnixTime(0),
     })
 }
 

@@ -1,0 +1,81 @@
+//! The rules of a channel. They follow from its app, its namespace and its name, and only this
+//! module derives them.
+
+use crate::channel::{ChannelKey, ChannelKind};
+use crate::mastodon;
+use crate::namespace::{HistoryLimits, Namespaces, Presence, Slow, Standby};
+
+/// How owners and gateways treat one channel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ChannelRules<'a> {
+    /// Which clients may subscribe.
+    pub access: ChannelKind,
+    /// What its members learn about each other. `None`: subscribers are no members, or they are
+    /// the connections of one user ([`Self::is_of_user`]).
+    pub presence: Option<Presence>,
+    /// Whether new subscribers receive the last message of a backend.
+    pub is_cache: bool,
+    /// Where its publications come from.
+    pub source: Source,
+    /// How much of it the owner keeps.
+    pub history: &'a HistoryLimits,
+    /// Whether it is replicated.
+    pub standby: Standby,
+    /// Whether publications are acknowledged only when they are on disk. Only nodes know this.
+    pub is_durable: bool,
+    /// What happens to its slow clients. Only gateways know this.
+    pub slow: Slow,
+}
+
+/// Where the publications of a channel come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// Backends and clients publish at gateways.
+    Publishers,
+    /// The owner reads them from an external server, while a gateway follows the channel.
+    Feed {
+        /// Whether that server produces them only while it knows of a subscriber, so that each
+        /// new subscriber must be reported to it.
+        is_on_demand: bool,
+    },
+}
+
+impl ChannelRules<'_> {
+    /// Whether its subscribers are the signed-in connections of one user.
+    pub fn is_of_user(&self) -> bool {
+        self.access == ChannelKind::User
+    }
+
+    /// Whether its owner keeps a roster of the subscribers.
+    pub fn has_roster(&self) -> bool {
+        self.presence.is_some() || self.is_of_user()
+    }
+}
+
+impl Namespaces {
+    /// The rules of a channel. The time is linear in the number of namespaces, so ask once for a
+    /// request, and never for a recipient.
+    pub fn rules(&self, key: &ChannelKey) -> ChannelRules<'_> {
+        let access = key.channel.kind();
+        let namespace = self.rule(key);
+        let presence = namespace.map_or(Presence::default(), |namespace| namespace.presence);
+        let source = if mastodon::is_app(&key.app) {
+            let is_on_demand = mastodon::needs_key(key);
+            Source::Feed { is_on_demand }
+        } else {
+            Source::Publishers
+        };
+        ChannelRules {
+            access,
+            presence: (access == ChannelKind::Presence).then_some(presence),
+            is_cache: key.channel.is_cache(),
+            source,
+            history: namespace.map_or(&self.rest, |namespace| &namespace.history),
+            standby: namespace.map_or(Standby::default(), |namespace| namespace.standby),
+            is_durable: namespace.map_or(self.is_durable_by_default(), |namespace| {
+                self.makes_durable(namespace)
+            }),
+            slow: namespace.map_or(Slow::default(), |namespace| namespace.slow),
+        }
+    }
+}
