@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::process::{Signals, report_end};
 use crate::roles::gateway::Options;
-use crate::roles::node::Prepared;
+use crate::roles::node::PreparedNode;
 use crate::roles::{self, Host};
 
 /// Time for publications that were accepted before the stop began.
@@ -37,7 +37,7 @@ const LAST_PUBLICATIONS: Duration = Duration::from_millis(100);
 const LAST_CLIENTS: Duration = Duration::from_millis(400);
 
 /// What the process runs.
-pub(crate) struct Combined<'a, C> {
+pub(crate) struct CombinedServer<'a, C> {
     /// The command. Node, gateway and cluster have this name too.
     pub(crate) name: &'static str,
     pub(crate) config: &'a C,
@@ -50,7 +50,7 @@ pub(crate) struct Combined<'a, C> {
     pub(crate) data: Option<Single>,
 }
 
-impl<C: WithApps> Combined<'_, C> {
+impl<C: WithApps> CombinedServer<'_, C> {
     /// Serves until a signal. `greet` gets the addresses for clients and operators.
     pub(crate) async fn serve(
         self,
@@ -85,7 +85,7 @@ impl<C: WithApps> Combined<'_, C> {
         let admin_address = host.admin_address;
         let tenants =
             Tenants::alone(map, member(&me), data.clone()).map_err(roles::node::failed)?;
-        let prepared = Prepared::new(
+        let prepared = PreparedNode::new(
             &host,
             tenants.clone(),
             namespaces.clone(),

@@ -8,7 +8,7 @@ use dunlin_config::exit::Failure;
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
 
-use crate::combined::Combined;
+use crate::combined::CombinedServer;
 use crate::process;
 
 pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failure> {
@@ -18,7 +18,7 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
     }
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server, threads, variables, |tokens| {
-        let combined = Combined {
+        let combined = CombinedServer {
             name: "dev",
             config: &config,
             source,

@@ -116,9 +116,9 @@ async fn serve(
     };
     // The limit of open files is an upper bound for the number of clients.
     let clients = dunlin_config::open_files::raise_limit().unwrap_or(u64::from(u32::MAX)) as usize;
-    let patience =
-        config.drain_delay() + config.leaving().takes(clients) + process::SHUTDOWN_PATIENCE;
-    signals.end_within(patience, on_request, rest).await
+    let time_limit =
+        config.drain_delay() + config.leaving().takes(clients) + process::SHUTDOWN_TIMEOUT;
+    signals.end_within(time_limit, on_request, rest).await
 }
 
 /// A gateway is ready while it is connected to the bus and knows the shard map, until

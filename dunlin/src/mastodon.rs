@@ -6,7 +6,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
 
-use crate::combined::Combined;
+use crate::combined::CombinedServer;
 use crate::process;
 use crate::roles::gateway::place;
 
@@ -30,7 +30,7 @@ pub(crate) fn serve(
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);
     process::run(&config.server, threads, variables, |tokens| {
         process::warn_about_file_limit(&config.clients);
-        let combined = Combined {
+        let combined = CombinedServer {
             name,
             config,
             source,

@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::process::{self, Signals, report_end};
 use crate::roles::Host;
-use crate::roles::node::{Prepared, cluster_metrics, failed};
+use crate::roles::node::{PreparedNode, cluster_metrics, failed};
 
 /// What happens to the shards that a stopping node has not handed over.
 const REMAINING_SHARDS: &str = "standbys take over the remaining shards; those that only this node has go into its checkpoint, and the cluster waits a minute for it to return";
@@ -67,13 +67,13 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         config.bus.cluster,
         membership.address,
     ));
-    let inside = Inside {
+    let member = Member {
         membership: Arc::clone(&membership),
         node: Arc::default(),
         stopping: watch::Sender::new(None),
     };
     let tenants = node::Tenants::of(&membership);
-    let prepared = Prepared::new(
+    let prepared = PreparedNode::new(
         &host,
         tenants.clone(),
         config.namespaces(),
@@ -89,12 +89,12 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         "machine": config.machine,
         "revision": config.revision,
     });
-    let ready = readiness(&inside, bus, shutdown.clone());
+    let ready = readiness(&member, bus, shutdown.clone());
     let admin = Admin {
-        nodes: Some(Arc::new(inside.clone())),
+        nodes: Some(Arc::new(member.clone())),
         journal: watch::Sender::new(journal::load(&config.storage.data)),
         tenants: Some(tenants),
-        ..host.admin(Role::Node, status, ready, Arc::new(inside.clone()))
+        ..host.admin(Role::Node, status, ready, Arc::new(member.clone()))
     };
     let parts = Parts {
         node: Some(prepared.part(config.name.clone())),
@@ -121,7 +121,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
             match prepared.start(me.clone(), kept, shutdown).await {
                 Err(failure) => Err(failure),
                 Ok(node) => {
-                    inside.serve(node.inspector.clone());
+                    member.serve(node.inspector.clone());
                     let workers = node.workers.clone();
                     running = Some(tokio::spawn(report_end(node.join(), ended)));
                     let lived = tokio::select! {
@@ -130,12 +130,12 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
                     };
                     if matches!(lived, Ok(true)) {
                         tokio::select! {
-                            () = inside.drain(&me, config.drain_timeout(), &mut signals) => {}
+                            () = member.drain(&me, config.drain_timeout(), &mut signals) => {}
                             // A node that has failed cannot hand over its shards.
                             _ = first_ended.recv() => {}
                         }
                         tokio::select! {
-                            () = async { inside.keep(workers.rest().await).await } => {}
+                            () = async { member.keep(workers.rest().await).await } => {}
                             _ = signals.next() => tracing::error!(
                                 "second signal: ending without saving the shards that no other node has"
                             ),
@@ -192,7 +192,7 @@ fn membership_config(config: &Node) -> membership::Config {
 /// Answers questions about the state of the cluster: from this node, or from the owner
 /// of a shard.
 #[derive(Clone)]
-struct Inside {
+struct Member {
     membership: Arc<Membership>,
     /// Set when the node starts to serve.
     node: Arc<OnceLock<node::Inspector>>,
@@ -200,7 +200,7 @@ struct Inside {
     stopping: watch::Sender<Option<Stage>>,
 }
 
-impl Inside {
+impl Member {
     /// Starts to answer questions, also from other nodes.
     fn serve(&self, inspector: node::Inspector) {
         let _ = self.node.set(inspector.clone());
@@ -219,9 +219,9 @@ impl Inside {
 
     /// Hands the shards to other nodes before this node stops, and stays while its vote is
     /// needed, until the timeout or a second signal.
-    async fn drain(&self, me: &NodeRef, patience: Duration, signals: &mut Signals) {
+    async fn drain(&self, me: &NodeRef, time_limit: Duration, signals: &mut Signals) {
         self.stopping.send_replace(Some(Stage::HandingOver));
-        if patience.is_zero() {
+        if time_limit.is_zero() {
             return;
         }
         let report = |stage| {
@@ -239,9 +239,9 @@ impl Inside {
                 }
             }
         };
-        let seconds = patience.as_secs();
+        let seconds = time_limit.as_secs();
         tokio::select! {
-            drained = tokio::time::timeout(patience, self.membership.drain(me, report)) => {
+            drained = tokio::time::timeout(time_limit, self.membership.drain(me, report)) => {
                 match (drained, *self.stopping.borrow()) {
                     (Ok(()), _) => {}
                     (Err(_), Some(Stage::VoteNeeded)) => tracing::warn!(
@@ -261,7 +261,7 @@ impl Inside {
     }
 }
 
-impl Nodes for Inside {
+impl Nodes for Member {
     fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>> {
         Box::pin(async move { self.membership.drain_member(&name).await })
     }
@@ -297,7 +297,7 @@ impl Nodes for Inside {
     }
 }
 
-impl Inspect for Inside {
+impl Inspect for Member {
     fn ask(&self, question: Question) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
             let Some(node) = self.node.get() else {
@@ -326,8 +326,8 @@ fn disk_failure() -> Option<String> {
 
 /// A node is ready while it is connected to the bus, can use its disk, knows a leader and serves
 /// shards.
-fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -> Readiness {
-    let inside = inside.clone();
+fn readiness(member: &Member, bus: BusHandle, shutdown: watch::Receiver<bool>) -> Readiness {
+    let member = member.clone();
     Arc::new(move || {
         if *shutdown.borrow() {
             return Err("shutting down".into());
@@ -343,8 +343,8 @@ fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -
         if let Some(why) = disk_failure() {
             return Err(why);
         }
-        inside.membership.readiness()?;
-        match *inside.stopping.borrow() {
+        member.membership.readiness()?;
+        match *member.stopping.borrow() {
             None => {}
             Some(Stage::VoteNeeded) => {
                 return Err("the node is stopping, but stays because its vote is needed".into());
@@ -353,7 +353,7 @@ fn readiness(inside: &Inside, bus: BusHandle, shutdown: watch::Receiver<bool>) -
                 return Err("the node is stopping and hands its shards to other nodes".into());
             }
         }
-        match inside.node.get() {
+        match member.node.get() {
             Some(_) => Ok(()),
             None => Err("the node has registered and is starting".into()),
         }

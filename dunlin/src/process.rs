@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 /// Maximum time between a signal and the end of the process.
-pub(crate) const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often files and memory are checked.
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
@@ -43,7 +43,10 @@ where
         .map_err(|problem| Exit::Config.because(problem))?;
     telemetry::init(
         config.log,
-        config.instance.as_ref().map_or("info", |it| it.log_level),
+        config
+            .instance
+            .as_ref()
+            .map_or("info", |instance| instance.log_level),
     );
     for Unknown { name, meant } in variables.unknown() {
         match meant {
@@ -173,27 +176,27 @@ impl Signals {
         }
     }
 
-    /// Waits until the other components have stopped, at most [`SHUTDOWN_PATIENCE`] or
+    /// Waits until the other components have stopped, at most [`SHUTDOWN_TIMEOUT`] or
     /// until a second signal.
     pub(crate) async fn end(
         self,
         by_signal: bool,
         rest: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        self.end_within(SHUTDOWN_PATIENCE, by_signal, rest).await
+        self.end_within(SHUTDOWN_TIMEOUT, by_signal, rest).await
     }
 
     /// Like [`Signals::end`], for a server that needs more time.
     pub(crate) async fn end_within(
         mut self,
-        patience: Duration,
+        time_limit: Duration,
         by_signal: bool,
         rest: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
         tokio::select! {
             ended = rest => ended,
             _ = self.next() => Ok(()),
-            () = tokio::time::sleep(patience) => {
+            () = tokio::time::sleep(time_limit) => {
                 tracing::warn!("some components did not stop in time; ending the process");
                 if by_signal { Ok(()) } else { Err(Exit::Software.because("a component of the server failed")) }
             }

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   dunlin gateway                  gateway::start
-//!   dunlin node                                      node::Prepared::start
-//!   dunlin dev, server, mastodon    gateway::start + node::Prepared::start
+//!   dunlin node                                      node::PreparedNode::start
+//!   dunlin dev, server, mastodon    gateway::start + node::PreparedNode::start
 //! ```
 
 pub(crate) mod gateway;

@@ -6,7 +6,7 @@ use dunlin_config::exit::Failure;
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
 
-use crate::combined::Combined;
+use crate::combined::CombinedServer;
 use crate::process;
 
 pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Failure> {
@@ -22,7 +22,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             (_, true) => "durable channels survive a crash, the others a clean stop",
             _ => "channels survive a clean stop; with --durable also a crash",
         };
-        let combined = Combined {
+        let combined = CombinedServer {
             name: node::Single::NAME,
             config: &config,
             source,

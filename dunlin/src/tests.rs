@@ -32,7 +32,10 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
     ];
     fn try_all(command: &Command, path: &[&str], samples: &[(&str, &str)]) -> usize {
         let mut tried = 0;
-        for argument in command.get_arguments().filter(|it| it.get_env().is_some()) {
+        for argument in command
+            .get_arguments()
+            .filter(|argument| argument.get_env().is_some())
+        {
             let flag = argument.get_long().expect("a long flag");
             let sample = samples.iter().find(|(name, _)| *name == flag);
             let sample = sample.map_or("12", |(_, sample)| sample);

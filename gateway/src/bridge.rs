@@ -14,7 +14,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 /// How long one direction of a connection stays open after the other has ended.
-pub(crate) const FAREWELL: Duration = Duration::from_secs(3);
+pub(crate) const LINGER: Duration = Duration::from_secs(3);
 /// Size of the buffer for data to a client.
 const OUTWARD: usize = 16 * 1_024;
 /// Size of the buffer for data from a client. Clients send little.
@@ -44,12 +44,12 @@ pub(crate) async fn read(worker: &impl AsRef<UnixStream>) -> BytesMut {
     }
 }
 
-/// Copies data in both directions until both have ended, or one has ended and [`FAREWELL`] has
-/// passed. `patience`: how long the client can take to read.
+/// Copies data in both directions until both have ended, or one has ended and [`LINGER`] has
+/// passed. `time_limit`: how long the client can take to read.
 pub(crate) async fn carry(
     client: impl AsyncRead + AsyncWrite,
     worker: UnixStream,
-    patience: Duration,
+    time_limit: Duration,
 ) {
     let (from_client, to_client) = tokio::io::split(client);
     let (from_worker, to_worker) = worker.into_split();
@@ -60,38 +60,38 @@ pub(crate) async fn carry(
             if bytes.is_empty() {
                 break;
             }
-            if !pass(&mut to, &bytes, patience).await {
+            if !pass(&mut to, &bytes, time_limit).await {
                 return;
             }
         }
-        let _ = timeout(FAREWELL, to.shutdown()).await;
+        let _ = timeout(LINGER, to.shutdown()).await;
     };
     let inward = async {
         let (mut from, mut to) = (from_client, to_worker);
         let mut buffer = [0; INWARD];
         while let Ok(count @ 1..) = from.read(&mut buffer).await {
-            if !pass(&mut to, &buffer[..count], patience).await {
+            if !pass(&mut to, &buffer[..count], time_limit).await {
                 return;
             }
         }
-        let _ = timeout(FAREWELL, to.shutdown()).await;
+        let _ = timeout(LINGER, to.shutdown()).await;
     };
     tokio::pin!(outward, inward);
     tokio::select! {
         () = &mut outward => {
-            let _ = timeout(FAREWELL, inward).await;
+            let _ = timeout(LINGER, inward).await;
         }
         () = &mut inward => {
-            let _ = timeout(FAREWELL, outward).await;
+            let _ = timeout(LINGER, outward).await;
         }
     }
 }
 
 /// Writes bytes. Returns whether that succeeded in time.
-async fn pass(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8], patience: Duration) -> bool {
+async fn pass(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8], time_limit: Duration) -> bool {
     let passing = async {
         to.write_all(bytes).await?;
         to.flush().await
     };
-    matches!(timeout(patience, passing).await, Ok(Ok(())))
+    matches!(timeout(time_limit, passing).await, Ok(Ok(())))
 }

@@ -15,11 +15,11 @@ use proto::app::App;
 use proto::outcome::{Operation, Outcome};
 use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
+use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Slot};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
 use crate::core::rebalance::SendOn;
-use crate::door::{NotAdmitted, Seat};
 use crate::problem::Problem;
 use crate::protocol::Protocol;
 use crate::server::{GoAway, PAIR_FILES};
@@ -59,20 +59,22 @@ fn origin_address(context: &Context, request: &Parts) -> Option<IpAddr> {
 
 /// Checks the connection rate of an address, before any other work is done for the client.
 fn knock(context: &Context, request: &Parts) -> Result<(), Refusal> {
-    let knocked = context.door.knock(origin_address(context, request));
+    let knocked = context
+        .admission
+        .check_rate(origin_address(context, request));
     knocked.inspect_err(|refusal| count_not_admitted(context, None, *refusal))
 }
 
 /// Admits a client of an app, or sends it on to another gateway.
-fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<Seat, NotAdmitted> {
+fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<ConnectionPermit, Denial> {
     let further_files = match request.version {
         Version::HTTP_2 if context.config.tls.is_none() => PAIR_FILES,
         _ => 0,
     };
     let from = origin_address(context, request);
-    let entered = context.door.arrive(app, from, further_files);
+    let entered = context.admission.admit(app, from, further_files);
     entered.inspect_err(|why| match why {
-        NotAdmitted::SentOn(why) => {
+        Denial::SentOn(why) => {
             let sent_on = &context.metrics.clients_sent_on;
             sent_on.with_label_values(&[why.as_str()]).inc();
             if let Some(go_away) = request.extensions.get::<GoAway>() {
@@ -84,7 +86,7 @@ fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<Seat, Not
                 conditions::raise_for(STUCK, CLIENTS_STUCK, "", cause);
             }
         }
-        NotAdmitted::Refused(refusal) => count_not_admitted(context, Some(app), *refusal),
+        Denial::Refused(refusal) => count_not_admitted(context, Some(app), *refusal),
     })
 }
 
@@ -94,7 +96,7 @@ async fn delay(context: &Context, why: SendOn) -> bool {
     let Some(delay) = why.delay() else {
         return true;
     };
-    let may_wait = context.door.may_delay_refused();
+    let may_wait = context.admission.may_delay_refused();
     if may_wait {
         tokio::time::sleep(delay).await;
     }

@@ -11,8 +11,8 @@ use hyper::upgrade::OnUpgrade;
 use proto::app::Apps;
 use tokio::sync::watch;
 
+use crate::admission::SharedAdmission;
 use crate::config::Config;
-use crate::door::Door;
 use crate::in_flight::SharedInFlight;
 use crate::mesh;
 use crate::metrics::Metrics;
@@ -23,7 +23,7 @@ use crate::worker::Client;
 pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) mesh: mesh::Handle,
-    pub(crate) door: Door,
+    pub(crate) admission: SharedAdmission,
     /// Limits the bodies of all requests together.
     pub(crate) bodies: SharedInFlight,
     pub(crate) metrics: Arc<Metrics>,

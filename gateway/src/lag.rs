@@ -1,6 +1,6 @@
-//! Shell: measures how long a new task waits until its runtime starts it. All new work waits that
+//! Shell: measures how long a new task is_waiting until its runtime starts it. All new work is_waiting that
 //! long, for example a publication or a message of a client. A separate thread regularly spawns a
-//! task that measures its own delay. At most one such task waits in each runtime, so that a blocked
+//! task that measures its own delay. At most one such task is_waiting in each runtime, so that a blocked
 //! runtime does not collect them.
 
 use std::sync::Arc;
@@ -22,30 +22,30 @@ pub(crate) struct Probe {
 
 /// A runtime, and the metric for its delay.
 #[derive(Debug)]
-pub(crate) struct Probed {
+pub(crate) struct ProbedRuntime {
     runtime: Handle,
     lag: Histogram,
-    waits: Arc<AtomicBool>,
+    is_waiting: Arc<AtomicBool>,
 }
 
-impl Probed {
+impl ProbedRuntime {
     pub(crate) fn new(runtime: Handle, lag: Histogram) -> Self {
         Self {
             runtime,
             lag,
-            waits: Arc::default(),
+            is_waiting: Arc::default(),
         }
     }
 
     fn probe(&self) {
         let since = Instant::now();
-        if self.waits.swap(true, Ordering::Relaxed) {
+        if self.is_waiting.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (lag, waits) = (self.lag.clone(), Arc::clone(&self.waits));
+        let (lag, is_waiting) = (self.lag.clone(), Arc::clone(&self.is_waiting));
         self.runtime.spawn(async move {
             lag.observe(since.elapsed().as_secs_f64());
-            waits.store(false, Ordering::Relaxed);
+            is_waiting.store(false, Ordering::Relaxed);
         });
     }
 }
@@ -54,13 +54,13 @@ impl Probed {
 ///
 /// # Errors
 /// The thread could not be started.
-pub(crate) fn start(runtimes: Vec<Probed>) -> Result<Probe, std::io::Error> {
+pub(crate) fn start(runtimes: Vec<ProbedRuntime>) -> Result<Probe, std::io::Error> {
     let (stop, is_stopped) = mpsc::sync_channel(0);
     std::thread::Builder::new()
         .name("lag-probe".into())
         .spawn(move || {
             while is_stopped.recv_timeout(EVERY) == Err(RecvTimeoutError::Timeout) {
-                runtimes.iter().for_each(Probed::probe);
+                runtimes.iter().for_each(ProbedRuntime::probe);
             }
         })?;
     Ok(Probe { _stop: stop })
@@ -72,22 +72,22 @@ mod tests {
     use prometheus::HistogramOpts;
 
     #[test]
-    fn a_runtime_that_stands_still_is_seen() {
+    fn blocked_runtime_shows_its_lag() {
         let buckets = HistogramOpts::new("lag", "of a test").buckets(vec![0.05, 1_000.0]);
         let lag = Histogram::with_opts(buckets).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();
-        let probed = Probed::new(runtime.handle().clone(), lag.clone());
-        let waits = Arc::clone(&probed.waits);
+        let probed = ProbedRuntime::new(runtime.handle().clone(), lag.clone());
+        let is_waiting = Arc::clone(&probed.is_waiting);
         let _probe = start(vec![probed]).unwrap();
-        let (_nobody, says) = mpsc::channel::<()>();
+        let (_sender, receiver) = mpsc::channel::<()>();
         runtime.block_on(async {
             // Blocks the runtime.
-            while !waits.load(Ordering::Relaxed) {
+            while !is_waiting.load(Ordering::Relaxed) {
                 std::thread::yield_now();
             }
-            let still = says.recv_timeout(Duration::from_millis(120));
+            let still = receiver.recv_timeout(Duration::from_millis(120));
             assert_eq!(still, Err(RecvTimeoutError::Timeout));
             while lag.get_sample_count() == 0 {
                 tokio::task::yield_now().await;

@@ -10,6 +10,11 @@ mod metrics;
 
 #[expect(
     clippy::disallowed_methods,
+    reason = "shell: passes the clock to the admission counters"
+)]
+mod admission;
+#[expect(
+    clippy::disallowed_methods,
     reason = "shell: checks signatures by the wall clock"
 )]
 mod api;
@@ -27,11 +32,6 @@ mod cors;
     reason = "shell: owns the connections to databases"
 )]
 pub mod database;
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: passes the clock to the admission counters"
-)]
-mod door;
 mod error;
 mod in_flight;
 #[expect(
@@ -82,8 +82,8 @@ mod worker;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub use admission::{SharedAdmission, SharedAdmission as Door};
 pub use config::{Config, Limits, Mode, OutboxLimits};
-pub use door::Door;
 pub use error::Error;
 pub use gateway_core as core;
 pub use gateway_core::{protocol, websocket};
@@ -107,10 +107,10 @@ pub struct Gateway {
     pub ready: watch::Receiver<bool>,
     /// Asks nodes about their state.
     pub inspector: Inspector,
-    /// Ends [`Config::drain_delay`] early when notified.
+    /// StopSignals [`Config::drain_delay`] early when notified.
     pub hurry: Arc<Notify>,
     /// Counts the connections of apps.
-    pub door: Door,
+    pub door: SharedAdmission,
     /// The format of the cluster; format 1 until the first beat of a node arrives.
     pub format: watch::Receiver<Format>,
     task: JoinHandle<Result<(), Error>>,
@@ -159,8 +159,8 @@ pub async fn start(
 ) -> Result<Gateway, Error> {
     // First, so that a wrong address is reported before anything that waits.
     let bound = match config.mastodon.as_ref().and_then(|it| it.socket.as_ref()) {
-        Some(path) => server::Bound::unix(path)?,
-        None => server::Bound::tcp(config.listen)?,
+        Some(path) => server::BoundSocket::unix(path)?,
+        None => server::BoundSocket::tcp(config.listen)?,
     };
     let address = bound.address().unwrap_or(config.listen);
     let tls = config.tls.clone().map(tls::Tls::load).transpose()?;
@@ -169,7 +169,7 @@ pub async fn start(
     }
     metrics.set_capacity(&config.limits.admission);
     let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
-    let (door, format) = (seeker.door.clone(), seeker.format());
+    let (admission, format) = (seeker.admission.clone(), seeker.format());
     let (ready, is_ready) = watch::channel(false);
     let inspector = Inspector {
         mesh: seeker.handle(),
@@ -179,8 +179,8 @@ pub async fn start(
     let task = tokio::spawn(async move {
         let served = match seeker.find(shutdown.clone()).await {
             Some(mesh) if await_apps(&mesh.config(), shutdown.clone()).await => {
-                let ends = Ends { shutdown, hurried };
-                serve(mesh, (bound, tls), metrics, &ready, ends).await
+                let signals = StopSignals { shutdown, hurried };
+                serve(mesh, (bound, tls), metrics, &ready, signals).await
             }
             _ => Ok(()),
         };
@@ -192,7 +192,7 @@ pub async fn start(
         ready: is_ready,
         inspector,
         hurry,
-        door,
+        door: admission,
         format,
         task,
     })
@@ -203,12 +203,12 @@ pub async fn start(
 /// none. Then waits while the cluster stores their webhooks, because no endpoint would receive the
 /// events until then. `false`: the shutdown has begun.
 async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> bool {
-    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
+    const APPS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
     let mut apps = config.apps.clone();
     let known = async {
         let cause = "it has no app, and the stored apps or the table of apps have not arrived";
         conditions::raise(WAITING_FOR_APPS, "", cause);
-        let _ = tokio::time::timeout(PATIENCE, apps.wait_for(|apps| !apps.is_partial)).await;
+        let _ = tokio::time::timeout(APPS_TIMEOUT, apps.wait_for(|apps| !apps.is_partial)).await;
         let _ = apps
             .wait_for(|apps| !apps.is_partial || apps.iter().next().is_some())
             .await;
@@ -216,13 +216,13 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
         while undeclared > 0 {
             let cause = format!("the cluster has not stored the webhooks of {undeclared} apps yet");
             conditions::raise(WAITING_FOR_APPS, "", cause);
-            let patience = PATIENCE + std::time::Duration::from_millis(2 * undeclared as u64);
+            let time_limit = APPS_TIMEOUT + std::time::Duration::from_millis(2 * undeclared as u64);
             let progress = async {
                 apps.wait_for(|apps| apps.undeclared < undeclared)
                     .await
                     .is_ok()
             };
-            if tokio::time::timeout(patience, progress).await != Ok(true) {
+            if tokio::time::timeout(time_limit, progress).await != Ok(true) {
                 tracing::warn!(
                     apps = undeclared,
                     "serving apps whose webhooks the cluster has not stored yet, so their endpoints miss events; see the log of the leader"
@@ -242,7 +242,7 @@ async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> boo
 }
 
 /// The signals that end a gateway.
-struct Ends {
+struct StopSignals {
     shutdown: watch::Receiver<bool>,
     hurried: Arc<Notify>,
 }
@@ -254,14 +254,14 @@ struct Ends {
 )]
 async fn serve(
     mesh: mesh::Mesh,
-    (bound, tls): (server::Bound, Option<tls::Tls>),
+    (bound, tls): (server::BoundSocket, Option<tls::Tls>),
     metrics: Arc<Metrics>,
     ready: &watch::Sender<bool>,
-    ends: Ends,
+    signals: StopSignals,
 ) -> Result<(), Error> {
     let listener = bound.listen()?;
     let config = mesh.config();
-    let Ends { shutdown, hurried } = ends;
+    let StopSignals { shutdown, hurried } = signals;
     let mut begun = shutdown.clone();
     // Load balancers need time to notice that the gateway is no longer ready.
     let (stop, stopping) = watch::channel(false);
@@ -279,7 +279,7 @@ async fn serve(
         )
         .map_err(Error::Thread)?;
         let lag = metrics.runtime_lag_worker.clone();
-        probed.push(lag::Probed::new(handle.runtime(), lag));
+        probed.push(lag::ProbedRuntime::new(handle.runtime(), lag));
         workers.push(handle);
         tasks.spawn(async move {
             // A worker that panics drops the sender.
@@ -299,14 +299,14 @@ async fn serve(
     let context = context::Context {
         config: Arc::clone(&config),
         mesh: mesh.handle(),
-        door: mesh.door(),
+        admission: mesh.admission(),
         bodies: in_flight::SharedInFlight::new(config.limits.shares.in_flight_bytes),
         metrics: Arc::clone(&metrics),
         draining: shutdown.clone(),
     };
     let routes = Arc::new(server::Routes::new(context));
     let mailboxes = workers.iter().map(worker::Handle::mailbox).collect();
-    // The mesh ends last, so that pending requests get their answers.
+    // The mesh signals last, so that pending requests get their answers.
     let (stop_mesh, mesh_shutdown) = watch::channel(false);
     // The node of a single server stops while its gateway drains, which is no outage.
     let mesh = mesh.probing_until(shutdown.clone());
@@ -318,7 +318,7 @@ async fn serve(
             Ok(())
         });
     }
-    let serving = server::Serving {
+    let serving = server::Parts {
         routes,
         workers,
         tls,

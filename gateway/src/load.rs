@@ -16,14 +16,14 @@ pub(crate) struct Load {
     reads: AtomicUsize,
     opened_at: Instant,
     /// When the last request or stream ended, in milliseconds since `opened_at`.
-    rested_ms: AtomicU64,
+    idle_since_ms: AtomicU64,
     /// Shared: the connections of the server that have streams.
     with_streams: Arc<AtomicUsize>,
 }
 
 /// Counts one pending request or stream until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct LoadGuard {
     load: Arc<Load>,
     is_stream: bool,
 }
@@ -36,25 +36,25 @@ impl Load {
             served: AtomicUsize::new(0),
             reads: AtomicUsize::new(0),
             opened_at: Instant::now(),
-            rested_ms: AtomicU64::new(0),
+            idle_since_ms: AtomicU64::new(0),
             with_streams,
         })
     }
 
-    pub(crate) fn request(self: &Arc<Self>) -> Pending {
+    pub(crate) fn request(self: &Arc<Self>) -> LoadGuard {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.served.fetch_add(1, Ordering::Relaxed);
-        Pending {
+        LoadGuard {
             load: Arc::clone(self),
             is_stream: false,
         }
     }
 
-    pub(crate) fn stream(self: &Arc<Self>) -> Pending {
+    pub(crate) fn stream(self: &Arc<Self>) -> LoadGuard {
         if self.streams.fetch_add(1, Ordering::Relaxed) == 0 {
             self.with_streams.fetch_add(1, Ordering::Relaxed);
         }
-        Pending {
+        LoadGuard {
             load: Arc::clone(self),
             is_stream: true,
         }
@@ -82,16 +82,16 @@ impl Load {
 
     /// Since when nothing is pending. `None`: something is.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
-        let rested = Duration::from_millis(self.rested_ms.load(Ordering::Relaxed));
-        self.is_idle().then(|| self.opened_at + rested)
+        let idle_after = Duration::from_millis(self.idle_since_ms.load(Ordering::Relaxed));
+        self.is_idle().then(|| self.opened_at + idle_after)
     }
 }
 
-impl Drop for Pending {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
         let load = &self.load;
-        let rested_ms = load.opened_at.elapsed().as_millis() as u64;
-        load.rested_ms.store(rested_ms, Ordering::Relaxed);
+        let idle_since_ms = load.opened_at.elapsed().as_millis() as u64;
+        load.idle_since_ms.store(idle_since_ms, Ordering::Relaxed);
         if !self.is_stream {
             load.requests.fetch_sub(1, Ordering::Relaxed);
         } else if load.streams.fetch_sub(1, Ordering::Relaxed) == 1 {

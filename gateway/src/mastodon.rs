@@ -25,9 +25,9 @@ use crate::protocol::mastodon::session::Change;
 use crate::protocol::mastodon::stream::{Answer, Question};
 use crate::worker::Mailbox;
 use database::Database;
-use filtering::Filtering;
+use filtering::StatusFilter;
 pub use metrics::Metrics;
-use rechecking::Rechecking;
+use rechecking::TokenChecker;
 use tokens::Tokens;
 
 /// How long the owner of a list is cached. It never changes.
@@ -46,17 +46,17 @@ pub struct Config {
     pub socket: Option<PathBuf>,
 }
 
-/// See the [module](self).
+/// The database of an instance, with the tasks and caches in front of it.
 pub struct Mastodon {
     /// Returns the body of `/metrics`.
     pub exporter: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
     pub(crate) socket: Option<PathBuf>,
     pub(crate) app: Arc<App>,
     pub(crate) tokens: Tokens,
-    pub(crate) rechecking: Rechecking,
+    pub(crate) rechecking: TokenChecker,
     pub(crate) metrics: Metrics,
     database: Database,
-    filtering: Filtering,
+    filtering: StatusFilter,
     lists: Cache<Question, Answer>,
     settings: Cache<Question, Answer>,
     /// Owns the connections to the database.
@@ -81,8 +81,8 @@ impl Mastodon {
             socket: config.socket,
             app: Arc::new(App::new(proto::mastodon::app(), "", "")),
             tokens: Tokens::start(database.clone()),
-            rechecking: Rechecking::start(database.clone(), metrics.clone()),
-            filtering: Filtering::start(database.clone(), shares.queue_bytes, metrics.clone()),
+            rechecking: TokenChecker::start(database.clone(), metrics.clone()),
+            filtering: StatusFilter::start(database.clone(), shares.queue_bytes, metrics.clone()),
             lists: cache(LIST_AGE),
             settings: cache(SETTINGS_AGE),
             runtime: Handle::current(),

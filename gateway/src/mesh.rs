@@ -23,6 +23,7 @@ use proto_bus::ticks;
 use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::{mpsc, watch};
 
+use crate::admission::SharedAdmission;
 use crate::config::Config;
 use crate::core::attachment::Step;
 use crate::core::edge::{Edge, Effect, Input};
@@ -30,7 +31,6 @@ use crate::core::requests::batches;
 use crate::core::shortcut::Shortcut;
 use crate::core::uplink::Ticket;
 use crate::core::worker::{self, Publisher};
-use crate::door::Door;
 use crate::error::Error;
 use crate::in_flight::Permit;
 use crate::metrics::Metrics;
@@ -73,7 +73,7 @@ struct Output {
 /// The running mesh.
 pub(crate) struct Mesh {
     config: Arc<Config>,
-    door: Door,
+    admission: SharedAdmission,
     output: Output,
     inboxes: Inboxes,
     handle: Handle,
@@ -88,7 +88,7 @@ pub(crate) struct Mesh {
 
 impl Mesh {
     fn new(
-        (config, door): (Arc<Config>, Door),
+        (config, admission): (Arc<Config>, SharedAdmission),
         output: Output,
         inboxes: Inboxes,
         handle: Handle,
@@ -96,7 +96,7 @@ impl Mesh {
     ) -> Self {
         Self {
             config,
-            door,
+            admission,
             output,
             inboxes,
             handle: handle.with_shards(edge.shards()),
@@ -118,8 +118,8 @@ impl Mesh {
     }
 
     /// Admits clients.
-    pub(crate) fn door(&self) -> Door {
-        self.door.clone()
+    pub(crate) fn admission(&self) -> SharedAdmission {
+        self.admission.clone()
     }
 
     /// Makes the mesh send probes until this signal.
@@ -292,7 +292,7 @@ impl Mesh {
                     self.output
                         .publish(Address::GatewayBeats, &Message::GatewayDeliveries(counts));
                 }
-                Effect::Step { key, step } => self.tell_workers(key, step, workers).await,
+                Effect::Step { key, step } => self.send_to_workers(key, step, workers).await,
                 Effect::LinkGap { node, link, missed } => {
                     self.output.metrics.links.of(link).gaps.inc();
                     tracing::debug!(%node, link = link.as_str(), missed, "the link has lost entries; requesting them again");
@@ -319,7 +319,7 @@ impl Mesh {
                 Effect::Stranger { from, cluster, log } => {
                     self.output.metrics.stranger_nodes.inc();
                     if log {
-                        self.complain(from, cluster);
+                        self.report_foreign_node(from, cluster);
                     }
                 }
                 Effect::Probed(outcome) => self.output.metrics.count_probe(outcome),
@@ -358,7 +358,7 @@ impl Mesh {
 
     /// Waits while the mailbox of a worker is full. The queue of the bus then fills and
     /// drops messages, which the link notices and repairs.
-    async fn tell_workers(&mut self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
+    async fn send_to_workers(&mut self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
         let metrics = &self.output.metrics;
         match &step {
             Step::Gap { gap, .. } => metrics.count_live_gap(&key, gap.reason),
@@ -395,13 +395,13 @@ impl Mesh {
     }
 
     fn beat(&self, mut beat: GatewayBeat) {
-        beat.connections = u32::try_from(self.door.connections()).unwrap_or(u32::MAX);
+        beat.connections = u32::try_from(self.admission.connections()).unwrap_or(u32::MAX);
         self.output.metrics.bus_gateway_beats.inc();
         self.output
             .publish(Address::GatewayBeats, &Message::GatewayBeat(beat));
     }
 
-    fn complain(&self, from: Option<NodeId>, cluster: ClusterUuid) {
+    fn report_foreign_node(&self, from: Option<NodeId>, cluster: ClusterUuid) {
         let node = from.as_ref().map_or("a node", NodeId::as_str);
         let cause = if cluster == self.edge.cluster() {
             format!(

@@ -81,7 +81,7 @@ fn app(context: &Context, id: &str) -> Answer {
 
 /// Whether the gateway has room for new clients.
 fn accepts(context: &Context, _: &str) -> Answer {
-    if context.door.has_room() {
+    if context.admission.has_room() {
         return unless_draining(context, OK);
     }
     let full = "this gateway has reached its maximum number of connections; use another one";

@@ -1,7 +1,7 @@
-//! The stop of a gateway that has no other gateway beside it.
+//! The stop of a gateway that has no other gateway beside other.
 //!
 //! After the close code 4200, pusher-js reconnects at once, and waits 15 s if the port is closed.
-//! After 4100 it reconnects a second later, when the next process listens. `dunlin server` sends
+//! After 4100 other reconnects a second later, when the next process listens. `dunlin server` sends
 //! 4100. Other gateways send 4200, because a gateway that the nodes do not know yet may be
 //! ready; they keep their port open for a moment, and send 4100 to clients that return.
 
@@ -14,17 +14,19 @@ use crate::protocol::CloseCode;
 use crate::{mesh, worker};
 
 /// How long a node may take to list the gateways.
-const ASK: Duration = Duration::from_millis(300);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// A gateway that has been silent for longer cannot take clients.
 const SILENT_MS: u64 = 2_000;
 /// How long the port stays open for clients that reconnect at once.
-const RETURN: Duration = Duration::from_millis(250);
+const RECONNECT_WINDOW: Duration = Duration::from_millis(250);
 
 /// Disconnects all clients at once, unless another gateway can take them.
 pub(crate) async fn announce(config: &Config, mesh: &mesh::Handle, workers: &[worker::Handle]) {
     let (code, stays_open) = match config.mode {
         Mode::Server => (CloseCode::Restarting, Duration::ZERO),
-        Mode::Gateway if is_alone(config, mesh).await => (CloseCode::GoingAway, RETURN),
+        Mode::Gateway if is_only_gateway(config, mesh).await => {
+            (CloseCode::GoingAway, RECONNECT_WINDOW)
+        }
         Mode::Gateway => return,
     };
     for worker in workers {
@@ -33,11 +35,12 @@ pub(crate) async fn announce(config: &Config, mesh: &mesh::Handle, workers: &[wo
     tokio::time::sleep(stays_open).await;
 }
 
-async fn is_alone(config: &Config, mesh: &mesh::Handle) -> bool {
-    let Ok(Answer::Gateways(all)) = tokio::time::timeout(ASK, mesh.ask(Question::Gateways)).await
+async fn is_only_gateway(config: &Config, mesh: &mesh::Handle) -> bool {
+    let Ok(Answer::Gateways(all)) =
+        tokio::time::timeout(QUERY_TIMEOUT, mesh.ask(Question::Gateways)).await
     else {
         return false;
     };
     all.iter()
-        .all(|it| it.name == config.gateway.id || it.heard_ms > SILENT_MS)
+        .all(|other| other.name == config.gateway.id || other.heard_ms > SILENT_MS)
 }

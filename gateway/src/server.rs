@@ -9,12 +9,12 @@
 //! have other requests.
 
 mod connection;
+mod eviction;
 mod http2;
-mod idlers;
+mod idle_timer;
 mod listener;
-mod patience;
+mod preface;
 mod routes;
-mod spoken;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,30 +37,30 @@ use crate::metrics::Metrics;
 use crate::tls::{self, Tls};
 use crate::worker;
 use connection::{Connection, RoundRobin};
+use eviction::EvictionTable;
 pub(crate) use http2::{GoAway, PAIR_FILES};
-use idlers::Idlers;
-pub(crate) use listener::Bound;
+pub(crate) use listener::BoundSocket;
 use listener::Listener;
+use preface::{MismatchReporter, Preface};
 pub(crate) use routes::Routes;
-use spoken::{Mistakes, Spoken};
 
 /// How long a client can take to send the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a request's head.
 const HEAD_BYTES_MAX: usize = 16 * 1_024;
-/// How long the server waits when no file descriptors are left.
+/// How long the server phase when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepting works again after this time without a failure.
 const ACCEPT_RECOVERS: Duration = Duration::from_secs(2);
 /// How often the server checks for room while it is full.
-const LOOK_FOR_ROOM: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long pending requests can take at shutdown.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first bytes of a new connection can take at shutdown.
-const LAST_CALL: Duration = Duration::from_millis(250);
+const LAST_PREFACE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The parts that a server is made of.
-pub(crate) struct Serving {
+pub(crate) struct Parts {
     pub(crate) routes: Arc<Routes>,
     pub(crate) workers: Vec<worker::Handle>,
     pub(crate) tls: Option<Tls>,
@@ -72,24 +72,24 @@ pub(crate) struct Serving {
 /// Accepts and serves connections until the shutdown.
 pub(crate) async fn run(
     listener: Listener,
-    serving: Serving,
+    parts: Parts,
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), Error> {
-    let requests_max = serving.config.limits.requests_max;
+    let requests_max = parts.config.limits.requests_max;
     let mut server = Server {
         workers: Arc::new(RoundRobin {
-            workers: serving.workers,
+            workers: parts.workers,
             next: AtomicUsize::new(0),
         }),
-        routes: serving.routes,
-        tls: serving.tls,
-        config: serving.config,
-        metrics: serving.metrics,
-        draining: serving.draining,
+        routes: parts.routes,
+        tls: parts.tls,
+        config: parts.config,
+        metrics: parts.metrics,
+        draining: parts.draining,
         shutdown: shutdown.clone(),
-        mistakes: Arc::default(),
+        mismatches: Arc::default(),
         connections: JoinSet::new(),
-        idlers: Idlers::new(requests_max),
+        eviction: EvictionTable::new(requests_max),
         with_streams: Arc::new(AtomicUsize::new(0)),
     };
 
@@ -97,13 +97,13 @@ pub(crate) async fn run(
         let is_full = server.others() >= requests_max;
         let accepted = tokio::select! {
             accepted = listener.accept(), if !is_full => accepted,
-            () = tokio::time::sleep(LOOK_FOR_ROOM), if is_full => {
-                let ended = server.idlers.make_room(Instant::now());
+            () = tokio::time::sleep(POLL_INTERVAL), if is_full => {
+                let ended = server.eviction.make_room(Instant::now());
                 server.metrics.count_limited(Limiter::Connections, ended);
                 continue;
             }
             Some(ended) = server.connections.join_next_with_id(), if !server.connections.is_empty() => {
-                server.idlers.ended(ended.map_or_else(|error| error.id(), |(id, ())| id));
+                server.eviction.ended(ended.map_or_else(|error| error.id(), |(id, ())| id));
                 continue;
             }
             _ = shutdown.wait_for(|stop| *stop) => break,
@@ -130,16 +130,16 @@ pub(crate) async fn run(
         ..
     } = server;
     let all = async { while connections.join_next().await.is_some() {} };
-    let patience = async {
+    let time_limit = async {
         // Workers disconnect their clients gradually.
         while with_streams.load(Ordering::Relaxed) > 0 {
-            tokio::time::sleep(LOOK_FOR_ROOM).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(SHUTDOWN_PATIENCE).await;
+        tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
     };
     tokio::select! {
         () = all => {}
-        () = patience => {}
+        () = time_limit => {}
     }
     Ok(())
 }
@@ -153,9 +153,9 @@ struct Server {
     metrics: Arc<Metrics>,
     draining: watch::Receiver<bool>,
     shutdown: watch::Receiver<bool>,
-    mistakes: Arc<Mistakes>,
+    mismatches: Arc<MismatchReporter>,
     connections: JoinSet<()>,
-    idlers: Idlers,
+    eviction: EvictionTable,
     /// Connections over HTTP/2 whose streams are clients. Those have their own limit.
     with_streams: Arc<AtomicUsize>,
 }
@@ -182,27 +182,27 @@ impl Server {
             draining: self.draining.clone(),
             shutdown: self.shutdown.clone(),
         };
-        let (tls, mistakes) = (self.tls.clone(), Arc::clone(&self.mistakes));
+        let (tls, mismatches) = (self.tls.clone(), Arc::clone(&self.mismatches));
         let mut shutdown = self.shutdown.clone();
         let serve = async move {
-            let patience = match &tls {
+            let time_limit = match &tls {
                 Some(_) => tls::HANDSHAKE,
                 None => connection.config.http_idle_timeout,
             };
-            let spoken = tokio::select! {
-                spoken = Spoken::by(&stream, patience) => spoken,
+            let preface = tokio::select! {
+                preface = Preface::peek(&stream, time_limit) => preface,
                 () = async {
                     let _ = shutdown.wait_for(|stop| *stop).await;
-                    tokio::time::sleep(LAST_CALL).await;
+                    tokio::time::sleep(LAST_PREFACE_TIMEOUT).await;
                 } => None,
             };
-            let Some(spoken) = spoken else { return };
-            match (tls, spoken) {
-                (None, Spoken::Http1) => connection.serve(stream).await,
-                (None, Spoken::Http2) => {
+            let Some(preface) = preface else { return };
+            match (tls, preface) {
+                (None, Preface::Http1) => connection.serve(stream).await,
+                (None, Preface::Http2) => {
                     connection.serve_streams(stream, PAIR_FILES).await;
                 }
-                (Some(tls), Spoken::Tls) => match tls.accept(stream).await {
+                (Some(tls), Preface::Tls) => match tls.accept(stream).await {
                     Some(stream) if http2::is_agreed(&stream) => {
                         // With TLS each client has a pair of sockets anyway.
                         connection.serve_streams(stream, 0).await;
@@ -210,9 +210,9 @@ impl Server {
                     Some(stream) => connection.serve(stream).await,
                     None => {}
                 },
-                (_, spoken) => mistakes.answer(stream, peer, spoken).await,
+                (_, preface) => mismatches.answer(stream, peer, preface).await,
             }
         };
-        self.idlers.add(self.connections.spawn(serve), load);
+        self.eviction.add(self.connections.spawn(serve), load);
     }
 }

@@ -21,10 +21,10 @@ use proto::position::Position;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
+use crate::admission::ConnectionPermit;
 use crate::config::Config;
 use crate::core::workers::WorkerId;
-use crate::door::Seat;
-use crate::load::Pending;
+use crate::load::LoadGuard;
 use crate::mesh;
 use crate::metrics::Metrics;
 use crate::protocol::mastodon::message::Format;
@@ -59,23 +59,23 @@ pub(crate) struct Takeover {
     /// When the client connected, or sent the request on an older connection.
     pub(crate) since: Instant,
     /// For a stream of HTTP/2: counts it for as long as it is open.
-    pub(crate) pending: Option<Pending>,
+    pub(crate) pending: Option<LoadGuard>,
 }
 
 /// The kind of a new connection.
 #[derive(Debug)]
 pub(crate) enum Client {
     /// A WebSocket.
-    WebSocket(Seat, Protocol),
+    WebSocket(ConnectionPermit, Protocol),
     /// A WebSocket that only receives the reason for its end.
-    Refused(Seat, Protocol, Close),
+    Refused(ConnectionPermit, Protocol, Close),
     /// A client of Mastodon.
-    Mastodon(Seat, Box<Opening>),
+    Mastodon(ConnectionPermit, Box<Opening>),
     /// A client of Mastodon that should connect again, after this delay.
-    MastodonSentOn(Seat, Format, Option<Duration>),
+    MastodonSentOn(ConnectionPermit, Format, Option<Duration>),
     /// An event stream of these channels, ordered by name.
     EventStream {
-        seat: Seat,
+        permit: ConnectionPermit,
         channels: Vec<ChannelName>,
         /// For each channel the position from which the client resumes.
         cursor: Vec<Option<Position>>,
@@ -88,22 +88,22 @@ pub(crate) enum Client {
 impl Client {
     /// An event stream is accepted and ends soon, because browsers give up after a refusal.
     fn during_restart(self) -> Self {
-        let Self::WebSocket(seat, protocol) = self else {
+        let Self::WebSocket(permit, protocol) = self else {
             return self;
         };
         let message = "the server is restarting; connect again in a moment".to_owned();
         let code = CloseCode::Restarting;
-        Self::Refused(seat, protocol, Close { code, message })
+        Self::Refused(permit, protocol, Close { code, message })
     }
 
-    /// The seat that counts the connection.
-    pub(crate) fn seat(&mut self) -> &mut Seat {
+    /// The permit that counts the connection.
+    pub(crate) fn permit(&mut self) -> &mut ConnectionPermit {
         match self {
-            Self::WebSocket(seat, _)
-            | Self::Refused(seat, ..)
-            | Self::Mastodon(seat, _)
-            | Self::MastodonSentOn(seat, ..)
-            | Self::EventStream { seat, .. } => seat,
+            Self::WebSocket(permit, _)
+            | Self::Refused(permit, ..)
+            | Self::Mastodon(permit, _)
+            | Self::MastodonSentOn(permit, ..)
+            | Self::EventStream { permit, .. } => permit,
         }
     }
 }

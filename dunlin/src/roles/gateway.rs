@@ -51,7 +51,7 @@ impl Options {
 }
 
 /// A running gateway, with what the admin address needs of it.
-pub(crate) struct Started {
+pub(crate) struct RunningGateway {
     pub(crate) gateway: Gateway,
     pub(crate) part: GatewayPart,
     listed: watch::Receiver<Listing>,
@@ -64,7 +64,7 @@ pub(crate) async fn start<C: WithApps>(
     source: Source<C>,
     options: Options,
     shutdown: watch::Receiver<bool>,
-) -> Result<Started, Failure> {
+) -> Result<RunningGateway, Failure> {
     let (name, bus) = (options.gateway.id.clone(), Arc::clone(&host.relay.bus));
     let (limits, outbox) = (clients.limits(open_files::raise_limit()), clients.outbox());
     log_limits(&limits, &outbox);
@@ -122,7 +122,7 @@ pub(crate) async fn start<C: WithApps>(
     };
     let listed = follower.listed.subscribe();
     follower.start(source, host.relay.clone(), served);
-    Ok(Started {
+    Ok(RunningGateway {
         gateway,
         part,
         listed,
@@ -151,7 +151,7 @@ fn log_limits(limits: &Limits, outbox: &OutboxLimits) {
     }
 }
 
-impl Started {
+impl RunningGateway {
     /// Shows the apps at the admin address, and serves the metrics that `clients` asks for until
     /// shutdown.
     pub(crate) async fn attach(

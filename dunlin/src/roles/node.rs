@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::{Host, bug};
 
 /// A node that has its metrics, and serves no shards yet.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedNode {
     relay: Relay,
     tenants: Tenants,
     metrics: Arc<Metrics>,
@@ -25,7 +25,7 @@ pub(crate) struct Prepared {
     memory_budget: Option<usize>,
 }
 
-impl Prepared {
+impl PreparedNode {
     pub(crate) fn new(
         host: &Host<'_>,
         tenants: Tenants,

@@ -91,7 +91,7 @@ pub(super) fn admit(context: &Context, app: &Arc<App>) -> Result<(), Problem> {
         ));
     }
     let message = "API rate limit of this app exceeded";
-    let within = context.door.request(app);
+    let within = context.admission.check_request(app);
     within.map_err(|refusal| too_often(context, refusal, message))
 }
 

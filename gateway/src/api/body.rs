@@ -25,14 +25,14 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A complete body.
 #[derive(Debug)]
-pub(crate) struct Received {
+pub(crate) struct RequestBody {
     sent: Bytes,
     /// The decompressed body. Equal to `sent` if it was not compressed.
     unpacked: Bytes,
     _permit: Permit,
 }
 
-impl Received {
+impl RequestBody {
     /// Checks that this body was signed. SDKs sign the bytes that they send. If a proxy
     /// compresses the request later, the signature covers the decompressed body.
     pub(crate) fn check(&self, signed: &auth::Signed) -> Result<(), auth::Error> {
@@ -54,7 +54,7 @@ pub(crate) async fn read_body(
     body: Body,
     bytes_max: usize,
     mut permit: Permit,
-) -> Result<Received, Problem> {
+) -> Result<RequestBody, Problem> {
     let encoding = Encoding::of(headers).map_err(Problem::closing)?;
     let sent = read(body, bytes_max, &mut permit).await?;
     let unpacked = encoding.unpack(&sent, bytes_max)?;
@@ -68,7 +68,7 @@ pub(crate) async fn read_body(
         let message = "the body is UTF-16; send JSON as UTF-8";
         return Err(Problem::new(ErrorCode::BadRequest, message));
     }
-    Ok(Received {
+    Ok(RequestBody {
         sent,
         unpacked,
         _permit: permit,
@@ -273,7 +273,7 @@ mod tests {
         let unpacked = sent.clone();
         let _permit = SharedInFlight::new(100).permit(&"a".parse().unwrap());
         assert_eq!(
-            Received {
+            RequestBody {
                 sent,
                 unpacked,
                 _permit

@@ -43,7 +43,7 @@ async fn channel(
 }
 
 async fn describe(context: &Context, id: &str, name: &str, head: &Parts) -> Result<Value, Problem> {
-    let app = asks(context, id, head)?;
+    let app = authenticate_get(context, id, head)?;
     let channel = channel_name(name)?;
     let bad = |message| Problem::new(ErrorCode::BadRequest, message);
     let info = Info::parse(&parameter(&head.uri, "info").unwrap_or_default()).map_err(bad)?;
@@ -159,7 +159,7 @@ async fn list_users(
     name: &str,
     head: &Parts,
 ) -> Result<Value, Problem> {
-    let app = asks(context, id, head)?;
+    let app = authenticate_get(context, id, head)?;
     let channel = channel_name(name)?;
     if channel.kind() != ChannelKind::Presence {
         let message = format!("{channel} is not a presence channel, so it has no user list");
@@ -195,7 +195,11 @@ async fn list_users(
 }
 
 /// Authenticates a request that only reads.
-pub(super) fn asks(context: &Context, id: &str, head: &Parts) -> Result<Arc<App>, Problem> {
+pub(super) fn authenticate_get(
+    context: &Context,
+    id: &str,
+    head: &Parts,
+) -> Result<Arc<App>, Problem> {
     if head.method != Method::GET {
         return Err(Problem::method_not_allowed("GET"));
     }

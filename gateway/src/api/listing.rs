@@ -19,18 +19,18 @@ use proto::time::UnixTime;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::channel::{answer, asks, user_count};
+use super::channel::{answer, authenticate_get, user_count};
 use crate::context::Context;
 use crate::problem::Problem;
 use crate::protocol::pusher::info::Info;
 use crate::request::parameter;
 
 /// Concurrent queries.
-const TOGETHER: usize = 64;
+const QUERIES_MAX: usize = 64;
 /// Highest `limit`.
 const LIMIT_MAX: usize = 10_000;
 /// Timeout for all answers together.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes() -> Router<Context> {
     Router::new().route("/apps/{id}/channels", any(channels))
@@ -47,7 +47,7 @@ async fn channels(
 }
 
 /// The parameters of the request.
-struct Wanted {
+struct ListRequest {
     app: AppId,
     prefix: String,
     info: Info,
@@ -59,7 +59,7 @@ struct Wanted {
 
 /// An occupied channel.
 #[derive(Debug)]
-struct Occupied {
+struct OccupiedChannel {
     shard: ShardId,
     name: ChannelName,
     users: u32,
@@ -67,27 +67,27 @@ struct Occupied {
 }
 
 /// The occupied channels of a shard, and whether its owner knows all of them.
-type Answer = Result<(Vec<Occupied>, bool), ErrorCode>;
+type Answer = Result<(Vec<OccupiedChannel>, bool), ErrorCode>;
 
 /// The combined answers of the owners.
 #[derive(Debug)]
-struct Found {
-    channels: Vec<Occupied>,
+struct Listing {
+    channels: Vec<OccupiedChannel>,
     /// Whether there are more channels after the last one.
     more: bool,
     complete: bool,
 }
 
 async fn list(context: &Context, id: &str, head: &Parts) -> Result<Value, Problem> {
-    let wanted = wanted(context, id, head)?;
+    let request = parse(context, id, head)?;
     let as_of = UnixTime::now().0 / 1_000;
-    let deadline = Instant::now() + PATIENCE;
-    let first = wanted.after.as_ref().map_or(0, |(shard, _)| shard.0);
+    let deadline = Instant::now() + TIMEOUT;
+    let first = request.after.as_ref().map_or(0, |(shard, _)| shard.0);
     let shards = first..context.mesh.shards();
-    let asked = stream::iter(shards.map(|shard| of_shard(context, &wanted, ShardId(shard))));
-    let found = match wanted.limit {
-        None => all(asked.buffer_unordered(TOGETHER), deadline).await,
-        Some(limit) => page(asked.buffered(TOGETHER), limit, deadline).await?,
+    let asked = stream::iter(shards.map(|shard| of_shard(context, &request, ShardId(shard))));
+    let found = match request.limit {
+        None => all(asked.buffer_unordered(QUERIES_MAX), deadline).await,
+        Some(limit) => page(asked.buffered(QUERIES_MAX), limit, deadline).await?,
     };
     let mut answer = Map::new();
     if found.more
@@ -96,18 +96,18 @@ async fn list(context: &Context, id: &str, head: &Parts) -> Result<Value, Proble
         let cursor = format!("{}:{}", last.shard.0, last.name);
         answer.insert("cursor".into(), json!(cursor));
     }
-    let channel = |occupied: Occupied| {
+    let channel = |occupied: OccupiedChannel| {
         let mut attributes = Map::new();
-        if wanted.info.user_count {
+        if request.info.user_count {
             let key = ChannelKey {
-                app: wanted.app.clone(),
+                app: request.app.clone(),
                 channel: occupied.name.clone(),
             };
             let presence = context.config.namespaces.presence(&key);
             let count = user_count(presence, occupied.users, occupied.subscribers);
             attributes.insert("user_count".into(), json!(count));
         }
-        if wanted.info.subscription_count {
+        if request.info.subscription_count {
             let count = json!(occupied.subscribers);
             attributes.insert("subscription_count".into(), count);
         }
@@ -121,9 +121,9 @@ async fn list(context: &Context, id: &str, head: &Parts) -> Result<Value, Proble
 }
 
 /// All channels. If an owner does not answer in time, the result is marked as incomplete.
-async fn all(answers: impl Stream<Item = Answer>, deadline: Instant) -> Found {
+async fn all(answers: impl Stream<Item = Answer>, deadline: Instant) -> Listing {
     let mut answers = pin!(answers);
-    let mut found = Found {
+    let mut found = Listing {
         channels: Vec::new(),
         more: false,
         complete: true,
@@ -150,9 +150,9 @@ async fn page(
     answers: impl Stream<Item = Answer>,
     limit: usize,
     deadline: Instant,
-) -> Result<Found, Problem> {
+) -> Result<Listing, Problem> {
     let mut answers = pin!(answers);
-    let mut found = Found {
+    let mut found = Listing {
         channels: Vec::new(),
         more: false,
         complete: true,
@@ -180,15 +180,15 @@ async fn page(
 }
 
 /// Asks the owner of a shard for its channels, but not for more than the limit needs.
-async fn of_shard(context: &Context, wanted: &Wanted, shard: ShardId) -> Answer {
-    let behind = wanted.after.as_ref();
+async fn of_shard(context: &Context, request: &ListRequest, shard: ShardId) -> Answer {
+    let behind = request.after.as_ref();
     let behind = behind.filter(|(at, _)| *at == shard);
     let mut after = behind.map(|(_, name)| name.clone());
     let mut channels = Vec::new();
     loop {
         let what = QueryKind::Channels {
-            app: wanted.app.clone(),
-            prefix: wanted.prefix.as_str().into(),
+            app: request.app.clone(),
+            prefix: request.prefix.as_str().into(),
             after: after.take(),
         };
         let QueryAnswer::Channels(page) = context.mesh.query(Some(shard), what).await? else {
@@ -200,23 +200,23 @@ async fn of_shard(context: &Context, wanted: &Wanted, shard: ShardId) -> Answer 
         channels.extend(
             occupied
                 .zip(counts)
-                .map(|((name, users), subscribers)| Occupied {
+                .map(|((name, users), subscribers)| OccupiedChannel {
                     shard,
                     name,
                     users,
                     subscribers,
                 }),
         );
-        let is_enough = wanted.limit.is_some_and(|limit| channels.len() > limit);
+        let is_enough = request.limit.is_some_and(|limit| channels.len() > limit);
         if !page.more || after.is_none() || is_enough {
             return Ok((channels, page.complete));
         }
     }
 }
 
-fn wanted(context: &Context, id: &str, head: &Parts) -> Result<Wanted, Problem> {
+fn parse(context: &Context, id: &str, head: &Parts) -> Result<ListRequest, Problem> {
     let bad = |message: String| Problem::new(ErrorCode::BadRequest, message);
-    let app = asks(context, id, head)?;
+    let app = authenticate_get(context, id, head)?;
     let prefix = parameter(&head.uri, "filter_by_prefix").unwrap_or_default();
     let info = Info::parse(&parameter(&head.uri, "info").unwrap_or_default()).map_err(bad)?;
     info.check_app(&app).map_err(bad)?;
@@ -249,7 +249,7 @@ fn wanted(context: &Context, id: &str, head: &Parts) -> Result<Wanted, Problem> 
     if after.is_some() && limit.is_none() {
         return Err(bad("a cursor needs a limit".into()));
     }
-    Ok(Wanted {
+    Ok(ListRequest {
         app,
         prefix,
         info,
@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     fn answer(shard: u16, names: &[&str]) -> BoxFuture<'static, Answer> {
-        let occupied = |name: &&str| Occupied {
+        let occupied = |name: &&str| OccupiedChannel {
             shard: ShardId(shard),
             name: name.parse().unwrap(),
             users: 0,
@@ -284,8 +284,8 @@ mod tests {
         ready(Err(ErrorCode::Unavailable)).boxed()
     }
 
-    fn told(found: &Found) -> (Vec<&str>, bool, bool) {
-        let names = found.channels.iter().map(|it| it.name.as_str());
+    fn told(found: &Listing) -> (Vec<&str>, bool, bool) {
+        let names = found.channels.iter().map(|channel| channel.name.as_str());
         (names.collect(), found.more, found.complete)
     }
 
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_has_all_that_was_told_whoever_does_not_answer() {
+    async fn list_is_incomplete_if_an_owner_does_not_answer() {
         for silent in [no_answer, refusal] {
             let asked = [answer(0, &["a"]), silent(), answer(2, &["b", "c"])];
             let found = all(stream::iter(asked).buffer_unordered(2), soon()).await;
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_page_ends_before_whoever_does_not_answer_and_says_that_there_is_more() {
+    async fn page_ends_before_a_silent_owner() {
         for silent in [no_answer, refusal] {
             let asked = [answer(0, &["a"]), silent(), answer(2, &["b"])];
             let found = page(stream::iter(asked).buffered(2), 5, soon()).await;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_page_has_as_many_as_were_asked_for() {
+    async fn page_is_cut_at_its_limit() {
         for (limit, expected) in [
             (2, (vec!["a", "b"], true, true)),
             (3, (vec!["a", "b", "c"], false, true)),

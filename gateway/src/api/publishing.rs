@@ -126,14 +126,18 @@ async fn answer(
     kind: Kind,
 ) -> Result<Result<Response, Problem>, Problem> {
     let app = app.ok_or_else(unknown_app)?;
-    let by = match bearer(&head.headers) {
-        Some(token) => By::Token(allowed(context, app, token)?),
-        None => By::Signature(signed(context, app, head, None)?),
+    let credential = match bearer(&head.headers) {
+        Some(token) => Credential::Token(allowed(context, app, token)?),
+        None => Credential::Signature(signed(context, app, head, None)?),
     };
     admit(context, app)?;
     let key = idempotency_key(&head.headers)
         .map_err(|error| Problem::new(ErrorCode::BadRequest, error.to_string()))?;
-    let head_of = Head { kind, by, key };
+    let head_of = Head {
+        kind,
+        credential,
+        key,
+    };
     let published = publish_all(context, app, head_of, (&head.headers, body)).await;
     Ok(published.map(|(copies, attributes)| {
         let copies = [(COPIES, HeaderValue::from(u16::from(copies)))];
@@ -144,19 +148,19 @@ async fn answer(
 /// The parts of a request that are known before its body.
 struct Head<'a> {
     kind: Kind,
-    by: By,
+    credential: Credential,
     key: Option<idempotency::Key<'a>>,
 }
 
 /// The proof that a request may publish.
-enum By {
+enum Credential {
     /// A signature with the app's secret.
     Signature(auth::Signed),
     /// A token.
     Token(token::Claims),
 }
 
-impl By {
+impl Credential {
     /// Checks that these events may be published.
     fn check(&self, items: &[Item]) -> Result<(), Problem> {
         let Self::Token(claims) = self else {
@@ -209,7 +213,7 @@ async fn publish_all(
     let bytes_max = app.payload_bytes_max * ESCAPED * events_max + BODY_OVERHEAD;
     let body = read_body(headers, body, bytes_max, context.bodies.permit(&app.id)).await;
     let body = body.inspect_err(count_large)?;
-    if let By::Signature(signed) = &head.by {
+    if let Credential::Signature(signed) = &head.credential {
         let checked = body.check(signed);
         checked.map_err(|error| failed(context, &error))?;
     }
@@ -221,10 +225,10 @@ async fn publish_all(
     let items = items
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))
         .inspect_err(count_large)?;
-    head.by.check(&items)?;
+    head.credential.check(&items)?;
     let channels = items.iter().map(|item| item.event.channels.len()).sum();
     let message = "publish rate limit of this app exceeded; nothing was published";
-    let within = context.door.publish(app, channels);
+    let within = context.admission.check_publish(app, channels);
     within.map_err(|refusal| too_often(context, refusal, message))?;
     let repeatable = head.key.map(|key| (key, idempotency::body_digest(body)));
     let published = match head.kind {
@@ -412,7 +416,7 @@ mod tests {
     use super::*;
     use proto::position::{Epoch, Offset, Position};
 
-    fn told(results: &[Result<u8, ErrorCode>], has_key: bool) -> Result<u8, Problem> {
+    fn response(results: &[Result<u8, ErrorCode>], has_key: bool) -> Result<u8, Problem> {
         let channels: Vec<ChannelName> = (0..results.len())
             .map(|number| format!("c{number}").parse().unwrap())
             .collect();
@@ -428,11 +432,11 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_failure_names_the_channels_and_what_is_least_certain() {
+    fn partial_failure_lists_channels_and_the_least_certain_error() {
         use ErrorCode::{
             IdempotencyMismatch, Overloaded, Unavailable, UnknownOutcome, Unprotected,
         };
-        assert_eq!(told(&[Ok(2), Ok(1), Ok(2)], true), Ok(1));
+        assert_eq!(response(&[Ok(2), Ok(1), Ok(2)], true), Ok(1));
         for (results, expected, accepted, failed) in [
             (
                 vec![Ok(2), Err(Overloaded), Err(Unavailable)],
@@ -459,7 +463,7 @@ mod tests {
                 vec!["c0", "c1"],
             ),
         ] {
-            let problem = told(&results, true).unwrap_err();
+            let problem = response(&results, true).unwrap_err();
             assert_eq!(problem.code, expected, "{results:?}");
             assert_eq!(problem.details["accepted"], json!(accepted));
             assert_eq!(problem.details["failed"], json!(failed));
@@ -467,9 +471,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_key_that_may_be_used_again_is_recommended() {
+    fn retry_is_advised_only_with_a_reusable_key() {
         let says = |code, has_key| {
-            let problem = told(&[Err(code)], has_key).unwrap_err();
+            let problem = response(&[Err(code)], has_key).unwrap_err();
             problem.message.contains("same Idempotency-Key")
         };
         assert!(says(ErrorCode::UnknownOutcome, true));

@@ -16,11 +16,11 @@ use proto::position::Position;
 use proto::time::UnixTime;
 
 use super::{count_outcome, count_refused, enter, foreign_origin, knock};
+use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};
 use crate::core::rebalance::SendOn;
 use crate::core::token;
 use crate::cors::{allow_origin, preflight};
-use crate::door::{NotAdmitted, Seat};
 use crate::metrics::TYPES;
 use crate::problem::Problem;
 use crate::protocol::sse;
@@ -53,8 +53,8 @@ pub(super) async fn connect(
     if parts.method != Method::GET {
         return Problem::method_not_allowed("GET, OPTIONS").into_response();
     }
-    let (seat, stream) = match admit(&context, &key, &parts, origin) {
-        Ok((Outcome::Admitted(seat), stream)) => (seat, stream),
+    let (permit, stream) = match admit(&context, &key, &parts, origin) {
+        Ok((Outcome::Admitted(permit), stream)) => (permit, stream),
         Ok((Outcome::SentOn(app, why), stream)) => {
             // An `EventSource` reconnects only after status 200.
             let body = sse::send_on(why.delay(), &stream.cursor);
@@ -87,11 +87,11 @@ pub(super) async fn connect(
     };
     let mut head = axum::http::Response::new(());
     head.headers_mut().extend(STREAM_HEAD);
-    if let Some(app) = seat.app() {
+    if let Some(app) = permit.app() {
         allow_origin(head.headers_mut(), app, origin);
     }
     let client = Client::EventStream {
-        seat,
+        permit,
         channels: stream.channels,
         cursor: stream.cursor,
         envelope: stream.envelope,
@@ -108,7 +108,7 @@ pub(super) async fn connect(
 
 /// What happens to a client that is not refused.
 enum Outcome {
-    Admitted(Seat),
+    Admitted(ConnectionPermit),
     SentOn(Arc<App>, SendOn),
 }
 
@@ -145,11 +145,9 @@ fn admit(
     let grant = granted(context, app, &stream, &request.headers, UnixTime::now());
     stream.valid_for = grant.map_err(|(code, message)| refuse(code, message))?;
     match enter(context, app, request) {
-        Ok(seat) => Ok((Outcome::Admitted(seat), stream)),
-        Err(NotAdmitted::SentOn(why)) => Ok((Outcome::SentOn(app.clone(), why), stream)),
-        Err(NotAdmitted::Refused(refusal)) => {
-            Err(Box::new((Some(app.clone()), Problem::from(refusal))))
-        }
+        Ok(permit) => Ok((Outcome::Admitted(permit), stream)),
+        Err(Denial::SentOn(why)) => Ok((Outcome::SentOn(app.clone(), why), stream)),
+        Err(Denial::Refused(refusal)) => Err(Box::new((Some(app.clone()), Problem::from(refusal)))),
     }
 }
 

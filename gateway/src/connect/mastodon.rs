@@ -12,8 +12,8 @@ use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use super::{count_outcome, count_refused, delay, enter, knock};
+use crate::admission::Denial;
 use crate::context::{Context, Handover, Slot};
-use crate::door::NotAdmitted;
 use crate::mastodon::Mastodon;
 use crate::metrics::TYPES;
 use crate::protocol::mastodon::message::Format;
@@ -91,7 +91,7 @@ impl Call {
         self.request
             .headers
             .get(name)
-            .map_or("", |it| it.to_str().unwrap_or("invalid"))
+            .map_or("", |value| value.to_str().unwrap_or("invalid"))
     }
 
     fn reads(&self) -> bool {
@@ -194,9 +194,9 @@ impl Call {
     async fn websocket(&self) -> Result<Response, Refusal> {
         let opening = Opening::websocket(self.viewer().await?, &self.query);
         let key = self.header("sec-websocket-key");
-        let is_key = key.strip_suffix("==").is_some_and(|it| {
-            it.len() == 22
-                && it
+        let is_key = key.strip_suffix("==").is_some_and(|key| {
+            key.len() == 22
+                && key
                     .chars()
                     .all(|c| c.is_ascii_alphanumeric() || "+/".contains(c))
         });
@@ -253,14 +253,18 @@ impl Call {
 
     async fn hand_over(&self, head: Response, opening: Opening) -> Result<Response, Refusal> {
         let client = match enter(&self.context, &self.instance.app, &self.request) {
-            Ok(seat) => Client::Mastodon(seat, Box::new(opening)),
-            Err(NotAdmitted::Refused(_)) => return Err(Refusal::FULL),
-            Err(NotAdmitted::SentOn(why)) => {
-                let seat = self.context.door.keep_refused().ok_or(Refusal::FULL)?;
+            Ok(permit) => Client::Mastodon(permit, Box::new(opening)),
+            Err(Denial::Refused(_)) => return Err(Refusal::FULL),
+            Err(Denial::SentOn(why)) => {
+                let permit = self
+                    .context
+                    .admission
+                    .permit_refused()
+                    .ok_or(Refusal::FULL)?;
                 if opening.format == Format::WebSocket && !delay(&self.context, why).await {
                     return Err(Refusal::FULL);
                 }
-                Client::MastodonSentOn(seat, opening.format, why.delay())
+                Client::MastodonSentOn(permit, opening.format, why.delay())
             }
         };
         let extensions = &self.request.extensions;

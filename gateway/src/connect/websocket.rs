@@ -11,11 +11,11 @@ use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::server::create_response;
 
 use super::{count_outcome, count_refused, delay, enter, foreign_origin, knock};
+use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};
 use crate::core::admission::Whose;
 use crate::core::limits::Limiter;
 use crate::core::rebalance::SendOn;
-use crate::door::{NotAdmitted, Seat};
 use crate::metrics::TYPES;
 use crate::problem::{Problem, shown_path};
 use crate::protocol::{Close, CloseCode, Protocol};
@@ -46,7 +46,7 @@ pub(super) async fn connect(
     }
     let (parts, _) = request.into_parts();
     match admit(&context, protocol, &key, &parts) {
-        Ok(seat) => upgrade(parts, Client::WebSocket(seat, protocol)).await,
+        Ok(permit) => upgrade(parts, Client::WebSocket(permit, protocol)).await,
         Err(refused) => {
             if let Refused::ByClose(Close { code, .. }) = &refused
                 && !matches!(code, CloseCode::Full | CloseCode::OverQuota)
@@ -99,7 +99,7 @@ fn admit(
     protocol: Protocol,
     key: &str,
     request: &Parts,
-) -> Result<Seat, Refused> {
+) -> Result<ConnectionPermit, Refused> {
     let refuse = |code, message: &str| Close {
         code,
         message: message.to_owned(),
@@ -119,8 +119,8 @@ fn admit(
     }
     enter(context, app, request).map_err(|why| {
         let refusal = match why {
-            NotAdmitted::SentOn(why) => return Refused::SentOn(why),
-            NotAdmitted::Refused(refusal) => refusal,
+            Denial::SentOn(why) => return Refused::SentOn(why),
+            Denial::Refused(refusal) => refusal,
         };
         let problem = Problem::from(refusal);
         let code = match (refusal.of, refusal.limiter) {
@@ -149,23 +149,23 @@ async fn refuse(
     let full = matches!(close.code, CloseCode::Full | CloseCode::OverQuota);
     let result = if full { "overload" } else { "refused" };
     count_refused(context, TYPES[0], result);
-    match context.door.keep_refused() {
+    match context.admission.permit_refused() {
         // The connection is upgraded in order to close it with a code.
-        Some(seat) => upgrade(request, Client::Refused(seat, protocol, close)).await,
+        Some(permit) => upgrade(request, Client::Refused(permit, protocol, close)).await,
         None => Problem::new(ErrorCode::OverCapacity, close.message).into_response(),
     }
 }
 
 async fn send_on(context: &Context, protocol: Protocol, request: Parts, why: SendOn) -> Response {
     let mut close = Close::rebalanced();
-    let Some(seat) = context.door.keep_refused() else {
+    let Some(permit) = context.admission.permit_refused() else {
         return Problem::new(ErrorCode::OverCapacity, close.message).into_response();
     };
     if !delay(context, why).await {
         // After this code, the library waits.
         close.code = CloseCode::Full;
     }
-    upgrade(request, Client::Refused(seat, protocol, close)).await
+    upgrade(request, Client::Refused(permit, protocol, close)).await
 }
 
 async fn upgrade(mut request: Parts, client: Client) -> Response {

@@ -22,9 +22,9 @@ use crate::protocol::mastodon::stream::{Answer, Hidden, Question};
 use crate::protocol::mastodon::{AccountId, Refusal, TokenId};
 
 /// Longest wait for a connection.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 const TOKENS: &str = "
     SELECT json_build_array(t.token, json_build_object(
@@ -55,7 +55,7 @@ enum Query<'a> {
 }
 
 fn any(ids: impl IntoIterator<Item = impl std::borrow::Borrow<i64>>) -> String {
-    let ids: Vec<String> = ids.into_iter().map(|it| it.borrow().to_string()).collect();
+    let ids: Vec<String> = ids.into_iter().map(|id| id.borrow().to_string()).collect();
     format!("ANY('{{{}}}'::bigint[])", ids.join(","))
 }
 
@@ -67,7 +67,7 @@ impl Database {
         let options = options.ok_or(std::io::ErrorKind::Unsupported)?;
         let pool = PgPoolOptions::new()
             .max_connections(size)
-            .acquire_timeout(CONNECT)
+            .acquire_timeout(CONNECT_TIMEOUT)
             .idle_timeout(Duration::from_secs(10));
         Ok(Self {
             pool: pool.connect_lazy_with(options),
@@ -112,7 +112,7 @@ impl Database {
                 )));
                 owned
                     .await
-                    .is_ok_and(|it| !it.is_empty())
+                    .is_ok_and(|lists| !lists.is_empty())
                     .then(Hidden::default)
                     .ok_or(Refusal::FOREIGN_LIST)
             }
@@ -136,17 +136,20 @@ impl Database {
         readers: &[AccountId],
         statuses: &[&Status],
     ) -> Result<Vec<Relation>, Refusal> {
-        let (readers, authors) = (any(readers), any(statuses.iter().map(|it| it.author)));
-        let involved = any(statuses.iter().flat_map(|it| &it.involved));
+        let (readers, authors) = (
+            any(readers),
+            any(statuses.iter().map(|status| status.author)),
+        );
+        let involved = any(statuses.iter().flat_map(|status| &status.involved));
         let domains = statuses
             .iter()
-            .filter_map(|it| it.domain.as_ref())
-            .filter(|it| !it.contains('\0'));
+            .filter_map(|status| status.domain.as_ref())
+            .filter(|domain| !domain.contains('\0'));
         let domains: String = domains
-            .map(|it| {
+            .map(|domain| {
                 format!(
                     ", convert_from(decode('{}', 'hex'), 'UTF8')",
-                    hex::encode(it)
+                    hex::encode(domain)
                 )
             })
             .collect();
@@ -236,7 +239,7 @@ impl Database {
         self.metrics.waiting.dec();
         self.measure();
         let mut connection = connection?;
-        let result = timeout(PATIENCE, run(&mut connection, query)).await;
+        let result = timeout(QUERY_TIMEOUT, run(&mut connection, query)).await;
         result.unwrap_or_else(|late| {
             drop(connection.detach());
             Err(sqlx::Error::Io(late.into()))

@@ -37,10 +37,10 @@ const FILTER_AGE: Duration = Duration::from_secs(300);
 pub(super) enum Mail {
     Change(Change),
     FiltersChanged(AccountId),
-    Publication(Waiting),
+    Publication(QueuedPublication),
 }
 
-pub(super) struct Waiting {
+pub(super) struct QueuedPublication {
     broadcast: Arc<Broadcast>,
     publication: Arc<Publication>,
     workers: Vec<Mailbox>,
@@ -48,8 +48,8 @@ pub(super) struct Waiting {
     _room: OwnedSemaphorePermit,
 }
 
-/// See the [module](self).
-pub(super) struct Filtering {
+/// The handle of the task that filters statuses. The task ends with it.
+pub(super) struct StatusFilter {
     mailbox: mpsc::UnboundedSender<Mail>,
     room: Arc<Semaphore>,
     metrics: Metrics,
@@ -61,7 +61,7 @@ struct Task {
     metrics: Metrics,
 }
 
-impl Filtering {
+impl StatusFilter {
     /// `bytes_max` may wait for the database.
     pub(super) fn start(database: Database, bytes_max: usize, metrics: Metrics) -> Self {
         #[expect(
@@ -98,7 +98,7 @@ impl Filtering {
             broadcast.set_mastodon(Message::Lost);
             return false;
         };
-        self.send(Mail::Publication(Waiting {
+        self.send(Mail::Publication(QueuedPublication {
             broadcast: Arc::clone(broadcast),
             publication: Arc::clone(publication),
             workers,
@@ -109,7 +109,7 @@ impl Filtering {
     }
 }
 
-impl Waiting {
+impl QueuedPublication {
     async fn pass(self) {
         for worker in &self.workers {
             worker
@@ -139,7 +139,7 @@ impl Task {
         }
     }
 
-    fn status(&self, waiting: &Waiting) -> Option<Status> {
+    fn status(&self, waiting: &QueuedPublication) -> Option<Status> {
         if !matches!(
             Message::of(&waiting.broadcast.key.channel, &waiting.publication),
             Message::Unfiltered
@@ -153,10 +153,10 @@ impl Task {
         status
     }
 
-    async fn deliver(&mut self, mut round: VecDeque<(Option<Status>, Waiting)>) {
+    async fn deliver(&mut self, mut round: VecDeque<(Option<Status>, QueuedPublication)>) {
         let relations = loop {
             let now = Timestamp::now();
-            let needs_no_query = |(status, waiting): &mut (Option<Status>, Waiting)| {
+            let needs_no_query = |(status, waiting): &mut (Option<Status>, QueuedPublication)| {
                 status.is_none() || now.since(waiting.since) >= WAIT_MAX
             };
             while let Some((status, waiting)) = round.pop_front_if(needs_no_query) {
@@ -173,7 +173,7 @@ impl Task {
         };
         for (status, waiting) in round {
             if let Some(status) = status {
-                let Waiting {
+                let QueuedPublication {
                     broadcast,
                     publication,
                     ..
@@ -191,10 +191,13 @@ impl Task {
     }
 
     /// One query, and a second one if the filters of some reader are not known.
-    async fn ask(&mut self, round: &[(Option<Status>, Waiting)]) -> Result<Vec<Relation>, Refusal> {
+    async fn ask(
+        &mut self,
+        round: &[(Option<Status>, QueuedPublication)],
+    ) -> Result<Vec<Relation>, Refusal> {
         let (statuses, channels): (Vec<_>, _) = round
             .iter()
-            .filter_map(|(status, it)| Some((status.as_ref()?, &it.broadcast.key.channel)))
+            .filter_map(|(status, queued)| Some((status.as_ref()?, &queued.broadcast.key.channel)))
             .unzip();
         let (readers, unknown) = self.audience.readers(channels);
         if readers.is_empty() {

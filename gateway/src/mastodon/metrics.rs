@@ -40,7 +40,7 @@ impl Metrics {
             let counters = IntCounterVec::new(Opts::new(name, help), &[label])?;
             values
                 .iter()
-                .for_each(|it| drop(counters.with_label_values(&[it])));
+                .for_each(|value| drop(counters.with_label_values(&[value])));
             add(registry, counters)
         };
         let clients = gauges("connected_clients", "Connected clients.", &["type"])?;
@@ -58,13 +58,13 @@ impl Metrics {
         for labels in NAMES
             .into_iter()
             .chain([SYSTEM])
-            .flat_map(|name| TYPES.map(|it| [it, name]))
+            .flat_map(|name| TYPES.map(|kind| [kind, name]))
         {
             streams.with_label_values(&labels);
         }
         Ok(Self {
-            clients: TYPES.map(|it| clients.with_label_values(&[it])),
-            sent: TYPES.map(|it| sent.with_label_values(&[it])),
+            clients: TYPES.map(|kind| clients.with_label_values(&[kind])),
+            sent: TYPES.map(|kind| sent.with_label_values(&[kind])),
             streams,
             withheld: counters(
                 "dunlin_mastodon_withheld_total",

@@ -28,8 +28,8 @@ enum Mail {
     Workers(Vec<Mailbox>),
 }
 
-/// The way to the task, which ends with it.
-pub(crate) struct Rechecking {
+/// The handle of the task that checks tokens again. The task ends with it.
+pub(crate) struct TokenChecker {
     mailbox: mpsc::UnboundedSender<Mail>,
 }
 
@@ -40,7 +40,7 @@ struct Task {
     metrics: Metrics,
 }
 
-impl Rechecking {
+impl TokenChecker {
     pub(super) fn start(database: Database, metrics: Metrics) -> Self {
         #[expect(
             clippy::disallowed_methods,

@@ -16,12 +16,12 @@ const PROBE: Duration = Duration::from_secs(2);
 /// Most tokens of one query.
 const TOGETHER: usize = 256;
 
-type Found = Result<Arc<Viewer>, Refusal>;
-type Asked = (String, oneshot::Sender<Found>);
+type LookupResult = Result<Arc<Viewer>, Refusal>;
+type Lookup = (String, oneshot::Sender<LookupResult>);
 
-/// See the [module](self).
+/// The handle of the task that looks up tokens. The task ends with it.
 pub(crate) struct Tokens {
-    asked: mpsc::Sender<Asked>,
+    asked: mpsc::Sender<Lookup>,
 }
 
 impl Tokens {
@@ -31,7 +31,7 @@ impl Tokens {
         Self { asked }
     }
 
-    pub(crate) async fn viewer(&self, token: &str) -> Found {
+    pub(crate) async fn viewer(&self, token: &str) -> LookupResult {
         // PostgreSQL would refuse the whole query.
         if token.contains('\0') {
             return Err(Refusal::INVALID_TOKEN);
@@ -44,7 +44,7 @@ impl Tokens {
     }
 }
 
-async fn look_up(database: Database, mut queue: mpsc::Receiver<Asked>) {
+async fn look_up(database: Database, mut queue: mpsc::Receiver<Lookup>) {
     // Wrong settings are logged before the first client comes.
     let _ = database.viewers(&[]).await;
     let mut asked = Vec::new();
@@ -64,8 +64,8 @@ async fn look_up(database: Database, mut queue: mpsc::Receiver<Asked>) {
         };
         for (token, answer) in asked.drain(..) {
             let row = found.get(&token).ok_or(Refusal::INVALID_TOKEN);
-            let _ = answer.send(row.and_then(|it| {
-                Viewer::deserialize(it)
+            let _ = answer.send(row.and_then(|row| {
+                Viewer::deserialize(row)
                     .map(Arc::new)
                     .map_err(|_| Refusal::UNEXPECTED)
             }));

@@ -55,7 +55,7 @@ pub(super) enum Caller {
 }
 
 /// Why a call has no answer.
-enum Unanswered {
+enum CallError {
     /// The mailbox is full.
     Full,
     /// The mesh had ended before the call.
@@ -125,7 +125,7 @@ impl Handle {
                     Ok(Ok(result)) => result,
                     _ => Err(ErrorCode::UnknownOutcome),
                 },
-                Err(Unanswered::Full) => Err(ErrorCode::Overloaded),
+                Err(CallError::Full) => Err(ErrorCode::Overloaded),
                 Err(_) => Err(ErrorCode::Unavailable),
             });
         }
@@ -157,8 +157,8 @@ impl Handle {
         let answer = self.call(DEADLINE, input, Caller::Query).await;
         answer.unwrap_or_else(|unanswered| {
             Err(match unanswered {
-                Unanswered::Full => ErrorCode::Overloaded,
-                Unanswered::Ended | Unanswered::Dropped | Unanswered::TimedOut => {
+                CallError::Full => ErrorCode::Overloaded,
+                CallError::Ended | CallError::Dropped | CallError::TimedOut => {
                     ErrorCode::Unavailable
                 }
             })
@@ -171,9 +171,9 @@ impl Handle {
         let answer = self.call(ASK_PATIENCE, input, Caller::Inspector).await;
         answer.unwrap_or_else(|unanswered| {
             let why = match unanswered {
-                Unanswered::Full => "the gateway is overloaded; ask again later",
-                Unanswered::Ended | Unanswered::Dropped => "the gateway is shutting down",
-                Unanswered::TimedOut => "the gateway did not answer in time; ask again later",
+                CallError::Full => "the gateway is overloaded; ask again later",
+                CallError::Ended | CallError::Dropped => "the gateway is shutting down",
+                CallError::TimedOut => "the gateway did not answer in time; ask again later",
             };
             Answer::Unavailable(why.into())
         })
@@ -214,15 +214,15 @@ impl Handle {
     /// Sends an input that has an answer, and waits for it.
     async fn call<T>(
         &self,
-        patience: Duration,
+        time_limit: Duration,
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
-    ) -> Result<T, Unanswered> {
+    ) -> Result<T, CallError> {
         let answered = self.send(input, caller, None)?;
-        match tokio::time::timeout(patience + MARGIN, answered).await {
+        match tokio::time::timeout(time_limit + MARGIN, answered).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(Unanswered::Dropped),
-            Err(_) => Err(Unanswered::TimedOut),
+            Ok(Err(_)) => Err(CallError::Dropped),
+            Err(_) => Err(CallError::TimedOut),
         }
     }
 
@@ -231,7 +231,7 @@ impl Handle {
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
         permit: Option<Arc<Permit>>,
-    ) -> Result<oneshot::Receiver<T>, Unanswered> {
+    ) -> Result<oneshot::Receiver<T>, CallError> {
         let (answer, answered) = oneshot::channel();
         let ticket = self.ticket();
         let mail = Mail {
@@ -240,8 +240,8 @@ impl Handle {
             permit,
         };
         self.mailbox.try_send(mail).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => Unanswered::Full,
-            mpsc::error::TrySendError::Closed(_) => Unanswered::Ended,
+            mpsc::error::TrySendError::Full(_) => CallError::Full,
+            mpsc::error::TrySendError::Closed(_) => CallError::Ended,
         })?;
         Ok(answered)
     }

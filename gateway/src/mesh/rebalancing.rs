@@ -24,7 +24,7 @@ impl Mesh {
         let counter = &self.output.metrics.clients_moved;
         let moved = ["true", "false"].map(|resumes| counter.with_label_values(&[resumes]).get());
         let decision = self
-            .door
+            .admission
             .rebalance(state, self.edge.map_version(), moved.iter().sum());
         let Some((Decision { announce, moves }, settings)) = decision.zip(self.config.rebalance)
         else {
@@ -59,7 +59,7 @@ impl Mesh {
             settings,
             connected_before: moves.connected_before,
             namespaces: self.edge.namespaces().clone(),
-            connections_of_apps: self.door.connections_of_apps(),
+            connections_of_apps: self.admission.connections_of_apps(),
         });
         let mut counts = vec![0; workers.len()];
         for _ in 0..moves.clients {

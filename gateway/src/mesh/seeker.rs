@@ -18,16 +18,16 @@ use tokio::time::MissedTickBehavior;
 
 use super::handle::{Caller, Handle, Mail};
 use super::{Inboxes, Mesh, Output, TICK};
+use crate::admission::SharedAdmission;
 use crate::config::Config;
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
-use crate::door::Door;
 use crate::error::Error;
 use crate::metrics::Metrics;
 
 /// A gateway without a shard map.
 pub(crate) struct Seeker {
-    pub(crate) door: Door,
+    pub(crate) admission: SharedAdmission,
     config: Config,
     output: Output,
     inboxes: Inboxes,
@@ -64,7 +64,7 @@ impl Seeker {
             publications.limit_to(shares.queue_bytes);
         }
         Ok(Self {
-            door: Door::new(config.limits.admission.clone()).rebalancing(&config),
+            admission: SharedAdmission::new(config.limits.admission.clone()).rebalancing(&config),
             output: Output {
                 cluster: config.cluster.clone(),
                 switcher: Switcher::new(Split::default(), Arc::clone(&bus), config.cluster.clone()),
@@ -145,14 +145,14 @@ impl Seeker {
             Effect::Raised { to } => {
                 tracing::warn!(%gateway, incarnation = to.0, "a node knows a later start of this gateway; taking a higher incarnation (is the clock behind?)");
             }
-            Effect::Complain(trouble) => self.complain(&trouble),
+            Effect::Complain(trouble) => self.report(&trouble),
             Effect::Malformed => self.output.metrics.bus_malformed.inc(),
             Effect::Found(found) => return Some(found),
         }
         None
     }
 
-    fn complain(&self, trouble: &Trouble) {
+    fn report(&self, trouble: &Trouble) {
         let cluster = &self.config.cluster;
         let cause = match trouble {
             Trouble::NoNode => {
@@ -184,7 +184,7 @@ impl Seeker {
             .with_window_bytes(window_bytes)
             .with_format(*self.output.format.borrow());
         Mesh::new(
-            (Arc::new(config), self.door),
+            (Arc::new(config), self.admission),
             self.output,
             self.inboxes,
             self.handle,

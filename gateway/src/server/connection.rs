@@ -25,8 +25,8 @@ use tokio::sync::{mpsc, watch};
 use tokio_tungstenite::tungstenite::handshake::server::write_response;
 
 use super::http2::{self, Streams};
-use super::patience::{Counted, Patience};
-use super::{HEAD_BYTES_MAX, Routes, SHUTDOWN_PATIENCE};
+use super::idle_timer::{CountingStream, IdleTimer};
+use super::{HEAD_BYTES_MAX, Routes, SHUTDOWN_TIMEOUT};
 use crate::config::{Config, OutboxLimits};
 use crate::context::{HandOver, Slot};
 use crate::load::Load;
@@ -80,9 +80,9 @@ impl Stream for tls::Stream {
 pub(super) type Answer = BoxFuture<'static, Result<Response, Infallible>>;
 
 /// A function that answers requests.
-pub(super) trait Answering: Fn(hyper::Request<Incoming>) -> Answer + Send + 'static {}
+pub(super) trait Handler: Fn(hyper::Request<Incoming>) -> Answer + Send + 'static {}
 
-impl<T: Fn(hyper::Request<Incoming>) -> Answer + Send + 'static> Answering for T {}
+impl<T: Fn(hyper::Request<Incoming>) -> Answer + Send + 'static> Handler for T {}
 
 /// One connection of the HTTP server.
 pub(super) struct Connection {
@@ -101,7 +101,7 @@ pub(super) struct Connection {
 impl Connection {
     /// `is_http1`: the connection is closed after its next response when the gateway drains.
     /// HTTP/2 has its own message for that.
-    fn answering(&self, hand_over: HandOver, is_http1: bool) -> impl Answering {
+    fn handler(&self, hand_over: HandOver, is_http1: bool) -> impl Handler {
         let is_first = AtomicBool::new(true);
         let (routes, load) = (Arc::clone(&self.routes), Arc::clone(&self.load));
         let (peer, accepted_at) = (self.peer, self.accepted_at);
@@ -151,9 +151,9 @@ impl Connection {
             let streams = Arc::clone(&streams);
             async move { streams.hand_over(handover, since).await }.boxed()
         });
-        let answering = self.answering(hand_over, false);
+        let handler = self.handler(hand_over, false);
         let idle = self.config.http_idle_timeout;
-        http2::serve(stream, answering, &self.load, idle, self.shutdown).await;
+        http2::serve(stream, handler, &self.load, idle, self.shutdown).await;
     }
 
     /// Serves a connection over HTTP/1 until it ends or a worker owns it.
@@ -167,15 +167,15 @@ impl Connection {
             }
             .boxed()
         });
-        let answering = self.answering(hand_over, true);
+        let handler = self.handler(hand_over, true);
         let load = Arc::clone(&self.load);
-        let stream = TokioIo::new(Counted { stream, load });
+        let stream = TokioIo::new(CountingStream { stream, load });
         let mut connection = http1::Builder::new()
-            // That timeout would include idle time: see `Patience`.
+            // That timeout would include idle time: see `IdleTimer`.
             .header_read_timeout(None)
             .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(stream, service_fn(answering));
-        let mut patience = Patience::new(self.config.http_idle_timeout);
+            .serve_connection(stream, service_fn(handler));
+        let mut idle_timer = IdleTimer::new(self.config.http_idle_timeout);
         let mut stopping = false;
         let handover = loop {
             tokio::select! {
@@ -186,7 +186,7 @@ impl Connection {
                     if connection.poll_without_shutdown(cx).is_ready() {
                         return Poll::Ready(());
                     }
-                    patience.poll(cx, &self.load)
+                    idle_timer.poll(cx, &self.load)
                 }) => break None,
                 _ = self.shutdown.wait_for(|stop| *stop), if !stopping => {
                     stopping = true;
@@ -198,7 +198,7 @@ impl Connection {
         let Some((handover, since)) = handover else {
             // With TLS, this shows the client that it has received everything.
             let mut stream = parts.io.into_inner().stream;
-            let _ = tokio::time::timeout(SHUTDOWN_PATIENCE, stream.shutdown()).await;
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
             return;
         };
         let outbox = &self.config.outbox;

@@ -24,10 +24,10 @@ use tokio::net::UnixStream;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-use super::connection::{Answering, RoundRobin};
-use super::patience::Patience;
+use super::connection::{Handler, RoundRobin};
+use super::idle_timer::IdleTimer;
 use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
-use crate::bridge::{self, FAREWELL};
+use crate::bridge::{self, LINGER};
 use crate::config::Config;
 use crate::context::Handover;
 use crate::load::Load;
@@ -40,16 +40,16 @@ use crate::worker::{self, Takeover};
 const STREAMS_MAX: u32 = 128;
 /// Bytes that a client can send on one stream before the server reads them.
 const STREAM_WINDOW: u32 = 64 * 1_024;
-/// The same for all streams of a connection.
+/// Bytes that a client can send on all streams of a connection before the server reads them.
 const CONNECTION_WINDOW: u32 = 256 * 1_024;
 /// Bytes that can wait in one stream for the client.
 const SEND_BYTES: usize = 64 * 1_024;
 /// How often a client is pinged.
-const ASK_EVERY: Duration = Duration::from_secs(20);
+const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Open files of a pair of sockets.
 pub(crate) const PAIR_FILES: usize = 2;
 /// The first bytes of an event stream from a worker: an empty comment.
-const BEGUN: Bytes = Bytes::from_static(b":\n\n");
+const EMPTY_COMMENT: Bytes = Bytes::from_static(b":\n\n");
 
 /// Whether client and server agreed on HTTP/2 during the TLS handshake (RFC 7301).
 pub(super) fn is_agreed(stream: &tls::Stream) -> bool {
@@ -107,7 +107,7 @@ impl GoAway {
 /// Serves a connection until it ends or has been idle for too long.
 pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    answering: impl Answering,
+    handler: impl Handler,
     load: &Load,
     idle: Duration,
     mut shutdown: watch::Receiver<bool>,
@@ -116,7 +116,7 @@ pub(super) async fn serve(
     let asked_to_go = Arc::clone(&go_away.0);
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(go_away.clone());
-        answering(request)
+        handler(request)
     });
     let connection = http2::Builder::new(Executor)
         .timer(TokioTimer::new())
@@ -126,11 +126,11 @@ pub(super) async fn serve(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(SEND_BYTES)
-        .keep_alive_interval(ASK_EVERY)
-        .keep_alive_timeout(ASK_EVERY)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
-    let mut patience = Patience::new(idle);
+    let mut idle_timer = IdleTimer::new(idle);
     let mut stopping = false;
     loop {
         let ended = poll_fn(|cx| {
@@ -138,7 +138,7 @@ pub(super) async fn serve(
             if connection.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(true);
             }
-            patience.poll(cx, load).map(|()| false)
+            idle_timer.poll(cx, load).map(|()| false)
         });
         tokio::select! {
             biased;
@@ -151,14 +151,14 @@ pub(super) async fn serve(
         stopping = true;
         connection.as_mut().graceful_shutdown();
         // Bounds the wait for a client that does not disconnect.
-        patience = Patience::new(HEAD_TIMEOUT);
+        idle_timer = IdleTimer::new(HEAD_TIMEOUT);
     }
 }
 
 impl Streams {
     /// Gives a stream to a worker.
     pub(super) async fn hand_over(&self, mut handover: Handover, since: Instant) -> Response {
-        if let Err(refusal) = handover.client.seat().open(self.further_files) {
+        if let Err(refusal) = handover.client.permit().reserve_files(self.further_files) {
             self.metrics.count_limited(refusal.limiter, 1);
             return Problem::from(refusal).into_response();
         }
@@ -179,11 +179,11 @@ impl Streams {
             client,
             upgrade,
         } = handover;
-        let patience = worker::patience(&self.config.outbox);
+        let time_limit = worker::patience(&self.config.outbox);
         let (near, far) = bridge::pair()?;
         let takeover = Takeover {
             stream: far,
-            head: upgrade.as_ref().map_or(BEGUN, |_| Bytes::new()),
+            head: upgrade.as_ref().map_or(EMPTY_COMMENT, |_| Bytes::new()),
             leftover: Bytes::new(),
             client,
             since,
@@ -195,18 +195,18 @@ impl Streams {
         let end = END.try_with(Arc::clone).unwrap_or_default();
         match upgrade {
             Some(upgrade) => {
-                tokio::spawn(carry(upgrade, near, patience, end));
+                tokio::spawn(carry(upgrade, near, time_limit, end));
                 // HTTP/2 has no further WebSocket handshake (RFC 8441, 5).
                 Ok(StatusCode::OK.into_response())
             }
-            None => event_stream(head.into_parts().0.headers, near, patience, end).await,
+            None => event_stream(head.into_parts().0.headers, near, time_limit, end).await,
         }
     }
 }
 
-async fn carry(upgrade: OnUpgrade, near: UnixStream, patience: Duration, end: Arc<Notify>) {
-    if let Ok(Ok(client)) = timeout(patience, upgrade).await {
-        bridge::carry(TokioIo::new(client), near, patience).await;
+async fn carry(upgrade: OnUpgrade, near: UnixStream, time_limit: Duration, end: Arc<Notify>) {
+    if let Ok(Ok(client)) = timeout(time_limit, upgrade).await {
+        bridge::carry(TokioIo::new(client), near, time_limit).await;
     }
     // Everything has been sent, or the client no longer reads.
     end.notify_one();
@@ -216,7 +216,7 @@ async fn carry(upgrade: OnUpgrade, near: UnixStream, patience: Duration, end: Ar
 async fn event_stream(
     headers: HeaderMap,
     near: UnixStream,
-    patience: Duration,
+    time_limit: Duration,
     end: Arc<Notify>,
 ) -> io::Result<Response> {
     let begun = bridge::read(&near).await;
@@ -225,7 +225,10 @@ async fn event_stream(
     }
     let (pieces, mut taken) = mpsc::channel::<Option<Bytes>>(1);
     tokio::spawn(async move {
-        if pump(near, begun.freeze(), &pieces, patience).await.is_err() {
+        if pump(near, begun.freeze(), &pieces, time_limit)
+            .await
+            .is_err()
+        {
             end.notify_one();
         }
     });
@@ -235,7 +238,7 @@ async fn event_stream(
 }
 
 /// The client has read nothing for too long.
-struct Stalls;
+struct WriteTimeout;
 
 /// Copies the output of a worker to the response. `Ok`: all of it was sent, or the client has
 /// disconnected.
@@ -243,18 +246,20 @@ async fn pump(
     near: UnixStream,
     begun: Bytes,
     pieces: &mpsc::Sender<Option<Bytes>>,
-    patience: Duration,
-) -> Result<(), Stalls> {
+    time_limit: Duration,
+) -> Result<(), WriteTimeout> {
     let mut piece = Some(begun);
     loop {
         let is_last = piece.is_none();
-        match timeout(patience, pieces.send(piece)).await {
+        match timeout(time_limit, pieces.send(piece)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Ok(()),
-            Err(_) => return Err(Stalls),
+            Err(_) => return Err(WriteTimeout),
         }
         if is_last {
-            return timeout(FAREWELL, pieces.closed()).await.map_err(|_| Stalls);
+            return timeout(LINGER, pieces.closed())
+                .await
+                .map_err(|_| WriteTimeout);
         }
         let read = tokio::select! {
             read = bridge::read(&near) => read,

@@ -16,7 +16,7 @@ const BACKLOG: u32 = 4_096;
 
 /// A bound address. Until [`listen`](Self::listen), the kernel refuses TCP connections, so that
 /// clients can try another gateway at once.
-pub(crate) enum Bound {
+pub(crate) enum BoundSocket {
     Tcp(TcpSocket, SocketAddr),
     Unix(UnixListener),
 }
@@ -26,7 +26,7 @@ pub(crate) enum Listener {
     Unix(UnixListener),
 }
 
-impl Bound {
+impl BoundSocket {
     pub(crate) fn tcp(address: SocketAddr) -> Result<Self, Error> {
         let bind = || -> io::Result<Self> {
             let socket = match address {
@@ -46,7 +46,7 @@ impl Bound {
     pub(crate) fn unix(path: &Path) -> Result<Self, Error> {
         let bind = || -> io::Result<Self> {
             let is_dead = std::os::unix::net::UnixStream::connect(path)
-                .is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+                .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
             if is_dead && fs::metadata(path)?.file_type().is_socket() {
                 fs::remove_file(path)?;
             }

@@ -10,9 +10,9 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
+use crate::admission::ConnectionPermit;
 use crate::config::OutboxLimits;
-use crate::door::Seat;
-use crate::load::Pending;
+use crate::load::LoadGuard;
 
 /// How much longer the kernel waits for a client than the worker does: a client that reads
 /// too slowly should receive the reason for its end.
@@ -27,14 +27,14 @@ pub(super) struct Socket {
     /// Waits for room, while the socket is full.
     pub(super) writer: Option<AbortHandle>,
     /// Counts the connection for as long as the socket is open.
-    pub(super) seat: Seat,
-    pub(super) _pending: Option<Pending>,
+    pub(super) permit: ConnectionPermit,
+    pub(super) _pending: Option<LoadGuard>,
 }
 
 impl Socket {
     /// The address that limits count, or that of the other end of the socket.
     pub(super) fn address(&self) -> Option<IpAddr> {
-        self.seat
+        self.permit
             .address()
             .or_else(|| Some(self.stream.peer_addr().ok()?.ip()))
     }

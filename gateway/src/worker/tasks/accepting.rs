@@ -49,34 +49,36 @@ impl Worker {
         let bytes = self.config.outbox.send_buffer_bytes;
         sockopt::set_socket_send_buffer_size(&stream, bytes)?;
         let stream = Arc::new(TcpStream::from_std(stream)?);
-        let (client, seat) = match client {
-            Client::WebSocket(seat, protocol) => {
-                let app = seat.app().cloned();
+        let (client, permit) = match client {
+            Client::WebSocket(permit, protocol) => {
+                let app = permit.app().cloned();
                 let app = app.ok_or(io::ErrorKind::InvalidInput)?;
-                (NewClient::WebSocket(protocol, app), seat)
+                (NewClient::WebSocket(protocol, app), permit)
             }
-            Client::Mastodon(seat, opening) => {
-                let app = seat.app().cloned().ok_or(io::ErrorKind::InvalidInput)?;
-                (NewClient::Mastodon(app, opening), seat)
+            Client::Mastodon(permit, opening) => {
+                let app = permit.app().cloned().ok_or(io::ErrorKind::InvalidInput)?;
+                (NewClient::Mastodon(app, opening), permit)
             }
-            Client::MastodonSentOn(seat, format, delay) => {
-                (NewClient::MastodonSentOn(format, delay), seat)
+            Client::MastodonSentOn(permit, format, delay) => {
+                (NewClient::MastodonSentOn(format, delay), permit)
             }
-            Client::Refused(seat, protocol, close) => (NewClient::Refused(protocol, close), seat),
+            Client::Refused(permit, protocol, close) => {
+                (NewClient::Refused(protocol, close), permit)
+            }
             Client::EventStream {
-                seat,
+                permit,
                 channels,
                 cursor,
                 envelope,
                 valid_for,
             } => {
                 // A client keeps the short pause with which it was sent here, also for an outage.
-                if seat.may_have_been_shed() {
+                if permit.may_have_been_shed() {
                     head = [&head[..], sse::retry(sse::RETRY_USUAL).as_bytes()]
                         .concat()
                         .into();
                 }
-                let app = seat.app().cloned();
+                let app = permit.app().cloned();
                 let client = NewClient::EventStream {
                     app: app.ok_or(io::ErrorKind::InvalidInput)?,
                     channels,
@@ -84,7 +86,7 @@ impl Worker {
                     envelope,
                     valid_for,
                 };
-                (client, seat)
+                (client, permit)
             }
         };
         let opening = Opening {
@@ -92,7 +94,7 @@ impl Worker {
                 stream: Arc::clone(&stream),
                 reader: None,
                 writer: None,
-                seat,
+                permit,
                 _pending: pending,
             },
             head,

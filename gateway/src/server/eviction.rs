@@ -14,18 +14,18 @@ const IDLE_AT_LEAST: Duration = Duration::from_secs(1);
 
 /// The connections of the HTTP server. Connections without a complete request must not block
 /// new ones, which wait in the kernel's queue.
-pub(super) struct Idlers {
+pub(super) struct EvictionTable {
     /// Maximum number of connections.
     most: usize,
-    all: HashMap<Id, Idler>,
+    all: HashMap<Id, Entry>,
 }
 
-struct Idler {
+struct Entry {
     task: AbortHandle,
     load: Arc<Load>,
 }
 
-impl Idlers {
+impl EvictionTable {
     pub(super) fn new(most: usize) -> Self {
         Self {
             most,
@@ -34,7 +34,7 @@ impl Idlers {
     }
 
     pub(super) fn add(&mut self, task: AbortHandle, load: Arc<Load>) {
-        self.all.insert(task.id(), Idler { task, load });
+        self.all.insert(task.id(), Entry { task, load });
     }
 
     /// A connection has ended, or a worker owns it. Its handle must be dropped, because it

@@ -15,21 +15,21 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::HEAD_TIMEOUT;
 use crate::load::Load;
 
-/// The event that a connection waits for.
+/// The event that a connection phase for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Waits {
+enum Phase {
     /// The response of a handler.
-    Answer,
-    /// A request. Contains the counts of requests and reads since when it waits.
+    Response,
+    /// A request. Contains the counts of requests and reads since when it phase.
     Request { served: usize, reads: usize },
     /// The rest of a request's head.
     Head { served: usize },
 }
 
-impl Waits {
+impl Phase {
     fn next(self, load: &Load) -> Self {
         if !load.is_idle() {
-            return Self::Answer;
+            return Self::Response;
         }
         let (served, reads) = (load.served(), load.reads());
         match self {
@@ -50,18 +50,18 @@ impl Waits {
 }
 
 /// Expires when a connection has waited for too long.
-pub(super) struct Patience {
+pub(super) struct IdleTimer {
     idle: Duration,
-    waits: Waits,
+    phase: Phase,
     timer: Pin<Box<Sleep>>,
 }
 
-impl Patience {
+impl IdleTimer {
     /// `idle`: how long the connection can be without a request.
     pub(super) fn new(idle: Duration) -> Self {
         Self {
             idle,
-            waits: Waits::Request {
+            phase: Phase::Request {
                 served: 0,
                 reads: 0,
             },
@@ -71,13 +71,13 @@ impl Patience {
 
     /// Call this each time after the connection was polled.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, load: &Load) -> Poll<()> {
-        let waits = self.waits.next(load);
-        let limit = match waits {
-            Waits::Answer => None,
-            Waits::Request { .. } => Some(self.idle),
-            Waits::Head { .. } => Some(HEAD_TIMEOUT.min(self.idle)),
+        let phase = self.phase.next(load);
+        let limit = match phase {
+            Phase::Response => None,
+            Phase::Request { .. } => Some(self.idle),
+            Phase::Head { .. } => Some(HEAD_TIMEOUT.min(self.idle)),
         };
-        let has_changed = std::mem::replace(&mut self.waits, waits) != waits;
+        let has_changed = std::mem::replace(&mut self.phase, phase) != phase;
         let Some(limit) = limit else {
             return Poll::Pending;
         };
@@ -89,12 +89,12 @@ impl Patience {
 }
 
 /// Counts the reads of a stream.
-pub(super) struct Counted<S> {
+pub(super) struct CountingStream<S> {
     pub(super) stream: S,
     pub(super) load: Arc<Load>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CountingStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -109,7 +109,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CountingStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -146,33 +146,33 @@ mod tests {
     #[test]
     fn a_head_that_has_begun_is_not_an_idle_connection() {
         let load = Load::new(Arc::default());
-        let begin = Waits::Request {
+        let begin = Phase::Request {
             served: 0,
             reads: 0,
         };
         assert_eq!(begin.next(&load), begin);
         load.read();
         let head = begin.next(&load);
-        assert_eq!(head, Waits::Head { served: 0 });
+        assert_eq!(head, Phase::Head { served: 0 });
         load.read();
         assert_eq!(head.next(&load), head, "more of it does not start again");
         let request = load.request();
-        assert_eq!(head.next(&load), Waits::Answer);
+        assert_eq!(head.next(&load), Phase::Response);
         drop(request);
-        let idle = Waits::Request {
+        let idle = Phase::Request {
             served: 1,
             reads: 2,
         };
-        assert_eq!(Waits::Answer.next(&load), idle);
+        assert_eq!(Phase::Response.next(&load), idle);
         // Answered between two polls.
         assert_eq!(head.next(&load), idle);
         drop(load.request());
-        let idle_again = Waits::Request {
+        let idle_again = Phase::Request {
             served: 2,
             reads: 2,
         };
         assert_eq!(idle.next(&load), idle_again);
         load.read();
-        assert_eq!(idle_again.next(&load), Waits::Head { served: 2 });
+        assert_eq!(idle_again.next(&load), Phase::Head { served: 2 });
     }
 }

@@ -14,51 +14,51 @@ use proto::time::Timestamp;
 use crate::core::address::Origin;
 use crate::core::admission::{Admission, Limits, Refusal};
 use crate::core::rebalance::Rebalancer;
-pub(crate) use rebalancing::NotAdmitted;
+pub(crate) use rebalancing::Denial;
 
 /// The admission of a gateway. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Door {
-    admission: Arc<Mutex<Admission>>,
-    /// Locked before `admission`. `None`: the gateway is the only one.
+pub struct SharedAdmission {
+    counters: Arc<Mutex<Admission>>,
+    /// Locked before `counters`. `None`: the gateway is the only one.
     rebalancer: Option<Arc<Mutex<Rebalancer>>>,
 }
 
-impl Door {
+impl SharedAdmission {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
-            admission: Arc::new(Mutex::new(Admission::new(limits))),
+            counters: Arc::new(Mutex::new(Admission::new(limits))),
             rebalancer: None,
         }
     }
 
     /// Counts an attempt to connect, before its app is known.
-    pub(crate) fn knock(&self, from: Option<IpAddr>) -> Result<(), Refusal> {
+    pub(crate) fn check_rate(&self, from: Option<IpAddr>) -> Result<(), Refusal> {
         self.lock().knock(from.map(Origin::of), Timestamp::now())
     }
 
-    /// Admits a client.
-    pub(crate) fn enter(&self, app: &Arc<App>, from: Option<IpAddr>) -> Result<Seat, Refusal> {
+    /// Counts a client, if the limits allow it.
+    fn insert(&self, app: &Arc<App>, from: Option<IpAddr>) -> Result<ConnectionPermit, Refusal> {
         let from = from.map(Origin::of);
         self.lock().enter(app, from, Timestamp::now())?;
-        Ok(Seat {
-            door: self.clone(),
-            of: Some((Arc::clone(app), from)),
+        Ok(ConnectionPermit {
+            admission: self.clone(),
+            client: Some((Arc::clone(app), from)),
             further_files: 0,
         })
     }
 
     /// Lets a refused client stay connected while it reads the reason, if there is room.
-    pub(crate) fn keep_refused(&self) -> Option<Seat> {
-        self.lock().keep_refused().then(|| Seat {
-            door: self.clone(),
-            of: None,
+    pub(crate) fn permit_refused(&self) -> Option<ConnectionPermit> {
+        self.lock().keep_refused().then(|| ConnectionPermit {
+            admission: self.clone(),
+            client: None,
             further_files: 0,
         })
     }
 
     /// Counts an API request.
-    pub(crate) fn request(&self, app: &App) -> Result<(), Refusal> {
+    pub(crate) fn check_request(&self, app: &App) -> Result<(), Refusal> {
         match app.limits.requests {
             None => Ok(()),
             Some(_) => self.lock().request(app, Timestamp::now()),
@@ -66,7 +66,7 @@ impl Door {
     }
 
     /// Counts an event that is published to this many channels.
-    pub(crate) fn publish(&self, app: &App, channels: usize) -> Result<(), Refusal> {
+    pub(crate) fn check_publish(&self, app: &App, channels: usize) -> Result<(), Refusal> {
         let channels = u32::try_from(channels).unwrap_or(u32::MAX);
         match app.limits.publishes {
             None => Ok(()),
@@ -91,44 +91,42 @@ impl Door {
 
     fn lock(&self) -> MutexGuard<'_, Admission> {
         // A panic cannot leave the counts half updated.
-        self.admission
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Counts one connection until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Seat {
-    door: Door,
+pub(crate) struct ConnectionPermit {
+    admission: SharedAdmission,
     /// `None`: the client was refused and only reads the reason.
-    of: Option<(Arc<App>, Option<Origin>)>,
+    client: Option<(Arc<App>, Option<Origin>)>,
     further_files: usize,
 }
 
-impl Seat {
+impl ConnectionPermit {
     /// The address or network of the client, if limits count it.
     pub(crate) fn address(&self) -> Option<IpAddr> {
-        self.of.as_ref()?.1.map(|origin| origin.0)
+        self.client.as_ref()?.1.map(|origin| origin.0)
     }
 
     /// The app of the client, if it was admitted.
     pub(crate) fn app(&self) -> Option<&Arc<App>> {
-        self.of.as_ref().map(|(app, _)| app)
+        self.client.as_ref().map(|(app, _)| app)
     }
 
     /// Counts further files that the client needs.
-    pub(crate) fn open(&mut self, files: usize) -> Result<(), Refusal> {
-        self.door.lock().open(files)?;
+    pub(crate) fn reserve_files(&mut self, files: usize) -> Result<(), Refusal> {
+        self.admission.lock().open(files)?;
         self.further_files += files;
         Ok(())
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut admission = self.door.lock();
-        match &self.of {
+        let mut admission = self.admission.lock();
+        match &self.client {
             Some((app, from)) => admission.leave(&app.id, *from),
             None => admission.forget_refused(),
         }

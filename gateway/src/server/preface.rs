@@ -10,18 +10,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::bridge::FAREWELL;
+use crate::bridge::LINGER;
 
 /// How soon the server looks again if too few bytes have arrived. Doubles each time.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 /// How many times it looks.
-const LOOKS: u32 = 9;
-/// Minimum time between two log messages about the same mistake.
+const PEEKS_MAX: u32 = 9;
+/// Minimum time between two log messages about the same mismatch.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// A protocol.
+/// The protocol that the first bytes of a connection announce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Spoken {
+pub(super) enum Preface {
     /// HTTP/1, or an unknown protocol.
     Http1,
     /// HTTP/2 without TLS (RFC 9113, 3.4).
@@ -32,48 +32,48 @@ pub(super) enum Spoken {
 }
 
 /// The first bytes of each protocol. No request of HTTP/1.1 begins with them.
-const BEGINNINGS: [(&[u8], Spoken); 4] = [
-    (b"PRI", Spoken::Http2),
-    (b"\x16\x03", Spoken::Tls),
-    (b"PROXY ", Spoken::ProxyProtocol),
-    (b"\r\n\r\n\0", Spoken::ProxyProtocol),
+const PREFACES: [(&[u8], Preface); 4] = [
+    (b"PRI", Preface::Http2),
+    (b"\x16\x03", Preface::Tls),
+    (b"PROXY ", Preface::ProxyProtocol),
+    (b"\r\n\r\n\0", Preface::ProxyProtocol),
 ];
 /// Length of the longest one.
-const BEGINNING_BYTES: usize = 6;
+const PREFACE_BYTES_MAX: usize = 6;
 
-impl Spoken {
+impl Preface {
     /// `None`: there are too few bytes to decide.
     fn of(seen: &[u8]) -> Option<Self> {
         let mut undecided = false;
-        for (beginning, spoken) in BEGINNINGS {
+        for (beginning, preface) in PREFACES {
             if seen.starts_with(beginning) {
-                return Some(spoken);
+                return Some(preface);
             }
             undecided |= beginning.starts_with(seen);
         }
         (!undecided).then_some(Self::Http1)
     }
 
-    /// Waits for the first bytes, without consuming them. `None`: the client sent nothing, or
+    /// Phase for the first bytes, without consuming them. `None`: the client sent nothing, or
     /// too few bytes for some seconds.
-    pub(super) async fn by(stream: &TcpStream, patience: Duration) -> Option<Self> {
-        let mut seen = [0; BEGINNING_BYTES];
-        for look in 0..LOOKS {
-            let looking = timeout(patience, stream.peek(&mut seen));
+    pub(super) async fn peek(stream: &TcpStream, time_limit: Duration) -> Option<Self> {
+        let mut seen = [0; PREFACE_BYTES_MAX];
+        for look in 0..PEEKS_MAX {
+            let looking = timeout(time_limit, stream.peek(&mut seen));
             let count = looking.await.ok()?.ok()?;
             if count == 0 {
                 return None;
             }
-            if let Some(spoken) = Self::of(&seen[..count]) {
-                return Some(spoken);
+            if let Some(preface) = Self::of(&seen[..count]) {
+                return Some(preface);
             }
-            tokio::time::sleep(LOOK_AGAIN * 2_u32.pow(look)).await;
+            tokio::time::sleep(PEEK_INTERVAL * 2_u32.pow(look)).await;
         }
         None
     }
 
-    /// The mistake, and what to change.
-    fn mistake(self) -> &'static str {
+    /// The mismatch, and what to change.
+    fn mismatch(self) -> &'static str {
         match self {
             Self::Http1 | Self::Http2 => {
                 "a plain HTTP request was sent to a port with TLS; use https:// and wss://"
@@ -90,21 +90,21 @@ impl Spoken {
 
 /// Answers clients that use the wrong protocol.
 #[derive(Debug, Default)]
-pub(super) struct Mistakes {
-    logged: Mutex<HashMap<Spoken, Instant>>,
+pub(super) struct MismatchReporter {
+    logged: Mutex<HashMap<Preface, Instant>>,
 }
 
-impl Mistakes {
+impl MismatchReporter {
     /// Sends the client an explanation. If the client cannot show it, the server logs it.
-    pub(super) async fn answer(&self, mut stream: TcpStream, peer: IpAddr, spoken: Spoken) {
-        let mistake = spoken.mistake();
-        let is_shown = matches!(spoken, Spoken::Http1 | Spoken::Http2);
-        if !is_shown && self.may_log(spoken, Instant::now()) {
-            tracing::warn!(client = %peer, "{mistake}");
+    pub(super) async fn answer(&self, mut stream: TcpStream, peer: IpAddr, preface: Preface) {
+        let mismatch = preface.mismatch();
+        let is_shown = matches!(preface, Preface::Http1 | Preface::Http2);
+        if !is_shown && self.may_log(preface, Instant::now()) {
+            tracing::warn!(client = %peer, "{mismatch}");
         }
         let answer = format!(
-            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{mistake}\n",
-            mistake.len() + 1,
+            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{mismatch}\n",
+            mismatch.len() + 1,
         );
         let telling = async {
             stream.write_all(answer.as_bytes()).await?;
@@ -116,16 +116,16 @@ impl Mistakes {
             std::io::Result::Ok(())
         };
         // The client may have disconnected.
-        let _ = timeout(FAREWELL, telling).await;
+        let _ = timeout(LINGER, telling).await;
     }
 
-    fn may_log(&self, spoken: Spoken, now: Instant) -> bool {
+    fn may_log(&self, preface: Preface, now: Instant) -> bool {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = logged
-            .get(&spoken)
+            .get(&preface)
             .is_none_or(|at| now.duration_since(*at) >= LOG_EVERY);
         if is_due {
-            logged.insert(spoken, now);
+            logged.insert(preface, now);
         }
         is_due
     }
@@ -136,32 +136,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn protocols_are_told_apart_by_their_first_bytes() {
-        for (seen, spoken) in [
-            (&b"GET / HTTP/1.1"[..], Some(Spoken::Http1)),
+    fn protocol_is_detected_by_its_first_bytes() {
+        for (seen, preface) in [
+            (&b"GET / HTTP/1.1"[..], Some(Preface::Http1)),
             (b"P", None),
             (b"PR", None),
-            (b"POST", Some(Spoken::Http1)),
-            (b"PRI", Some(Spoken::Http2)),
+            (b"POST", Some(Preface::Http1)),
+            (b"PRI", Some(Preface::Http2)),
             (b"PRO", None),
-            (b"PROPFIND", Some(Spoken::Http1)),
-            (b"PROXY ", Some(Spoken::ProxyProtocol)),
+            (b"PROPFIND", Some(Preface::Http1)),
+            (b"PROXY ", Some(Preface::ProxyProtocol)),
             (b"\r\n", None),
-            (b"\r\nGET", Some(Spoken::Http1)),
-            (b"\r\n\r\n\0\r", Some(Spoken::ProxyProtocol)),
+            (b"\r\nGET", Some(Preface::Http1)),
+            (b"\r\n\r\n\0\r", Some(Preface::ProxyProtocol)),
             (b"\x16", None),
-            (b"\x16\x03\x01", Some(Spoken::Tls)),
+            (b"\x16\x03\x01", Some(Preface::Tls)),
         ] {
-            assert_eq!(Spoken::of(seen), spoken, "{}", seen.escape_ascii());
+            assert_eq!(Preface::of(seen), preface, "{}", seen.escape_ascii());
         }
     }
 
     #[test]
-    fn a_mistake_is_logged_at_a_bounded_rate() {
-        let (mistakes, now) = (Mistakes::default(), Instant::now());
-        assert!(mistakes.may_log(Spoken::Tls, now));
-        assert!(!mistakes.may_log(Spoken::Tls, now + LOG_EVERY / 2));
-        assert!(mistakes.may_log(Spoken::ProxyProtocol, now));
-        assert!(mistakes.may_log(Spoken::Tls, now + LOG_EVERY));
+    fn mismatch_is_logged_at_a_bounded_rate() {
+        let (mismatches, now) = (MismatchReporter::default(), Instant::now());
+        assert!(mismatches.may_log(Preface::Tls, now));
+        assert!(!mismatches.may_log(Preface::Tls, now + LOG_EVERY / 2));
+        assert!(mismatches.may_log(Preface::ProxyProtocol, now));
+        assert!(mismatches.may_log(Preface::Tls, now + LOG_EVERY));
     }
 }

@@ -9,22 +9,22 @@ use proto::id::AppId;
 use proto::load::{GatewayLoad, State};
 use proto::time::Timestamp;
 
-use super::{Door, Seat};
+use super::{ConnectionPermit, SharedAdmission};
 use crate::config::Config;
 use crate::core::address::Origin;
 use crate::core::admission::Refusal;
 use crate::core::rebalance::{Decision, Own, Rebalancer, SendOn};
 
-/// Why a client gets no seat.
+/// Why a client gets no permit.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum NotAdmitted {
-    /// It should connect again, to reach another gateway. This is not a failure.
+pub(crate) enum Denial {
+    /// The client should connect again, to reach another gateway. This is not a failure.
     SentOn(SendOn),
-    /// It exceeds a limit.
+    /// The client exceeds a limit.
     Refused(Refusal),
 }
 
-impl Door {
+impl SharedAdmission {
     /// Shares the load with other gateways, if the configuration has any.
     pub(crate) fn rebalancing(self, config: &Config) -> Self {
         let new = |settings| Rebalancer::new(config.gateway.id.clone(), settings);
@@ -33,23 +33,23 @@ impl Door {
     }
 
     /// Admits a client that needs further files, unless another gateway should have it.
-    pub(crate) fn arrive(
+    pub(crate) fn admit(
         &self,
         app: &Arc<App>,
         from: Option<IpAddr>,
         further_files: usize,
-    ) -> Result<Seat, NotAdmitted> {
-        // Held to the end, so that no other client takes the last seat meanwhile.
+    ) -> Result<ConnectionPermit, Denial> {
+        // Held to the end, so that no other client takes the last permit meanwhile.
         let mut rebalancer = self.rebalancer();
         if let Some(rebalancer) = &mut rebalancer {
             let mut admission = self.lock();
             let has_room = admission.has_room_for(further_files);
             if let Some(why) = rebalancer.arrive(Timestamp::now(), has_room) {
                 admission.forget_knock(from.map(Origin::of));
-                return Err(NotAdmitted::SentOn(why));
+                return Err(Denial::SentOn(why));
             }
         }
-        self.enter(app, from).map_err(NotAdmitted::Refused)
+        self.insert(app, from).map_err(Denial::Refused)
     }
 
     /// Takes the load that a gateway has announced.
@@ -90,10 +90,10 @@ impl Door {
     }
 }
 
-impl Seat {
+impl ConnectionPermit {
     /// Whether some gateway may have sent this client on, or moved it.
     pub(crate) fn may_have_been_shed(&self) -> bool {
-        let rebalancer = self.door.rebalancer();
+        let rebalancer = self.admission.rebalancer();
         rebalancer.is_some_and(|rebalancer| rebalancer.may_have_been_shed(Timestamp::now()))
     }
 }
