@@ -40,6 +40,8 @@ const LAST_CLIENTS: Duration = Duration::from_millis(400);
 pub(crate) struct CombinedServer<'a, C> {
     /// The command. Node, gateway and cluster have this name too.
     pub(crate) name: &'static str,
+    /// [`Role::Dev`] adds the playground.
+    pub(crate) role: Role,
     pub(crate) config: &'a C,
     pub(crate) source: Source<C>,
     pub(crate) server: &'a Server,
@@ -94,17 +96,14 @@ impl<C: WithApps> CombinedServer<'_, C> {
         )?;
 
         let mut options = Options::new(of_gateway, namespaces.clone());
-        let role = if data.is_some() {
+        if data.is_some() {
             // Clients stay until the channels are saved.
             (options.mode, options.drain_delay) = (Mode::Server, Duration::MAX);
-            Role::Server
-        } else if self.server.mastodon {
-            Role::Server
-        } else {
+        }
+        if self.role == Role::Dev {
             options.has_playground = true;
             options.alias = Some(Dev::NUMERIC_ID.parse().expect("a valid id"));
-            Role::Dev
-        };
+        }
         let started = roles::gateway::start(&host, clients, source, options, shutdown.clone());
         let started = started.await?;
         let (address, hurry) = (started.gateway.address, Arc::clone(&started.gateway.hurry));
@@ -117,7 +116,7 @@ impl<C: WithApps> CombinedServer<'_, C> {
             "listen": address.to_string(),
         });
         let inspector = Arc::new(started.gateway.inspector.clone());
-        let mut admin = host.admin(role, status, readiness(serves.clone()), inspector);
+        let mut admin = host.admin(self.role, status, readiness(serves.clone()), inspector);
         admin.tenants = Some(tenants);
         started
             .attach(&mut admin, clients, shutdown.clone())

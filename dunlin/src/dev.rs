@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use dunlin_admin::Role;
 use dunlin_config::Dev;
 use dunlin_config::environment::Variables;
 use dunlin_config::exit::Failure;
@@ -20,6 +21,7 @@ pub(crate) fn run(flags: &Flags<Dev>, variables: &Variables) -> Result<(), Failu
     process::run(&config.server, threads, variables, |tokens| {
         let combined = CombinedServer {
             name: "dev",
+            role: Role::Dev,
             config: &config,
             source,
             server: &config.server,

@@ -1,5 +1,6 @@
 //! `dunlin mastodon`: Mastodon's streaming server, for production. One process without a disk.
 
+use dunlin_admin::Role;
 use dunlin_config::Dev;
 use dunlin_config::environment::Variables;
 use dunlin_config::exit::{Exit, Failure};
@@ -32,6 +33,7 @@ pub(crate) fn serve(
         process::warn_about_file_limit(&config.clients);
         let combined = CombinedServer {
             name,
+            role: Role::Server,
             config,
             source,
             server: &config.server,

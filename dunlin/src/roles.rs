@@ -7,6 +7,7 @@
 //! ```
 
 pub(crate) mod gateway;
+mod mastodon;
 pub(crate) mod node;
 
 use std::net::SocketAddr;
@@ -42,7 +43,7 @@ struct Registries {
     gateway: Registry,
     node: Registry,
     /// Without the label.
-    mastodon: Registry,
+    shared: Registry,
 }
 
 impl<'a> Host<'a> {
@@ -66,14 +67,14 @@ impl<'a> Host<'a> {
                 "could not listen on {address}: {error}; choose another address with --admin"
             ))
         })?;
-        let [gateway, node, mastodon] = all;
+        let [gateway, node, shared] = all;
         Ok(Self {
             server,
             relay,
             registries: Registries {
                 gateway,
                 node,
-                mastodon,
+                shared,
             },
             exporter,
             tokens,

@@ -1,5 +1,6 @@
 //! `dunlin server`: one process for production, with a data directory.
 
+use dunlin_admin::Role;
 use dunlin_config::Single;
 use dunlin_config::environment::{Variables, first_format};
 use dunlin_config::exit::Failure;
@@ -24,6 +25,7 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
         };
         let combined = CombinedServer {
             name: node::Single::NAME,
+            role: Role::Server,
             config: &config,
             source,
             server: &config.server,

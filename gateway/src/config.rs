@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::core::memory::Shares;
 use crate::core::{admission, connection, leaving, rebalance};
-use crate::mastodon::Mastodon;
+use crate::protocol::mastodon::Mastodon;
 use crate::tls;
 
 /// The configuration of a gateway.
@@ -54,7 +54,8 @@ pub struct Config {
     pub playground: Option<SocketAddr>,
     /// How the gateway starts and stops.
     pub mode: Mode,
-    /// The Mastodon instance that is served instead of the apps.
+    /// The Mastodon instance that is served instead of the apps. Only the registration of
+    /// protocols reads it.
     pub mastodon: Option<Arc<Mastodon>>,
 }
 

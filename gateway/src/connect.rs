@@ -1,125 +1,216 @@
-//! Connections of clients: `GET /app/{key}` for WebSockets, `GET /app/{key}/sse` for event
-//! streams. The handlers decide whether to admit a client; then a worker owns the connection.
+//! The way of a client from its request to a worker, for all protocols and transports.
+//!
+//! ```text
+//!   check_rate ─▶ the protocol authenticates ─▶ admit ─▶ hand_over
+//!        └────────────────┴───────────────────────┴────▶ count_refusal, and the protocol's answer
+//! ```
+//!
+//! A WebSocket protocol whose refusals are close codes calls only [`websocket`].
+
+pub(crate) mod websocket;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::{Path, Request, State};
+use axum::extract::Request;
 use axum::http::header::ORIGIN;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Version};
-use axum::routing::any;
+use axum::response::{IntoResponse, Response};
+use hyper::upgrade::OnUpgrade;
 use proto::app::App;
+use proto::error::ErrorCode;
 use proto::outcome::{Operation, Outcome};
 use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::admission::{ConnectionPermit, Denial};
-use crate::context::{Context, Slot};
+use crate::context::{Context, Handover, Slot};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
 use crate::core::rebalance::SendOn;
+use crate::core::worker::Transport;
+use crate::metrics::TYPES;
 use crate::problem::Problem;
-use crate::protocol::Protocol;
+use crate::request::{is_websocket_stream, origin};
 use crate::server::{GoAway, PAIR_FILES};
-
-mod event_stream;
-pub(crate) mod mastodon;
-mod websocket;
-
-pub(crate) use websocket::refuse_path;
-
-pub(crate) fn routes() -> Router<Context> {
-    let event_streams = Router::new().route("/app/{key}/sse", any(event_stream::connect));
-    Protocol::all().fold(event_streams, |router, protocol| {
-        let connect = async move |context: State<Context>, key: Path<String>, request: Request| {
-            websocket::connect(protocol, context, key, request).await
-        };
-        router.route(protocol.route(), any(connect))
-    })
-}
+use crate::worker::Client;
 
 /// A client that is stuck at a full gateway returns within this time.
 const STUCK: Duration = Duration::from_secs(5);
+
 /// Characters of a refused origin that the response repeats.
 const ORIGIN_CHARS_SHOWN: usize = 200;
 
-/// The address of a client. `None`: addresses are not counted, or it is unknown.
-fn origin_address(context: &Context, request: &Parts) -> Option<IpAddr> {
-    context.config.limits.admission.of_address?;
-    let peer = request.extensions.get::<Slot>()?.peer;
-    let forwarded = request.headers.get_all("x-forwarded-for");
-    // An invalid value ends the search.
-    let forwarded = forwarded.iter().map(|value| value.to_str().unwrap_or("?"));
-    let forwarded: Vec<&str> = forwarded.collect();
-    let trusted = &context.config.limits.trusted_proxies;
-    Some(client_address(peer, forwarded.into_iter(), trusted))
+/// The request of a client to connect.
+pub(crate) struct Attempt {
+    pub(crate) context: Context,
+    pub(crate) request: Parts,
+    transport: Transport,
 }
 
-/// Checks the connection rate of an address, before any other work is done for the client.
-fn knock(context: &Context, request: &Parts) -> Result<(), Refusal> {
-    let knocked = context
-        .admission
-        .check_rate(origin_address(context, request));
-    knocked.inspect_err(|refusal| count_not_admitted(context, None, *refusal))
+/// Why a client was refused, as metrics and status distinguish it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum RefusalCause {
+    /// The client connects too often.
+    Rate,
+    /// The gateway or the app has too many connections.
+    Capacity,
+    /// The request is invalid or not allowed.
+    Request(Outcome),
+    /// The path has no route. Status ignores this, because the request concerns no app.
+    Path,
 }
 
-/// Admits a client of an app, or sends it on to another gateway.
-fn enter(context: &Context, app: &Arc<App>, request: &Parts) -> Result<ConnectionPermit, Denial> {
-    let further_files = match request.version {
-        Version::HTTP_2 if context.config.tls.is_none() => PAIR_FILES,
-        _ => 0,
-    };
-    let from = origin_address(context, request);
-    let entered = context.admission.admit(app, from, further_files);
-    entered.inspect_err(|why| match why {
-        Denial::SentOn(why) => {
-            let sent_on = &context.metrics.clients_sent_on;
-            sent_on.with_label_values(&[why.as_str()]).inc();
-            if let Some(go_away) = request.extensions.get::<GoAway>() {
-                go_away.send();
-            }
-            if why.delay().is_some() {
-                let cause =
-                    "it sends new clients on, and the load balancer keeps bringing them back";
-                conditions::raise_for(STUCK, CLIENTS_STUCK, "", cause);
-            }
+impl Attempt {
+    pub(crate) fn new(context: Context, request: Request, transport: Transport) -> Self {
+        Self {
+            context,
+            request: request.into_parts().0,
+            transport,
         }
-        Denial::Refused(refusal) => count_not_admitted(context, Some(app), *refusal),
-    })
-}
-
-/// Delays a WebSocket that is sent on, if it should be delayed, because libraries reconnect at once
-/// after its close code. `false`: too many clients wait already.
-async fn delay(context: &Context, why: SendOn) -> bool {
-    let Some(delay) = why.delay() else {
-        return true;
-    };
-    let may_wait = context.admission.may_delay_refused();
-    if may_wait {
-        tokio::time::sleep(delay).await;
     }
-    may_wait
-}
 
-fn count_refused(context: &Context, kind: &str, result: &str) {
-    let connects = &context.metrics.connects;
-    connects.with_label_values(&[kind, result]).inc();
-}
+    /// The query of the URL; empty if there is none.
+    pub(crate) fn query(&self) -> &str {
+        self.request.uri.query().unwrap_or_default()
+    }
 
-fn count_not_admitted(context: &Context, app: Option<&Arc<App>>, refusal: Refusal) {
-    context.metrics.count_limited(refusal.limiter, 1);
-    count_outcome(context, app, Problem::from(refusal).code.into());
-}
+    /// Whether the request is a WebSocket over HTTP/2, which has no key and no status 101.
+    pub(crate) fn is_websocket_stream(&self) -> bool {
+        is_websocket_stream(&self.request.extensions)
+    }
 
-/// Counts a refused client for status. [`knock`] and [`enter`] count those that they refuse.
-fn count_outcome(context: &Context, app: Option<&Arc<App>>, outcome: Outcome) {
-    let app = app.map(|app| &app.id);
-    context
-        .metrics
-        .outcomes
-        .count(app, Operation::Connect, outcome);
+    /// Checks the connection rate of the client's address. Call it before any expensive work.
+    pub(crate) fn check_rate(&self) -> Result<(), Refusal> {
+        let checked = self.context.admission.check_rate(self.address());
+        checked.inspect_err(|refusal| self.count_limit(None, *refusal))
+    }
+
+    /// Checks that the app is enabled, and allows the origin of the page.
+    pub(crate) fn check_app(&self, app: &App) -> Result<(), Problem> {
+        let headers = &self.request.headers;
+        if !app.enabled {
+            return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
+        }
+        if !app.allows_origin(origin(headers)) {
+            return Err(Problem::new(
+                ErrorCode::ForbiddenOrigin,
+                foreign_origin(headers),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Admits the client, unless it exceeds a limit or another gateway should have it.
+    pub(crate) fn admit(&self, app: &Arc<App>) -> Result<ConnectionPermit, Denial> {
+        let further_files = match self.request.version {
+            Version::HTTP_2 if self.context.config.tls.is_none() => PAIR_FILES,
+            _ => 0,
+        };
+        let admitted = self
+            .context
+            .admission
+            .admit(app, self.address(), further_files);
+        admitted.inspect_err(|denial| match *denial {
+            Denial::SentOn(reason) => self.send_on(reason),
+            Denial::Refused(refusal) => self.count_limit(Some(app), refusal),
+        })
+    }
+
+    /// Delays a WebSocket that is sent on, if it should be delayed, because libraries reconnect at
+    /// once after its close code. `false`: too many clients wait already.
+    pub(crate) async fn delay(&self, reason: SendOn) -> bool {
+        let Some(delay) = reason
+            .delay()
+            .filter(|_| self.transport == Transport::WebSocket)
+        else {
+            return true;
+        };
+        let may_wait = self.context.admission.may_delay_refused();
+        if may_wait {
+            tokio::time::sleep(delay).await;
+        }
+        may_wait
+    }
+
+    /// Gives the connection to a worker, which writes `head` first. Returns only for a stream of
+    /// HTTP/2: otherwise the connection's task drops the request.
+    pub(crate) async fn hand_over(
+        &self,
+        head: axum::http::Response<()>,
+        client: Client,
+    ) -> Response {
+        let extensions = &self.request.extensions;
+        let Some(slot) = extensions.get::<Slot>() else {
+            return Problem::unknown_route(self.request.uri.path()).into_response();
+        };
+        let is_upgrade = self.transport == Transport::WebSocket && self.is_websocket_stream();
+        let upgrade = extensions
+            .get::<OnUpgrade>()
+            .filter(|_| is_upgrade)
+            .cloned();
+        slot.hand_over(Handover {
+            head,
+            client,
+            upgrade,
+        })
+        .await
+    }
+
+    /// Counts the refusal that the client receives.
+    pub(crate) fn count_refusal(&self, app: Option<&App>, cause: RefusalCause) {
+        // For limits, `check_rate` and `admit` have counted the outcome.
+        let result = match cause {
+            RefusalCause::Rate => "rate_limited",
+            RefusalCause::Capacity => "overload",
+            RefusalCause::Path => "refused",
+            RefusalCause::Request(outcome) => {
+                self.count_outcome(app, outcome);
+                "refused"
+            }
+        };
+        let labels = [TYPES[self.transport as usize], result];
+        self.context
+            .metrics
+            .connections
+            .connects
+            .with_label_values(&labels)
+            .inc();
+    }
+
+    /// The address of the client. `None`: addresses are not counted, or it is unknown.
+    fn address(&self) -> Option<IpAddr> {
+        let limits = &self.context.config.limits;
+        limits.admission.of_address?;
+        let peer = self.request.extensions.get::<Slot>()?.peer;
+        let forwarded = self.request.headers.get_all("x-forwarded-for");
+        // An invalid value ends the search.
+        let forwarded = forwarded.iter().map(|value| value.to_str().unwrap_or("?"));
+        Some(client_address(peer, forwarded, &limits.trusted_proxies))
+    }
+
+    fn send_on(&self, reason: SendOn) {
+        let sent_on = &self.context.metrics.connections.sent_on;
+        sent_on.with_label_values(&[reason.as_str()]).inc();
+        if let Some(go_away) = self.request.extensions.get::<GoAway>() {
+            go_away.send();
+        }
+        if reason.delay().is_some() {
+            let cause = "it sends new clients on, and the load balancer keeps bringing them back";
+            conditions::raise_for(STUCK, CLIENTS_STUCK, "", cause);
+        }
+    }
+
+    fn count_limit(&self, app: Option<&App>, refusal: Refusal) {
+        self.context.metrics.count_limited(refusal.limiter, 1);
+        self.count_outcome(app, Problem::from(refusal).code.into());
+    }
+
+    fn count_outcome(&self, app: Option<&App>, outcome: Outcome) {
+        let outcomes = &self.context.metrics.outcomes;
+        outcomes.count(app.map(|app| &app.id), Operation::Connect, outcome);
+    }
 }
 
 /// The message for a page whose origin is not allowed, with the origin as the browser sent it.

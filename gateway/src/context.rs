@@ -8,14 +8,19 @@ use std::time::Instant;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
-use proto::app::Apps;
+use proto::app::{App, Apps};
+use proto::error::ErrorCode;
+use proto::time::UnixTime;
 use tokio::sync::watch;
 
 use crate::admission::SharedAdmission;
-use crate::config::Config;
+use crate::config::{Config, Mode};
+use crate::core::admission::Refusal;
+use crate::core::token;
 use crate::in_flight::SharedInFlight;
 use crate::mesh;
 use crate::metrics::Metrics;
+use crate::problem::Problem;
 use crate::worker::Client;
 
 /// The state that all request handlers share.
@@ -35,6 +40,40 @@ impl Context {
     /// The current apps. A handler takes them once, so that it sees one state of them.
     pub(crate) fn apps(&self) -> Arc<Apps> {
         Arc::clone(&self.config.apps.borrow())
+    }
+
+    /// Returns what a token of this app allows. Counts an invalid token.
+    pub(crate) fn verify_token(
+        &self,
+        app: &App,
+        token: &str,
+        now: UnixTime,
+    ) -> Result<token::Claims, Problem> {
+        token::verify(app, token, now).map_err(|error| {
+            self.metrics.count_auth_failure(error.reason());
+            Problem::new(error.code(), error.to_string())
+        })
+    }
+
+    /// Counts a request of a backend that exceeds a rate, and returns its error.
+    pub(crate) fn too_often(&self, refusal: Refusal, message: &str) -> Problem {
+        self.metrics.count_limited(refusal.limiter, 1);
+        Problem::new(ErrorCode::RateLimited, message).after(refusal.wait)
+    }
+
+    /// Admits a request of a backend: the app is enabled and within its rate, and the server runs.
+    pub(crate) fn admit_request(&self, app: &App) -> Result<(), Problem> {
+        if !app.enabled {
+            return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
+        }
+        if self.config.mode == Mode::Server && *self.draining.borrow() {
+            return Err(Problem::new(
+                ErrorCode::Unavailable,
+                "the server is restarting",
+            ));
+        }
+        let checked = self.admission.check_request(app);
+        checked.map_err(|refusal| self.too_often(refusal, "API rate limit of this app exceeded"))
     }
 }
 

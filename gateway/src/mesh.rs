@@ -3,24 +3,23 @@
 //! that arrive during one round are taken together in the next. Before the gateway has a
 //! shard map, a [`Seeker`] runs instead.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use handle::{Caller, Mail};
+use callers::Callers;
+use handle::Mail;
+use output::Output;
 use proto::channel::ChannelKey;
-use proto::codec;
-use proto::error::ErrorCode;
-use proto::format::Format;
-use proto::id::{ClusterUuid, GatewayRef, NodeId};
-use proto::message::{GatewayBeat, Message, Request, Requests};
-use proto::outcome::{Operation, Outcome};
-use proto::subject::{Address, ClusterName, Subject};
+use proto::id::{ClusterUuid, NodeId};
+use proto::message::{GatewayBeat, Message, Request};
+use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
+use proto::{codec, rules};
+use proto_bus::Subscription;
 use proto_bus::conditions::{self, of_gateways::FOREIGN_NODES};
 use proto_bus::ticks;
-use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::SharedAdmission;
@@ -29,14 +28,14 @@ use crate::core::attachment::Step;
 use crate::core::edge::{Edge, Effect, Input};
 use crate::core::requests::batches;
 use crate::core::shortcut::Shortcut;
-use crate::core::uplink::Ticket;
-use crate::core::worker::{self, Publisher};
+use crate::core::worker;
 use crate::error::Error;
-use crate::in_flight::Permit;
-use crate::metrics::Metrics;
+use crate::protocol::{Frontends, Recipients};
 use crate::worker::Mailbox;
 
+mod callers;
 mod handle;
+mod output;
 mod rebalancing;
 mod seeker;
 
@@ -61,15 +60,6 @@ struct Inboxes {
     mailbox: mpsc::Receiver<Mail>,
 }
 
-/// Publishes on the bus, and chooses its server.
-struct Output {
-    cluster: ClusterName,
-    bus: BusHandle,
-    switcher: Switcher,
-    metrics: Arc<Metrics>,
-    format: watch::Sender<Format>,
-}
-
 /// The running mesh.
 pub(crate) struct Mesh {
     config: Arc<Config>,
@@ -78,36 +68,15 @@ pub(crate) struct Mesh {
     inboxes: Inboxes,
     handle: Handle,
     edge: Edge,
-    callers: HashMap<Ticket, Caller>,
-    /// The permits of unanswered publishes.
-    permits: HashMap<Ticket, Arc<Permit>>,
+    callers: Callers,
+    /// Empty in a gateway without clients.
+    frontends: Frontends,
     shortcut: Shortcut,
     /// Turns true when probes end. `None`: none are sent.
     probes_end: Option<watch::Receiver<bool>>,
 }
 
 impl Mesh {
-    fn new(
-        (config, admission): (Arc<Config>, SharedAdmission),
-        output: Output,
-        inboxes: Inboxes,
-        handle: Handle,
-        edge: Edge,
-    ) -> Self {
-        Self {
-            config,
-            admission,
-            output,
-            inboxes,
-            handle: handle.with_shards(edge.shards()),
-            edge,
-            callers: HashMap::new(),
-            permits: HashMap::new(),
-            shortcut: Shortcut::default(),
-            probes_end: None,
-        }
-    }
-
     /// The configuration, with the incarnation that discovery has chosen.
     pub(crate) fn config(&self) -> Arc<Config> {
         Arc::clone(&self.config)
@@ -120,6 +89,11 @@ impl Mesh {
     /// Admits clients.
     pub(crate) fn admission(&self) -> SharedAdmission {
         self.admission.clone()
+    }
+
+    /// Lets these protocols see broadcasts before the workers.
+    pub(crate) fn serving(self, frontends: Frontends) -> Self {
+        Self { frontends, ..self }
     }
 
     /// Makes the mesh send probes until this signal.
@@ -141,9 +115,7 @@ impl Mesh {
         let mut mail = Vec::with_capacity(ROUND);
         let mut effects = Vec::new();
         let mut map_version = self.edge.map_version();
-        if let Some(instance) = &self.config.mastodon {
-            instance.rechecking.reach(workers.clone());
-        }
+
         if self.probes_end.is_some() {
             self.edge
                 .handle(Timestamp::now(), Input::Probe(true), &mut effects);
@@ -160,7 +132,7 @@ impl Mesh {
                     }
                     self.edge.handle(Timestamp::now(), Input::Tick, &mut effects);
                     let silent = self.edge.silent_nodes();
-                    self.output.metrics.nodes_silent.set(silent as i64);
+                    self.output.metrics.mesh.nodes_silent.set(silent as i64);
                     let ours = Some(self.edge.cluster());
                     self.output.switcher.tick(Timestamp::now(), ours, || self.edge.owners());
                 }
@@ -179,7 +151,7 @@ impl Mesh {
             }
             self.perform(&mut effects, &workers).await?;
             if std::mem::replace(&mut map_version, self.edge.map_version()) != map_version {
-                self.doubt_tokens();
+                self.suspect_loss();
             }
         }
     }
@@ -212,7 +184,7 @@ impl Mesh {
     ) {
         match codec::decode(bytes) {
             Ok(message) => {
-                self.output.metrics.count_received(&message);
+                self.output.metrics.mesh.count_received(&message);
                 if let Message::NodeBeat(beat) = &message {
                     self.output
                         .switcher
@@ -221,7 +193,7 @@ impl Mesh {
                 self.edge.handle(now, Input::Message(message), effects);
             }
             Err(error) => {
-                self.output.metrics.bus_malformed.inc();
+                self.output.metrics.mesh.malformed.inc();
                 tracing::warn!(gateway = %self.config.gateway.id, ?source, %error, "dropped a message from the bus");
             }
         }
@@ -235,9 +207,9 @@ impl Mesh {
             permit,
         } in mail
         {
-            let ticket = caller.as_ref().map(|(ticket, _)| *ticket);
-            self.permits.extend(ticket.zip(permit));
-            self.callers.extend(caller);
+            if let Some((ticket, caller)) = caller {
+                self.callers.insert(ticket, caller, permit);
+            }
             self.edge.handle(now, input, effects);
         }
     }
@@ -254,80 +226,67 @@ impl Mesh {
             match effect {
                 Effect::Request { node, request } => {
                     if matches!(request, Request::RestateEnd(_)) {
-                        self.output.metrics.interest_restated.inc();
+                        self.output.metrics.mesh.interest_restated.inc();
                     }
                     requests.entry(node).or_default().push(request);
                 }
-                Effect::PublishReply((ticket, result)) => match self.end_publish(ticket) {
-                    Some(Caller::Backend(answer)) => {
-                        let _ = answer.send(result);
-                    }
-                    Some(Caller::Client(publisher, app)) => {
-                        let outcome = result
-                            .as_ref()
-                            .map_or_else(|code| Outcome::from(*code), |_| Outcome::ACCEPTED);
-                        self.output
-                            .metrics
-                            .outcomes
-                            .count(Some(&app), Operation::Publish, outcome);
-                        if let Err(code) = result {
-                            reject(publisher, code, workers);
-                        }
-                    }
-                    _ => {}
-                },
-                Effect::QueryReply { ticket, result } => {
-                    if let Some(Caller::Query(answer)) = self.callers.remove(&ticket) {
-                        let _ = answer.send(result);
-                    }
+                Effect::PublishReply((ticket, result)) => {
+                    let outcomes = &self.output.metrics.outcomes;
+                    self.callers
+                        .answer_publish(ticket, result, outcomes, workers);
                 }
+                Effect::QueryReply { ticket, result } => self.callers.answer_query(ticket, result),
                 Effect::InspectReply { ticket, answer } => {
-                    if let Some(Caller::Inspector(inspector)) = self.callers.remove(&ticket) {
-                        let _ = inspector.send(answer);
-                    }
+                    self.callers.answer_inspector(ticket, answer)
                 }
                 Effect::Beat(beat) => self.beat(beat),
                 Effect::Counts(counts) => {
-                    self.output.metrics.bus_gateway_beats.inc();
+                    self.output.metrics.mesh.beats_sent.inc();
                     self.output
                         .publish(Address::GatewayBeats, &Message::GatewayDeliveries(counts));
                 }
                 Effect::Step { key, step } => self.send_to_workers(key, step, workers).await,
                 Effect::LinkGap { node, link, missed } => {
-                    self.output.metrics.links.of(link).gaps.inc();
+                    self.output.metrics.mesh.links.of(link).gaps.inc();
                     tracing::debug!(%node, link = link.as_str(), missed, "the link has lost entries; requesting them again");
                 }
                 Effect::LinkRepaired { link, entries } => {
-                    self.output.metrics.links.of(link).repaired.inc_by(entries);
+                    self.output
+                        .metrics
+                        .mesh
+                        .links
+                        .of(link)
+                        .repaired
+                        .inc_by(entries);
                 }
                 Effect::LinkFallback { node, link, lost } => {
-                    self.output.metrics.links.of(link).fallbacks.inc();
+                    self.output.metrics.mesh.links.of(link).fallbacks.inc();
                     tracing::warn!(%node, link = link.as_str(), lost, "the link has lost entries that cannot be repaired; requesting the channels of the node by position");
                 }
                 Effect::SharedEntries { followed, other } => {
-                    self.output.metrics.shared_entries.followed.inc_by(followed);
-                    self.output.metrics.shared_entries.other.inc_by(other);
+                    self.output.metrics.mesh.shared_followed.inc_by(followed);
+                    self.output.metrics.mesh.shared_other.inc_by(other);
                 }
                 Effect::Silence { node, silent } => {
                     if silent {
                         tracing::warn!(%node, "the node is silent: no batch and no beat for 2 s");
                     } else {
                         tracing::info!(%node, "the node sends again");
-                        self.doubt_tokens();
+                        self.suspect_loss();
                     }
                 }
                 Effect::Stranger { from, cluster, log } => {
-                    self.output.metrics.stranger_nodes.inc();
+                    self.output.metrics.mesh.foreign_beats.inc();
                     if log {
                         self.report_foreign_node(from, cluster);
                     }
                 }
-                Effect::Probed(outcome) => self.output.metrics.count_probe(outcome),
-                Effect::Probes(record) => self.output.metrics.set_probes(record),
-                Effect::Malformed => self.output.metrics.bus_malformed.inc(),
+                Effect::Probed(outcome) => self.output.metrics.probes.count(outcome),
+                Effect::Probes(record) => self.output.metrics.probes.replace(record),
+                Effect::Malformed => self.output.metrics.mesh.malformed.inc(),
                 Effect::Reborn { incarnation } => {
                     requests.clear();
-                    self.output.metrics.lives_begun.inc();
+                    self.output.metrics.mesh.declared_gone.inc();
                     tracing::warn!(gateway = %self.config.gateway.id, incarnation = incarnation.0, "the cluster had declared this gateway dead, because it was silent for too long; it continues with a new incarnation, and joins its channels again. Unanswered publishes get unknown_outcome");
                 }
                 Effect::Superseded { newer } => {
@@ -343,17 +302,10 @@ impl Mesh {
         Ok(())
     }
 
-    /// An owner is new or was out of reach, so a `kill` of Mastodon may have been lost.
-    fn doubt_tokens(&self) {
-        if let Some(instance) = &self.config.mastodon {
-            instance.rechecking.doubt();
+    fn suspect_loss(&self) {
+        for frontend in self.frontends.iter() {
+            frontend.suspect_loss();
         }
-    }
-
-    /// Frees the room of a publish, and returns its caller.
-    fn end_publish(&mut self, ticket: Ticket) -> Option<Caller> {
-        self.permits.remove(&ticket);
-        self.callers.remove(&ticket)
     }
 
     /// Waits while the mailbox of a worker is full. The queue of the bus then fills and
@@ -361,7 +313,12 @@ impl Mesh {
     async fn send_to_workers(&mut self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
         let metrics = &self.output.metrics;
         match &step {
-            Step::Gap { gap, .. } => metrics.count_live_gap(&key, gap.reason),
+            Step::Gap { gap, .. } => {
+                let is_fed = self.config.namespaces.rules(&key).source != rules::Source::Publishers;
+                metrics
+                    .subscriptions
+                    .count_live_gap(&key, gap.reason, is_fed);
+            }
             Step::Deliver { publication, .. } => {
                 metrics
                     .tracer
@@ -369,17 +326,21 @@ impl Mesh {
             }
             _ => {}
         }
-        let to = step.workers();
+        let recipients = Recipients {
+            workers: step.workers(),
+            mailboxes: workers,
+        };
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
         let input = worker::Input::from_step(Timestamp::now(), key, step, place_of);
-        let mailboxes = || to.iter().filter_map(|it| workers.get(usize::from(it.0)));
-        if let (Some(instance), worker::Input::Broadcast(broadcast)) =
-            (&self.config.mastodon, &input)
-            && instance.takes(broadcast, mailboxes().cloned())
+        if let worker::Input::Broadcast(broadcast) = &input
+            && self
+                .frontends
+                .iter()
+                .any(|frontend| frontend.intercept(broadcast, recipients))
         {
             return;
         }
-        for mailbox in mailboxes() {
+        for mailbox in recipients.iter() {
             if !mailbox.bypass(&input, &mut self.shortcut) {
                 mailbox.send(input.clone()).await;
             }
@@ -396,7 +357,7 @@ impl Mesh {
 
     fn beat(&self, mut beat: GatewayBeat) {
         beat.connections = u32::try_from(self.admission.connections()).unwrap_or(u32::MAX);
-        self.output.metrics.bus_gateway_beats.inc();
+        self.output.metrics.mesh.beats_sent.inc();
         self.output
             .publish(Address::GatewayBeats, &Message::GatewayBeat(beat));
     }
@@ -416,41 +377,6 @@ impl Mesh {
     }
 }
 
-impl Output {
-    fn set_format(&self, format: Format) {
-        if *self.format.borrow() != format {
-            self.format.send_replace(format);
-        }
-    }
-
-    fn request(&self, from: &GatewayRef, map_version: u64, node: &NodeId, requests: Vec<Request>) {
-        if proto::probe::are_probes(&requests) {
-            self.metrics.bus_gateway_beats.inc();
-        } else {
-            self.metrics.bus_requests.inc();
-        }
-        let message = Message::Requests(Requests {
-            from: from.clone(),
-            map_version,
-            requests,
-        });
-
-        self.publish(Address::Node(node.clone()), &message);
-    }
-
-    fn publish(&self, address: Address, message: &Message) {
-        let subject = Subject {
-            cluster: self.cluster.clone(),
-            address,
-        };
-        let payload = codec::encode(*self.format.borrow(), message);
-        if let Err(error) = self.bus.publish(&subject, payload) {
-            self.metrics.bus_refused.inc();
-            tracing::warn!(%subject, %error, "the bus did not take a message");
-        }
-    }
-}
-
 /// Which subscription a message came by.
 #[derive(Debug)]
 enum Source {
@@ -459,12 +385,4 @@ enum Source {
     Shared,
     Beats,
     Maps,
-}
-
-/// Informs a client that its event was not published.
-fn reject(publisher: Publisher, code: ErrorCode, workers: &[Mailbox]) {
-    tracing::debug!(connection = %publisher.connection, event = %publisher.event, code = code.as_str(), "an event of a client was not published");
-    if let Some(worker) = workers.get(usize::from(publisher.worker.0)) {
-        worker.offer(worker::Input::NotPublished(publisher, code));
-    }
 }

@@ -42,7 +42,7 @@ pub(crate) use http2::{GoAway, PAIR_FILES};
 pub(crate) use listener::BoundSocket;
 use listener::Listener;
 use preface::{MismatchReporter, Preface};
-pub(crate) use routes::Routes;
+pub(crate) use routes::{Routes, counted};
 
 /// How long a client can take to send the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ pub(crate) async fn run(
         match accepted {
             Ok((stream, peer)) => server.serve(stream, peer),
             Err(error) => {
-                server.metrics.accept_errors.inc();
+                server.metrics.connections.accept_errors.inc();
                 conditions::raise_for(ACCEPT_RECOVERS, ACCEPT_FAILS, "", error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }

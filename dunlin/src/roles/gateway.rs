@@ -11,14 +11,13 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::reload::{Source, WithApps};
 use dunlin_config::{Clients, Server, open_files};
 use gateway::core::leaving::Pace;
-use gateway::mastodon::{self, Mastodon};
 use gateway::{Gateway, Limits, Mode, OutboxLimits};
 use proto::id::{AppId, GatewayRef};
 use proto::namespace::Namespaces;
 use proto_bus::conditions::{self, of_gateways::SEND_BUFFER_CUT};
 use tokio::sync::watch;
 
-use super::{Host, bug};
+use super::{Host, bug, mastodon};
 
 /// What differs between the gateways of the commands.
 pub(crate) struct Options {
@@ -70,14 +69,7 @@ pub(crate) async fn start<C: WithApps>(
     log_limits(&limits, &outbox);
     let follower = Follower::new(clients, options.alias);
     let apps = follower.apps.subscribe();
-    let mastodon = match &host.server.instance {
-        Some(instance) => {
-            let metrics = mastodon::Metrics::register(&host.registries.mastodon).map_err(bug)?;
-            let started = Mastodon::start(instance.gateway.clone(), &limits.shares, metrics);
-            Some(started.map_err(|error| Exit::Io.with(error))?)
-        }
-        None => None,
-    };
+    let mastodon = mastodon::frontend(host, &limits.shares)?;
     let metrics = gateway::Metrics::register(&host.registries.gateway, bus.name(), &apps.borrow());
     let metrics = Arc::new(metrics.map_err(bug)?);
     let incarnation = options.gateway.incarnation;
@@ -169,8 +161,7 @@ impl RunningGateway {
 
 /// Where clients connect, for the greeting.
 pub(crate) fn place(server: &Server, clients: &Clients, address: SocketAddr) -> String {
-    let instance = server.instance.as_ref();
-    match instance.and_then(|instance| instance.gateway.socket.as_ref()) {
+    match mastodon::socket(server) {
         Some(path) => format!("unix://{}", path.display()),
         None => format!("{}://{address}", clients.scheme()),
     }

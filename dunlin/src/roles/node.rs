@@ -12,7 +12,7 @@ use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use tokio::sync::watch;
 
-use super::{Host, bug};
+use super::{Host, bug, mastodon};
 
 /// A node that has its metrics, and serves no shards yet.
 pub(crate) struct PreparedNode {
@@ -34,13 +34,7 @@ impl PreparedNode {
         memory: &Memory,
     ) -> Result<Self, Failure> {
         memory.log();
-        let feed = match &host.server.instance {
-            Some(instance) => Some(feed::Config {
-                address: instance.redis.clone(),
-                metrics: feed::Metrics::register(&host.registries.mastodon).map_err(bug)?,
-            }),
-            None => None,
-        };
+        let feed = mastodon::feed(host)?;
         let metrics = Metrics::register(&host.registries.node, host.relay.bus.name());
         let metrics = metrics.map_err(bug)?;
         if host.server.metrics_sum_shards {

@@ -1,25 +1,27 @@
-//! Admits WebSocket clients.
+//! Accepts or refuses a WebSocket, over HTTP/1.1 (RFC 6455) or HTTP/2 (RFC 8441).
+//!
+//! A refused client is upgraded and then closed with a code, because a browser learns only from
+//! that code that it should not try again. A client that connects too often gets an HTTP status,
+//! which costs least.
 
-use axum::extract::{Path, Request, State};
+use std::sync::Arc;
+
 use axum::http::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Version};
+use axum::http::{HeaderMap, HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
-use hyper::upgrade::OnUpgrade;
+use proto::app::App;
 use proto::error::ErrorCode;
 use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::server::create_response;
 
-use super::{count_outcome, count_refused, delay, enter, foreign_origin, knock};
-use crate::admission::{ConnectionPermit, Denial};
-use crate::context::{Context, Handover, Slot};
-use crate::core::admission::Whose;
+use super::{Attempt, RefusalCause};
+use crate::admission::Denial;
+use crate::core::admission::{Refusal, Whose};
 use crate::core::limits::Limiter;
 use crate::core::rebalance::SendOn;
-use crate::metrics::TYPES;
-use crate::problem::{Problem, shown_path};
+use crate::problem::Problem;
 use crate::protocol::{Close, CloseCode, Protocol};
-use crate::request::{is_websocket_stream, origin, wants_websocket};
 use crate::worker::Client;
 
 /// The only version of WebSocket (RFC 6455, 4.1).
@@ -28,183 +30,120 @@ const VERSION: HeaderValue = HeaderValue::from_static("13");
 /// The usual reason for an incomplete handshake. No client leaves out these headers.
 const PROXY_HINT: &str = "A proxy in front of the server has removed it: it has to speak HTTP/1.1 and pass on Upgrade and Connection. In nginx: proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection \"upgrade\";";
 
-pub(super) async fn connect(
-    protocol: Protocol,
-    State(context): State<Context>,
-    Path(key): Path<String>,
-    request: Request,
-) -> Response {
-    if !wants_websocket(&request) {
-        let message = if request.headers().contains_key(SEC_WEBSOCKET_KEY) {
-            format!(
-                "the request has a Sec-WebSocket-Key and no \"Upgrade: websocket\" header. {PROXY_HINT}"
-            )
-        } else {
-            "this path is for WebSocket; event streams are at /app/{key}/sse".to_owned()
-        };
-        return Problem::new(ErrorCode::UpgradeRequired, message).into_response();
+/// Admits a client of this app within all limits, and gives it to a worker.
+pub(crate) async fn accept(attempt: Attempt, protocol: Protocol, app: &Arc<App>) -> Response {
+    if let Err(refusal) = attempt.check_rate() {
+        return too_often(&attempt, refusal);
     }
-    let (parts, _) = request.into_parts();
-    match admit(&context, protocol, &key, &parts) {
-        Ok(permit) => upgrade(parts, Client::WebSocket(permit, protocol)).await,
-        Err(refused) => {
-            if let Refused::ByClose(Close { code, .. }) = &refused
-                && !matches!(code, CloseCode::Full | CloseCode::OverQuota)
-            {
-                count_outcome(
-                    &context,
-                    context.apps().by_key(&key),
-                    Outcome::of_status(400, code.reason()),
-                );
+    let (code, message) = match attempt.check_app(app).map(|()| attempt.admit(app)) {
+        Ok(Ok(permit)) => return upgrade(&attempt, Client::WebSocket(permit, protocol)).await,
+        Ok(Err(Denial::SentOn(reason))) => return send_on(&attempt, protocol, reason).await,
+        Ok(Err(Denial::Refused(refusal))) => match (refusal.of, refusal.limiter) {
+            (Whose::App, Limiter::Connections) => {
+                (CloseCode::OverQuota, Problem::from(refusal).message)
             }
-            refuse(&context, protocol, parts, refused).await
+            (_, Limiter::Connections) => (CloseCode::Full, Problem::from(refusal).message),
+            _ => return too_often(&attempt, refusal),
+        },
+        Err(problem) if problem.code == ErrorCode::AppDisabled => {
+            (CloseCode::AppDisabled, problem.message)
         }
-    }
-}
-
-/// Refuses a WebSocket at a path that has none.
-pub(crate) async fn refuse_path(context: &Context, request: Request) -> Response {
-    let message = format!(
-        "there is no WebSocket at {}; use /app/{{key}}",
-        shown_path(request.uri().path())
-    );
-    let code = CloseCode::UnknownPath;
-    let (parts, _) = request.into_parts();
-    let refused = match knock(context, &parts) {
-        Ok(()) => Refused::ByClose(Close { code, message }),
-        Err(refusal) => Refused::ByStatus(refusal.into()),
+        Err(problem) => (CloseCode::Unauthorized, problem.message),
     };
-    refuse(context, Protocol::PUSHER, parts, refused).await
+    close_with(&attempt, protocol, Some(app), Close { code, message }).await
 }
 
-/// How a WebSocket client is refused.
-enum Refused {
-    /// By an error frame and a close code. A browser learns only from these that it should not
-    /// try again.
-    ByClose(Close),
-    /// By an HTTP status. This costs least, so it is for clients that connect too often.
-    ByStatus(Problem),
-    /// Not for good: the client should connect again, to reach another gateway.
-    SentOn(SendOn),
-}
-
-impl From<Close> for Refused {
-    fn from(close: Close) -> Self {
-        Self::ByClose(close)
-    }
-}
-
-fn admit(
-    context: &Context,
+/// Refuses a client for a reason of its protocol. The attempt counts against the client's rate.
+pub(crate) async fn refuse(
+    attempt: Attempt,
     protocol: Protocol,
-    key: &str,
-    request: &Parts,
-) -> Result<ConnectionPermit, Refused> {
-    let refuse = |code, message: &str| Close {
-        code,
-        message: message.to_owned(),
-    };
-    knock(context, request).map_err(|refusal| Refused::ByStatus(refusal.into()))?;
-    let apps = context.apps();
-    let app = apps
-        .by_key(key)
-        .ok_or_else(|| refuse(CloseCode::UnknownApp, "no app has this key"))?;
-    protocol.check(request.uri.query().unwrap_or_default())?;
-    if !app.enabled {
-        return Err(refuse(CloseCode::AppDisabled, "the app is disabled").into());
-    }
-    if !app.allows_origin(origin(&request.headers)) {
-        let message = foreign_origin(&request.headers);
-        return Err(refuse(CloseCode::Unauthorized, &message).into());
-    }
-    enter(context, app, request).map_err(|why| {
-        let refusal = match why {
-            Denial::SentOn(why) => return Refused::SentOn(why),
-            Denial::Refused(refusal) => refusal,
-        };
-        let problem = Problem::from(refusal);
-        let code = match (refusal.of, refusal.limiter) {
-            (Whose::App, Limiter::Connections) => CloseCode::OverQuota,
-            (_, Limiter::Connections) => CloseCode::Full,
-            _ => return Refused::ByStatus(problem),
-        };
-        refuse(code, &problem.message).into()
-    })
-}
-
-async fn refuse(
-    context: &Context,
-    protocol: Protocol,
-    request: Parts,
-    refused: Refused,
+    app: Option<&App>,
+    close: Close,
 ) -> Response {
-    let close = match refused {
-        Refused::ByClose(close) => close,
-        Refused::SentOn(why) => return send_on(context, protocol, request, why).await,
-        Refused::ByStatus(problem) => {
-            count_refused(context, TYPES[0], "rate_limited");
-            return problem.into_response();
-        }
+    match attempt.check_rate() {
+        Ok(()) => close_with(&attempt, protocol, app, close).await,
+        Err(refusal) => too_often(&attempt, refusal),
+    }
+}
+
+/// The error for a request that asks for no WebSocket. `advice` is the message, unless a proxy
+/// has removed the header.
+pub(crate) fn upgrade_required(headers: &HeaderMap, advice: &str) -> Problem {
+    let message = if headers.contains_key(SEC_WEBSOCKET_KEY) {
+        format!(
+            "the request has a Sec-WebSocket-Key and no \"Upgrade: websocket\" header. {PROXY_HINT}"
+        )
+    } else {
+        advice.to_owned()
     };
-    let full = matches!(close.code, CloseCode::Full | CloseCode::OverQuota);
-    let result = if full { "overload" } else { "refused" };
-    count_refused(context, TYPES[0], result);
-    match context.admission.permit_refused() {
-        // The connection is upgraded in order to close it with a code.
-        Some(permit) => upgrade(request, Client::Refused(permit, protocol, close)).await,
+    Problem::new(ErrorCode::UpgradeRequired, message)
+}
+
+fn too_often(attempt: &Attempt, refusal: Refusal) -> Response {
+    attempt.count_refusal(None, RefusalCause::Rate);
+    Problem::from(refusal).into_response()
+}
+
+async fn close_with(
+    attempt: &Attempt,
+    protocol: Protocol,
+    app: Option<&App>,
+    close: Close,
+) -> Response {
+    let cause = match close.code {
+        CloseCode::Full | CloseCode::OverQuota => RefusalCause::Capacity,
+        CloseCode::UnknownPath => RefusalCause::Path,
+        code => RefusalCause::Request(Outcome::of_status(400, code.reason())),
+    };
+    attempt.count_refusal(app, cause);
+    match attempt.context.admission.permit_refused() {
+        Some(permit) => upgrade(attempt, Client::Refused(permit, protocol, close)).await,
         None => Problem::new(ErrorCode::OverCapacity, close.message).into_response(),
     }
 }
 
-async fn send_on(context: &Context, protocol: Protocol, request: Parts, why: SendOn) -> Response {
+async fn send_on(attempt: &Attempt, protocol: Protocol, reason: SendOn) -> Response {
     let mut close = Close::rebalanced();
-    let Some(permit) = context.admission.permit_refused() else {
+    let Some(permit) = attempt.context.admission.permit_refused() else {
         return Problem::new(ErrorCode::OverCapacity, close.message).into_response();
     };
-    if !delay(context, why).await {
+    if !attempt.delay(reason).await {
         // After this code, the library waits.
         close.code = CloseCode::Full;
     }
-    upgrade(request, Client::Refused(permit, protocol, close)).await
+    upgrade(attempt, Client::Refused(permit, protocol, close)).await
 }
 
-async fn upgrade(mut request: Parts, client: Client) -> Response {
-    let Some(slot) = request.extensions.get::<Slot>().cloned() else {
-        return Problem::unknown_route(request.uri.path()).into_response();
-    };
-    let upgrade = request.extensions.remove::<OnUpgrade>();
-    let upgrade = upgrade.filter(|_| is_websocket_stream(&request.extensions));
-    if upgrade.is_some() && request.headers.get(SEC_WEBSOCKET_VERSION) != Some(&VERSION) {
-        let message = "the WebSocket handshake is not valid: sec-websocket-version must be 13";
-        return Problem::new(ErrorCode::BadRequest, message).into_response();
-    }
-    let passes_upgrade = request.version == Version::HTTP_11
-        && request.headers.get(CONNECTION).is_some_and(|connection| {
-            connection
-                .as_bytes()
-                .to_ascii_lowercase()
-                .windows(7)
-                .any(|word| word == b"upgrade")
-        });
-    let head = match &upgrade {
-        Some(_) => Ok(axum::http::Response::new(())),
-        None => create_response(&axum::http::Request::from_parts(request, ())),
-    };
-    match head {
-        Ok(head) => {
-            let handover = Handover {
-                head,
-                client,
-                upgrade,
-            };
-            slot.hand_over(handover).await
-        }
-        Err(error) => {
-            let mut message = format!("the WebSocket handshake is not valid: {error}");
-            if !passes_upgrade {
-                message = format!("{message}. {PROXY_HINT}");
-            }
+async fn upgrade(attempt: &Attempt, client: Client) -> Response {
+    match response_head(attempt) {
+        Ok(head) => attempt.hand_over(head, client).await,
+        Err(cause) => {
+            let message = format!("the WebSocket handshake is not valid: {cause}");
             Problem::new(ErrorCode::BadRequest, message).into_response()
         }
     }
+}
+
+/// The server's half of the handshake, or what is wrong with the client's half.
+fn response_head(attempt: &Attempt) -> Result<axum::http::Response<()>, String> {
+    let request = &attempt.request;
+    if attempt.is_websocket_stream() {
+        let has_version = request.headers.get(SEC_WEBSOCKET_VERSION) == Some(&VERSION);
+        return has_version
+            .then(axum::http::Response::default)
+            .ok_or_else(|| "sec-websocket-version must be 13".into());
+    }
+    create_response(&axum::http::Request::from_parts(request.clone(), ())).map_err(|error| {
+        if asks_for_upgrade(request) {
+            error.to_string()
+        } else {
+            format!("{error}. {PROXY_HINT}")
+        }
+    })
+}
+
+fn asks_for_upgrade(request: &Parts) -> bool {
+    let connection = request.headers.get(CONNECTION).map(HeaderValue::as_bytes);
+    let mut words = connection.unwrap_or_default().windows("upgrade".len());
+    request.version == Version::HTTP_11 && words.any(|word| word.eq_ignore_ascii_case(b"upgrade"))
 }

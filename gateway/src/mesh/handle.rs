@@ -10,15 +10,13 @@ use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
 use proto::message::{CommandKind, QueryAnswer, QueryKind};
-
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::core::edge::{ASK_PATIENCE, Input};
-use crate::core::uplink::Action;
-use crate::core::uplink::{Accepted, DEADLINE, Order, Ticket};
+use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
 use crate::core::worker::Publisher;
 use crate::in_flight::{Permit, SharedInFlight};
 

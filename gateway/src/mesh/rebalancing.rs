@@ -14,14 +14,14 @@ use crate::worker::Mailbox;
 impl Mesh {
     /// Performs what the rebalancer decides. `turn`: the worker that moves the next client.
     pub(super) fn rebalance(&self, workers: &[Mailbox], turn: &mut usize) {
-        let state = if self.output.metrics.draining.get() > 0 {
+        let state = if self.output.metrics.connections.draining.get() > 0 {
             State::Stopping
         } else if self.edge.silent_nodes() > 0 {
             State::Troubled
         } else {
             State::Serving
         };
-        let counter = &self.output.metrics.clients_moved;
+        let counter = &self.output.metrics.connections.moved;
         let moved = ["true", "false"].map(|resumes| counter.with_label_values(&[resumes]).get());
         let decision = self
             .admission

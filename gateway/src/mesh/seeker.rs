@@ -16,14 +16,17 @@ use proto_bus::{BusHandle, Subscription, Switcher};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::callers::Callers;
 use super::handle::{Caller, Handle, Mail};
 use super::{Inboxes, Mesh, Output, TICK};
 use crate::admission::SharedAdmission;
 use crate::config::Config;
 use crate::core::discovery::{Discovery, Effect, Found, Input, Trouble};
 use crate::core::edge::Edge;
+use crate::core::shortcut::Shortcut;
 use crate::error::Error;
 use crate::metrics::Metrics;
+use crate::protocol::Frontends;
 
 /// A gateway without a shard map.
 pub(crate) struct Seeker {
@@ -125,11 +128,11 @@ impl Seeker {
     fn decode(&self, bytes: &[u8]) -> Option<Input> {
         match codec::decode(bytes) {
             Ok(message) => {
-                self.output.metrics.count_received(&message);
+                self.output.metrics.mesh.count_received(&message);
                 Some(Input::Message(message))
             }
             Err(error) => {
-                self.output.metrics.bus_malformed.inc();
+                self.output.metrics.mesh.malformed.inc();
                 tracing::warn!(gateway = %self.config.gateway.id, %error, "dropped a message from the bus");
                 None
             }
@@ -146,7 +149,7 @@ impl Seeker {
                 tracing::warn!(%gateway, incarnation = to.0, "a node knows a later start of this gateway; taking a higher incarnation (is the clock behind?)");
             }
             Effect::Complain(trouble) => self.report(&trouble),
-            Effect::Malformed => self.output.metrics.bus_malformed.inc(),
+            Effect::Malformed => self.output.metrics.mesh.malformed.inc(),
             Effect::Found(found) => return Some(found),
         }
         None
@@ -183,13 +186,18 @@ impl Seeker {
         let edge = Edge::new(me, &map, namespaces)
             .with_window_bytes(window_bytes)
             .with_format(*self.output.format.borrow());
-        Mesh::new(
-            (Arc::new(config), self.admission),
-            self.output,
-            self.inboxes,
-            self.handle,
+        Mesh {
+            config: Arc::new(config),
+            admission: self.admission,
+            output: self.output,
+            inboxes: self.inboxes,
+            handle: self.handle.with_shards(edge.shards()),
             edge,
-        )
+            callers: Callers::default(),
+            frontends: Frontends::default(),
+            shortcut: Shortcut::default(),
+            probes_end: None,
+        }
     }
 }
 

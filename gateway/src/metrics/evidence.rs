@@ -1,31 +1,36 @@
 //! What the probes of this gateway show: for the metrics, the vitals and the conditions.
 
-use std::sync::PoisonError;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use proto::probe::Evidence;
-use proto::time::Timestamp;
+use prometheus::IntCounterVec;
 use proto_bus::conditions::{self, of_probes::PROBES_FAIL};
 
-use super::Metrics;
+use super::Registrar;
 use crate::core::prober::{Outcome, Record};
 
-impl Metrics {
-    /// The evidence at this time.
-    pub fn evidence(&self, now: Timestamp) -> Evidence {
-        let record = self.probe_record.lock();
-        record.unwrap_or_else(PoisonError::into_inner).evidence(now)
+#[derive(Debug)]
+pub(crate) struct ProbeMetrics {
+    outcomes: IntCounterVec,
+    record: Mutex<Record>,
+}
+
+impl ProbeMetrics {
+    pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
+        let outcomes = registrar.counters("dunlin_probes_total", "Probes that this gateway has sent through the owners of shards, by outcome: they came back (delivered), a node of an earlier release answered (acknowledged), refused, or timed_out.", &["outcome"])?;
+        for outcome in Outcome::ALL {
+            outcomes.with_label_values(&[outcome.as_str()]);
+        }
+        let record = Mutex::default();
+        Ok(Self { outcomes, record })
     }
 
-    pub(crate) fn count_probe(&self, outcome: Outcome) {
-        self.probes.with_label_values(&[outcome.as_str()]).inc();
+    pub(crate) fn count(&self, outcome: Outcome) {
+        self.outcomes.with_label_values(&[outcome.as_str()]).inc();
     }
 
     /// Replaces the record, and raises a condition for each owner that fails.
-    pub(crate) fn set_probes(&self, record: Record) {
-        let mut known = self
-            .probe_record
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn replace(&self, record: Record) {
+        let mut known = self.record();
         let causes = (known.failing != record.failing).then(|| {
             let failing = record.failing.iter();
             failing
@@ -37,5 +42,9 @@ impl Metrics {
         if let Some(causes) = causes {
             conditions::replace(PROBES_FAIL, &causes);
         }
+    }
+
+    pub(super) fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,12 +1,10 @@
 //! The few metrics that the dashboard shows, without the cost of collecting all of them.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus::Histogram;
 use prometheus::core::Collector;
 use proto::channel::ChannelKey;
-use proto::position::GapReason;
 
 use super::Metrics;
 use crate::core::limits::Limiter;
@@ -61,45 +59,23 @@ impl Metrics {
         let clients = self.clients.collect();
         let clients = clients.iter().flat_map(|family| family.get_metric());
         let limited = |limiter: Limiter| self.limited.with_label_values(&[limiter.as_str()]).get();
-        let gaps = self
-            .live_gaps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
         Reading {
             clients: clients
                 .map(|of_app| of_app.get_gauge().get_value() as u64)
                 .sum(),
-            clients_max: self.connections_max.get().max(0) as u64,
+            clients_max: self.connections.capacity.get().max(0) as u64,
             plain: self.outcomes.plain.load(Relaxed),
             plain_slow: self.outcomes.plain_slow.load(Relaxed),
             plain_interrupted: self.outcomes.plain_interrupted.load(Relaxed),
-            rebirths: self.lives_begun.get(),
-            delivered: self.deliveries_ok.get(),
-            waiting_bytes: self.outbox_bytes.get().max(0) as u64,
-            slow_clients: self.slow_disconnected.get() + self.slow_gap.get(),
+            rebirths: self.mesh.declared_gone.get(),
+            delivered: self.delivery.delivered.get(),
+            waiting_bytes: self.delivery.outbox_bytes.get().max(0) as u64,
+            slow_clients: self.delivery.slow_disconnected.get() + self.delivery.slow_gap.get(),
             limited: Limiter::ALL.into_iter().map(limited).sum(),
-            late_resumes: self.recoveries_gap.get(),
-            gaps: gaps.clone(),
-            drains: self.draining.get() > 0,
-            delay: self.e2e_latency.clone(),
+            late_resumes: self.subscriptions.recoveries_gap.get(),
+            gaps: self.subscriptions.live_gaps().clone(),
+            drains: self.connections.draining.get() > 0,
+            delay: self.delivery.e2e_latency.clone(),
         }
-    }
-
-    /// Counts a gap for all subscribers of a channel.
-    pub(crate) fn count_live_gap(&self, key: &ChannelKey, reason: GapReason) {
-        self.gaps_announced
-            .with_label_values(&[reason.as_str()])
-            .inc();
-        let mut gaps = self
-            .live_gaps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        match reason {
-            // A channel of Mastodon gets a new epoch when it has lost events.
-            GapReason::NewEpoch if proto::mastodon::is_app(&key.app) => gaps.expired += 1,
-            GapReason::NewEpoch => gaps.reset += 1,
-            GapReason::Expired | GapReason::Ahead | GapReason::Forgotten => gaps.expired += 1,
-        }
-        gaps.latest = Some(key.clone());
     }
 }

@@ -1,5 +1,6 @@
 //! Finds the handler of a request, and counts the request.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
@@ -8,55 +9,51 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::Method;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Incoming;
 use proto::error::ErrorCode;
 use tower_service::Service;
 
-use crate::api::publishing;
 use crate::context::{Context, Slot};
 use crate::metrics::Metrics;
 use crate::problem::Problem;
-use crate::request::wants_websocket;
-use crate::{api, connect, playground, probes};
+use crate::protocol::Frontends;
 
 /// All routes of the client address.
 pub(crate) struct Routes {
     router: Router,
+    frontends: Frontends,
     context: Context,
 }
 
 impl Routes {
-    pub(crate) fn new(context: Context) -> Self {
+    pub(crate) fn new(frontends: Frontends, context: Context) -> Self {
+        let routers = frontends
+            .iter()
+            .map(|frontend| Arc::clone(frontend).routes(&context));
+        let router = routers.fold(Router::new(), Router::merge);
         Self {
-            router: router(context.clone()),
+            router: router.with_state(context.clone()),
+            frontends,
             context,
         }
     }
 
-    /// Most requests publish. They bypass the router, which allocates and clones for each layer.
     pub(super) async fn answer(&self, request: Request<Incoming>, slot: Slot) -> Response {
         let (mut head, body) = request.into_parts();
-        if self.context.config.mastodon.is_none()
-            && let Some((kind, id)) = publishing::Kind::of(head.uri.path())
-        {
-            let began = Instant::now();
-            // Boxed, so that the futures of all other requests stay small.
-            let response = Box::pin(publishing::take(
-                &self.context,
-                id,
-                &head,
-                Body::new(body),
-                kind,
-            ))
-            .await;
-            record(
-                &self.context.metrics,
-                kind.route(),
-                known_method(&head.method),
-                began,
-                &response,
-            );
-            return response;
+        let mut body = Body::new(body);
+        for frontend in self.frontends.iter() {
+            if let Some(answer) = frontend.answer_directly(&self.context, &head, &mut body) {
+                let (method, began) = (known_method(&head.method), Instant::now());
+                let response = answer.response.await;
+                record(
+                    &self.context.metrics,
+                    answer.route,
+                    method,
+                    began,
+                    &response,
+                );
+                return response;
+            }
         }
         head.extensions.insert(slot);
         let mut router = self.router.clone();
@@ -67,43 +64,9 @@ impl Routes {
     }
 }
 
-fn router(context: Context) -> Router {
-    if let Some(instance) = context.config.mastodon.clone() {
-        return Router::new()
-            .fallback(move |request| connect::mastodon::answer(context, instance, request));
-    }
-    let playground = context.config.playground.is_some();
-    let mut router = Router::new()
-        .merge(connect::routes())
-        .merge(api::routes())
-        .merge(probes::routes());
-    router = router.merge(if playground {
-        playground::routes()
-    } else {
-        probes::front()
-    });
-    router
-        .fallback(unknown_path)
-        .layer(from_fn_with_state(context.clone(), count))
-        .with_state(context)
-}
-
-/// The response for a path without a route. A WebSocket client gets a close code, because an
-/// HTTP status would make it try again forever.
-async fn unknown_path(State(context): State<Context>, request: Request) -> Response {
-    if wants_websocket(&request) {
-        return connect::refuse_path(&context, request).await;
-    }
-    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
-        return probes::options(State(context)).await;
-    }
-    let problem = Problem::unknown_route(request.uri().path());
-    let unread = !request.body().is_end_stream();
-    if unread {
-        problem.closing().into_response()
-    } else {
-        problem.into_response()
-    }
+/// Counts the requests of these routes, and refuses paths that are not UTF-8.
+pub(crate) fn counted(routes: Router<Context>, context: &Context) -> Router<Context> {
+    routes.layer(from_fn_with_state(context.clone(), count))
 }
 
 /// Counts requests by route template, never by the raw path.
@@ -128,11 +91,13 @@ async fn count(State(context): State<Context>, request: Request, next: Next) -> 
 
 fn record(metrics: &Metrics, route: &str, method: &str, began: Instant, response: &Response) {
     metrics
-        .http_requests
+        .requests
+        .total
         .with_label_values(&[route, method, response.status().as_str()])
         .inc();
     metrics
-        .http_duration
+        .requests
+        .duration
         .with_label_values(&[route])
         .observe(began.elapsed().as_secs_f64());
 }

@@ -31,7 +31,11 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
                 .count(Some(&app), Operation::Connect, Outcome::ACCEPTED);
             let at = number(transport);
             traffic.of(metrics, app)[at].clients.inc();
-            metrics.connects.with_label_values(&[TYPES[at], "ok"]).inc();
+            metrics
+                .connections
+                .connects
+                .with_label_values(&[TYPES[at], "ok"])
+                .inc();
         }
         Count::Disconnected {
             app,
@@ -43,47 +47,58 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             metrics.outcomes.count_disconnect(&app, reason, is_plain);
             let at = number(transport);
             traffic.of(metrics, app)[at].clients.dec();
-            let disconnects = &metrics.disconnects;
+            let disconnects = &metrics.connections.disconnects;
             disconnects.with_label_values(&[TYPES[at], reason]).inc();
-            metrics.connection_duration.observe(lasted.as_secs_f64());
+            metrics.connections.duration.observe(lasted.as_secs_f64());
         }
         Count::Plain => metrics.outcomes.count_plain(),
         Count::Subscribed(app) => {
-            metrics.subscribes_ok.inc();
+            metrics.subscriptions.accepted.inc();
             metrics
                 .outcomes
                 .count(Some(&app), Operation::Subscribe, Outcome::ACCEPTED);
         }
         Count::SubscriptionRefused(app, outcome) => {
-            metrics.subscribes_refused.inc();
+            metrics.subscriptions.refused.inc();
             metrics
                 .outcomes
                 .count(Some(&app), Operation::Subscribe, outcome);
         }
-        Count::Unsubscribed(count) => metrics.unsubscribes_client.inc_by(count as u64),
-        Count::LostSubscriptions(count) => metrics.unsubscribes_disconnect.inc_by(count as u64),
+        Count::Unsubscribed(count) => metrics.subscriptions.ended_by_client.inc_by(count as u64),
+        Count::LostSubscriptions(count) => metrics
+            .subscriptions
+            .ended_by_disconnect
+            .inc_by(count as u64),
         Count::Received(command) => {
-            let received = &metrics.messages_received;
+            let received = &metrics.connections.messages_received;
             received.with_label_values(&[TYPES[0], command]).inc();
         }
-        Count::Invalid(kind) => metrics.websocket_errors.with_label_values(&[kind]).inc(),
-        Count::AuthFailed(reason) => metrics.auth_failures.with_label_values(&[reason]).inc(),
+        Count::Invalid(kind) => metrics
+            .connections
+            .websocket_errors
+            .with_label_values(&[kind])
+            .inc(),
+        Count::AuthFailed(reason) => metrics.count_auth_failure(reason),
         Count::Limited(limiter) => metrics.count_limited(limiter, 1),
         Count::CutOff => {
-            metrics.slow_disconnected.inc();
-            metrics.deliveries_slow.inc();
+            metrics.delivery.slow_disconnected.inc();
+            metrics.delivery.slow_dropped.inc();
         }
         Count::Moved { resumes } => {
             let label = if resumes { "true" } else { "false" };
-            metrics.clients_moved.with_label_values(&[label]).inc();
+            metrics.connections.moved.with_label_values(&[label]).inc();
             if !resumes {
                 metrics.outcomes.count_interrupted();
             }
         }
-        Count::Resumed { missed } => metrics.count_recovery(!missed),
+        Count::Resumed { missed } => metrics.subscriptions.count_recovery(!missed),
         Count::ResumedWithGap(reason) => {
-            metrics.recoveries_gap.inc();
-            metrics.gaps_announced.with_label_values(&[reason]).inc();
+            metrics.subscriptions.recoveries_gap.inc();
+            metrics
+                .subscriptions
+                .gaps_announced
+                .with_label_values(&[reason])
+                .inc();
         }
         Count::Delivered(app, counts) => {
             record_deliveries(metrics, &counts);
@@ -99,10 +114,13 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             share,
             accepted_at,
         } => {
-            metrics.fanout_recipients.observe(recipients as f64);
-            metrics.fanout_share.observe(share);
+            metrics
+                .delivery
+                .fanout_recipients
+                .observe(recipients as f64);
+            metrics.delivery.fanout_share.observe(share);
             let micros = UnixTime::now().0.saturating_sub(accepted_at.0);
-            metrics.e2e_latency.observe(micros as f64 / 1e6);
+            metrics.delivery.e2e_latency.observe(micros as f64 / 1e6);
         }
     }
 }
@@ -122,22 +140,25 @@ pub(super) fn log_slow(address: Option<IpAddr>, channels: &[ChannelKey]) {
 }
 
 fn record_deliveries(metrics: &Metrics, counts: &Counts) {
-    metrics.deliveries_ok.inc_by(counts.delivered);
-    metrics.writes_skipped_closing.inc_by(counts.closing);
-    metrics.writes_skipped_backpressure.inc_by(counts.left_out);
-    metrics.slow_gap.inc_by(counts.fell_behind);
-    metrics.deliveries_client_gone.inc_by(counts.gone);
+    metrics.delivery.delivered.inc_by(counts.delivered);
+    metrics.delivery.skipped_closing.inc_by(counts.closing);
+    metrics
+        .delivery
+        .skipped_backpressure
+        .inc_by(counts.left_out);
+    metrics.delivery.slow_gap.inc_by(counts.fell_behind);
+    metrics.delivery.client_gone.inc_by(counts.gone);
 }
 
 /// All workers share the gauges, so each adds the difference to its last values.
 pub(super) fn update_gauges(metrics: &Metrics, last: &mut Gauges, now: Gauges) {
     let difference = |now: usize, last: usize| now as i64 - last as i64;
     let subscriptions = difference(now.subscriptions, last.subscriptions);
-    metrics.subscriptions.add(subscriptions);
+    metrics.subscriptions.current.add(subscriptions);
     let channels = difference(now.channels, last.channels);
-    metrics.active_channels.add(channels);
+    metrics.subscriptions.active_channels.add(channels);
     let bytes = difference(now.waiting_bytes, last.waiting_bytes);
-    metrics.outbox_bytes.add(bytes);
+    metrics.delivery.outbox_bytes.add(bytes);
     *last = now;
 }
 

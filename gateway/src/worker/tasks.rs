@@ -223,7 +223,7 @@ impl Worker {
     pub(super) fn fan_out(self: &Arc<Self>) -> bool {
         let visits = self.call(|state| self.sweep(state, ROUND_VISITS));
         if visits >= ROUND_VISITS {
-            self.metrics.fanout_yields.inc();
+            self.metrics.delivery.fanout_yields.inc();
         }
         self.flush();
         visits > 0
@@ -251,7 +251,7 @@ impl Worker {
         state.core.flush(&mut state.effects);
         self.perform(state);
         self.send_news(state);
-        self.metrics.fanout_shortcuts.inc();
+        self.metrics.delivery.fanout_shortcuts.inc();
         true
     }
 
@@ -265,11 +265,14 @@ impl Worker {
             let deliveries = state.core.deliver(&slice, &mut state.effects);
             let busy = began.elapsed();
             let now = UnixTime::now();
-            self.metrics.fanout_batches.inc();
+            self.metrics.delivery.fanout_batches.inc();
             if slice.last {
                 let began = state.sweeps.remove(&slice.channel).unwrap_or(began);
                 let lasted = began.elapsed();
-                self.metrics.fanout_duration.observe(lasted.as_secs_f64());
+                self.metrics
+                    .delivery
+                    .fanout_duration
+                    .observe(lasted.as_secs_f64());
                 self.metrics.tracer.swept(&slice, lasted, now);
             } else {
                 state.sweeps.entry(slice.channel).or_insert(began);
@@ -388,7 +391,7 @@ impl Worker {
     fn guarded(self: &Arc<Self>, client: ConnectionIndex, act: impl FnOnce() -> bool) -> bool {
         catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| {
             self.state.clear_poison();
-            self.metrics.connection_panics.inc();
+            self.metrics.connections.panics.inc();
             tracing::error!(
                 "a bug: reading a connection panicked, and it was closed; please report it"
             );

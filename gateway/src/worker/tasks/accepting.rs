@@ -108,7 +108,10 @@ impl Worker {
             client
         });
         let handshake = since.elapsed().as_secs_f64();
-        self.metrics.handshake_duration.observe(handshake);
+        self.metrics
+            .connections
+            .handshake_duration
+            .observe(handshake);
         Ok((client, stream, leftover))
     }
 }

@@ -15,8 +15,9 @@ use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use serde_json::json;
 
-use super::access::{authenticate, failed, refused};
-use super::{BODY_OVERHEAD, read_body};
+use super::BODY_OVERHEAD;
+use super::access::{authenticate, check_body, refused};
+use crate::body::read_body;
 use crate::context::Context;
 use crate::problem::Problem;
 use crate::protocol::pusher::auth;
@@ -40,7 +41,7 @@ async fn terminate(
         Ok(authenticated) => authenticated,
         Err(problem) => return refused(problem, unread),
     };
-    match end_all(&context, &app, &user, &signed, (&head.headers, body)).await {
+    match end_all(&context, &app, &user, &signed, &head.headers, body).await {
         Ok(()) => Json(json!({})).into_response(),
         Err(problem) => problem.into_response(),
     }
@@ -64,11 +65,11 @@ async fn end_all(
     app: &App,
     user: &str,
     signed: &auth::Signed,
-    (headers, body): (&HeaderMap, Body),
+    headers: &HeaderMap,
+    body: Body,
 ) -> Result<(), Problem> {
     let body = read_body(headers, body, BODY_OVERHEAD, context.bodies.permit(&app.id)).await?;
-    body.check(signed)
-        .map_err(|error| failed(context, &error))?;
+    check_body(context, signed, &body)?;
     let channel = ChannelName::of_user(user)
         .map_err(|invalid| Problem::new(ErrorCode::BadRequest, invalid.to_string()))?;
     let app = app.id.clone();

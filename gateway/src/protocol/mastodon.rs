@@ -1,25 +1,30 @@
-//! Shell: what a gateway needs to serve a Mastodon instance. The rules are in
-//! [`protocol::mastodon`](crate::protocol::mastodon).
+//! Shell of Mastodon's streaming API: its routes, its database, and the tasks that filter statuses
+//! and check tokens again. A gateway serves either one instance or apps.
 
 mod database;
 mod filtering;
 mod metrics;
 mod rechecking;
+mod routes;
 mod tokens;
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::Router;
+use axum::extract::State;
+pub use gateway_core::protocol::mastodon::*;
 use moka::future::Cache;
 use proto::app::App;
 use tokio::runtime::Handle;
 
+use super::{Frontend, Recipients};
+use crate::context::Context;
 use crate::core::broadcast::{Broadcast, Content};
 use crate::core::memory::Shares;
 use crate::core::worker::Transport;
-use crate::protocol::mastodon::Refusal;
 use crate::protocol::mastodon::message::Message;
 use crate::protocol::mastodon::session::Change;
 use crate::protocol::mastodon::stream::{Answer, Question};
@@ -50,9 +55,9 @@ pub struct Config {
 pub struct Mastodon {
     /// Returns the body of `/metrics`.
     pub exporter: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
-    pub(crate) socket: Option<PathBuf>,
-    pub(crate) app: Arc<App>,
-    pub(crate) tokens: Tokens,
+    socket: Option<PathBuf>,
+    app: Arc<App>,
+    tokens: Tokens,
     pub(crate) rechecking: TokenChecker,
     pub(crate) metrics: Metrics,
     database: Database,
@@ -121,17 +126,36 @@ impl Mastodon {
             self.filtering.send(filtering::Mail::Change(change));
         }
     }
+}
 
-    /// Sees each broadcast before the workers. `true`: they get it later, after filtering.
-    pub(crate) fn takes(
-        &self,
-        broadcast: &Arc<Broadcast>,
-        workers: impl Iterator<Item = Mailbox>,
-    ) -> bool {
+impl Frontend for Mastodon {
+    fn routes(self: Arc<Self>, _: &Context) -> Router<Context> {
+        Router::new().fallback(|State(context), request| routes::answer(context, self, request))
+    }
+
+    fn socket(&self) -> Option<&Path> {
+        self.socket.as_deref()
+    }
+
+    fn needs_apps(&self) -> bool {
+        false
+    }
+
+    fn start(&self, workers: &[Mailbox]) {
+        self.rechecking.reach(workers.to_vec());
+    }
+
+    fn suspect_loss(&self) {
+        self.rechecking.doubt();
+    }
+
+    fn intercept(&self, broadcast: &Arc<Broadcast>, recipients: Recipients<'_>) -> bool {
         if proto::mastodon::is_shared(&broadcast.key.channel)
             && matches!(broadcast.content, Content::Publication(_))
         {
-            return self.filtering.push(broadcast, workers.collect());
+            return self
+                .filtering
+                .push(broadcast, recipients.iter().cloned().collect());
         }
         match broadcast.mastodon() {
             Message::Lost if proto::mastodon::is_system(&broadcast.key.channel) => {

@@ -11,7 +11,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any};
 
-use crate::connect::refuse_path;
+use super::refuse_path;
 use crate::context::Context;
 use crate::problem::Problem;
 use crate::request::wants_websocket;
@@ -26,7 +26,7 @@ const FRONT: Answer = (
     "OK\n\nThis is a Dunlin gateway. WebSocket clients connect to /app/KEY, backends publish to /apps/ID/events.\n",
 );
 
-pub(crate) fn routes() -> Router<Context> {
+pub(super) fn routes() -> Router<Context> {
     Router::new()
         .route("/up", probe(|context, _| unless_draining(context, OK)))
         .route("/live", probe(|_, _| OK))
@@ -36,13 +36,13 @@ pub(crate) fn routes() -> Router<Context> {
 }
 
 /// `/`, if the playground does not serve it.
-pub(crate) fn front() -> Router<Context> {
+pub(super) fn front() -> Router<Context> {
     let health = probe(|context, _| unless_draining(context, FRONT));
     Router::new().route("/", health.options(options))
 }
 
 /// The default check of HAProxy: `OPTIONS / HTTP/1.0`.
-pub(crate) async fn options(State(context): State<Context>) -> Response {
+pub(super) async fn options(State(context): State<Context>) -> Response {
     let (status, text) = unless_draining(&context, (StatusCode::NO_CONTENT, ""));
     (status, [(ALLOW, "GET, HEAD, OPTIONS")], text).into_response()
 }

@@ -9,16 +9,14 @@ use proto::app::App;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
 
-use crate::config::Mode;
+use crate::body::RequestBody;
 use crate::context::Context;
-use crate::core::admission::Refusal;
-use crate::core::token;
 use crate::problem::Problem;
 use crate::protocol::pusher::auth;
 use crate::request::bearer;
 
 /// A refusal before the body was read.
-pub(super) fn refused(problem: Problem, unread: bool) -> Response {
+pub(crate) fn refused(problem: Problem, unread: bool) -> Response {
     let problem = if unread { problem.closing() } else { problem };
     problem.into_response()
 }
@@ -39,7 +37,7 @@ pub(super) fn authenticate(
         }
         problem
     })?;
-    admit(context, &app)?;
+    context.admit_request(&app)?;
     Ok((app, signed))
 }
 
@@ -70,42 +68,20 @@ pub(super) fn signed(
     verified.map_err(|error| failed(context, &error))
 }
 
-/// Checks the token of a request. Returns what the token allows.
-pub(super) fn allowed(context: &Context, app: &App, token: &str) -> Result<token::Claims, Problem> {
-    token::verify(app, token, UnixTime::now()).map_err(|error| {
-        let failures = &context.metrics.auth_failures;
-        failures.with_label_values(&[error.reason()]).inc();
-        Problem::new(error.code(), error.to_string())
-    })
-}
-
-/// Checks that the app is enabled and within its request rate.
-pub(super) fn admit(context: &Context, app: &Arc<App>) -> Result<(), Problem> {
-    if !app.enabled {
-        return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
-    }
-    if context.config.mode == Mode::Server && *context.draining.borrow() {
-        return Err(Problem::new(
-            ErrorCode::Unavailable,
-            "the server is restarting",
-        ));
-    }
-    let message = "API rate limit of this app exceeded";
-    let within = context.admission.check_request(app);
-    within.map_err(|refusal| too_often(context, refusal, message))
+/// Checks that this body was signed. SDKs sign the bytes that they send. If a proxy compresses
+/// the request later, the signature covers the decompressed body.
+pub(super) fn check_body(
+    context: &Context,
+    signed: &auth::Signed,
+    body: &RequestBody,
+) -> Result<(), Problem> {
+    let of_sent = signed.check_body(&body.sent);
+    let checked = of_sent.or_else(|error| signed.check_body(&body.unpacked).map_err(|_| error));
+    checked.map_err(|error| failed(context, &error))
 }
 
 /// Counts a wrong signature.
-pub(super) fn failed(context: &Context, error: &auth::Error) -> Problem {
-    context
-        .metrics
-        .auth_failures
-        .with_label_values(&[error.reason()])
-        .inc();
+fn failed(context: &Context, error: &auth::Error) -> Problem {
+    context.metrics.count_auth_failure(error.reason());
     Problem::new(error.code(), error.to_string())
-}
-
-pub(super) fn too_often(context: &Context, refusal: Refusal, message: &str) -> Problem {
-    context.metrics.count_limited(refusal.limiter, 1);
-    Problem::new(ErrorCode::RateLimited, message).after(refusal.wait)
 }

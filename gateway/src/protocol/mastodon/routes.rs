@@ -7,15 +7,14 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
-use hyper::upgrade::OnUpgrade;
 use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::{count_outcome, count_refused, delay, enter, knock};
+use super::Mastodon;
 use crate::admission::Denial;
-use crate::context::{Context, Handover, Slot};
-use crate::mastodon::Mastodon;
-use crate::metrics::TYPES;
+use crate::connect::{Attempt, RefusalCause};
+use crate::context::Context;
+use crate::core::worker::Transport;
 use crate::protocol::mastodon::message::Format;
 use crate::protocol::mastodon::request::Parameters;
 use crate::protocol::mastodon::session::Opening;
@@ -33,33 +32,33 @@ const COMMON: [(&str, &str); 2] = [
 ];
 
 struct Call {
-    context: Context,
+    attempt: Attempt,
     instance: Arc<Mastodon>,
-    request: Parts,
     query: Parameters,
 }
 
-pub(crate) async fn answer(
+pub(super) async fn answer(
     context: Context,
     instance: Arc<Mastodon>,
     request: Request,
 ) -> Response {
-    let (request, _) = request.into_parts();
-    let query = Parameters::of_query(request.uri.query().unwrap_or_default());
-    let call = Call {
-        context,
-        instance,
-        request,
-        query,
+    let connection = header(request.headers(), "connection").to_ascii_lowercase();
+    let upgrades =
+        !header(request.headers(), "upgrade").is_empty() && connection.contains("upgrade");
+    let transport = if upgrades || is_websocket_stream(request.extensions()) {
+        Transport::WebSocket
+    } else {
+        Transport::EventStream
     };
-    let upgrades = !call.header("upgrade").is_empty()
-        && call
-            .header("connection")
-            .to_ascii_lowercase()
-            .contains("upgrade");
-    if upgrades || is_websocket_stream(&call.request.extensions) {
+    let attempt = Attempt::new(context, request, transport);
+    let call = Call {
+        query: Parameters::of_query(attempt.query()),
+        attempt,
+        instance,
+    };
+    if transport == Transport::WebSocket {
         return call.websocket().await.unwrap_or_else(|refusal| {
-            call.count(TYPES[0], refusal);
+            call.count(refusal);
             respond(
                 refusal.status,
                 &[
@@ -74,7 +73,7 @@ pub(crate) async fn answer(
     let mut response = match call.fixed() {
         Some(response) => response,
         None => call.event_stream().await.unwrap_or_else(|refusal| {
-            call.count(TYPES[1], refusal);
+            call.count(refusal);
             respond(
                 refusal.status,
                 &[(TYPE, "application/json")],
@@ -88,19 +87,16 @@ pub(crate) async fn answer(
 
 impl Call {
     fn header(&self, name: &str) -> &str {
-        self.request
-            .headers
-            .get(name)
-            .map_or("", |value| value.to_str().unwrap_or("invalid"))
+        header(&self.attempt.request.headers, name)
     }
 
     fn reads(&self) -> bool {
-        matches!(self.request.method, Method::GET | Method::HEAD)
+        matches!(self.attempt.request.method, Method::GET | Method::HEAD)
     }
 
     /// The responses that need no token.
     fn fixed(&self) -> Option<Response> {
-        if self.request.method == Method::OPTIONS {
+        if self.attempt.request.method == Method::OPTIONS {
             let headers = [
                 (
                     "access-control-allow-methods",
@@ -114,10 +110,12 @@ impl Call {
             ];
             return Some(respond(204, &headers, ""));
         }
-        let path = self.request.uri.path().to_ascii_lowercase();
+        let path = self.attempt.request.uri.path().to_ascii_lowercase();
         match path.strip_suffix('/').unwrap_or(&path) {
             _ if !self.reads() => None,
-            "/ready" if *self.context.draining.borrow() => Some(respond(503, &[NOT_STORED], "")),
+            "/ready" if *self.attempt.context.draining.borrow() => {
+                Some(respond(503, &[NOT_STORED], ""))
+            }
             "/api/v1/streaming/health" | "/ready" => {
                 Some(respond(200, &[(TYPE, "text/plain"), NOT_STORED], "OK"))
             }
@@ -135,7 +133,7 @@ impl Call {
     }
 
     async fn viewer(&self) -> Result<Arc<Viewer>, Refusal> {
-        knock(&self.context, &self.request).map_err(|_| Refusal::TOO_MANY)?;
+        self.attempt.check_rate().map_err(|_| Refusal::TOO_MANY)?;
         let token = self
             .query
             .token(self.header("authorization"), self.header(SUBPROTOCOL))?;
@@ -148,7 +146,7 @@ impl Call {
             uri,
             version,
             ..
-        } = &self.request;
+        } = &self.attempt.request;
         let name = self
             .query
             .stream_at(uri.path())
@@ -211,8 +209,8 @@ impl Call {
                 message,
             ))
         };
-        if !is_websocket_stream(&self.request.extensions) {
-            if self.request.method != Method::GET {
+        if !self.attempt.is_websocket_stream() {
+            if self.attempt.request.method != Method::GET {
                 return invalid(405, "Invalid HTTP method", "");
             } else if !self.header("upgrade").eq_ignore_ascii_case("websocket") {
                 return invalid(400, "Invalid Upgrade header", "");
@@ -252,50 +250,39 @@ impl Call {
     }
 
     async fn hand_over(&self, head: Response, opening: Opening) -> Result<Response, Refusal> {
-        let client = match enter(&self.context, &self.instance.app, &self.request) {
+        let client = match self.attempt.admit(&self.instance.app) {
             Ok(permit) => Client::Mastodon(permit, Box::new(opening)),
             Err(Denial::Refused(_)) => return Err(Refusal::FULL),
             Err(Denial::SentOn(why)) => {
                 let permit = self
+                    .attempt
                     .context
                     .admission
                     .permit_refused()
                     .ok_or(Refusal::FULL)?;
-                if opening.format == Format::WebSocket && !delay(&self.context, why).await {
+                if !self.attempt.delay(why).await {
                     return Err(Refusal::FULL);
                 }
                 Client::MastodonSentOn(permit, opening.format, why.delay())
             }
         };
-        let extensions = &self.request.extensions;
-        let upgrade = extensions
-            .get::<OnUpgrade>()
-            .filter(|_| is_websocket_stream(extensions))
-            .cloned();
-        let handover = Handover {
-            head: head.map(drop),
-            client,
-            upgrade,
-        };
-        Ok(extensions
-            .get::<Slot>()
-            .ok_or(Refusal::UNEXPECTED)?
-            .hand_over(handover)
-            .await)
+        Ok(self.attempt.hand_over(head.map(drop), client).await)
     }
 
-    fn count(&self, transport: &str, refusal: Refusal) {
-        let result = match refusal {
-            Refusal::TOO_MANY => "rate_limited",
-            Refusal::FULL => "overload",
-            _ => "refused",
+    fn count(&self, refusal: Refusal) {
+        let cause = match refusal {
+            Refusal::TOO_MANY => RefusalCause::Rate,
+            Refusal::FULL => RefusalCause::Capacity,
+            _ => RefusalCause::Request(Outcome::of_status(refusal.status, refusal.text)),
         };
-        count_refused(&self.context, transport, result);
-        if result == "refused" {
-            let outcome = Outcome::of_status(refusal.status, refusal.text);
-            count_outcome(&self.context, Some(&self.instance.app), outcome);
-        }
+        self.attempt.count_refusal(Some(&self.instance.app), cause);
     }
+}
+
+/// Empty if the header is missing.
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    let value = headers.get(name);
+    value.map_or("", |value| value.to_str().unwrap_or("invalid"))
 }
 
 /// The page of Express. The path is that of a stream, and no method has angle brackets.

@@ -5,19 +5,21 @@ use axum::Router;
 use crate::context::Context;
 
 mod access;
-mod body;
 mod channel;
+pub(super) mod events;
 mod listing;
-pub(crate) mod publishing;
+pub(super) mod publishing;
 mod users;
 
-pub(crate) use body::read_body;
-pub(crate) use publishing::publish;
+pub(super) use access::refused;
+
+/// The label of publishes that come by the API.
+pub(super) const SOURCE: &str = "http";
 
 /// Maximum size of a body without the data of its events: names, channels, and JSON syntax.
 const BODY_OVERHEAD: usize = 64 * 1_024;
 
-pub(crate) fn routes() -> Router<Context> {
+pub(super) fn routes() -> Router<Context> {
     publishing::routes()
         .merge(channel::routes())
         .merge(listing::routes())

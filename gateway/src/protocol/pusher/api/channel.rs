@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::any;
 use hyper::body::Body as _;
 use proto::app::App;
-use proto::channel::{CACHE_AGE, ChannelKey, ChannelKind, ChannelName};
+use proto::channel::{CACHE_AGE, ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::{Cached, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
@@ -123,7 +123,7 @@ async fn counts(
     channel: &ChannelName,
 ) -> Result<ChannelCounts, Problem> {
     let key = key(app, channel.clone());
-    let presence = context.config.namespaces.presence(&key);
+    let presence = context.config.namespaces.rules(&key).presence;
     match context.mesh.query(None, QueryKind::Channel { key }).await {
         Ok(QueryAnswer::Channel(counts)) => Ok(ChannelCounts {
             users: user_count(presence, counts.users, counts.subscribers),
@@ -136,10 +136,10 @@ async fn counts(
 
 /// The number of users in a channel. If its members are only counted, this is the number of
 /// connections, which its members receive too.
-pub(super) fn user_count(presence: Presence, users: u32, subscribers: u32) -> u32 {
+pub(super) fn user_count(presence: Option<Presence>, users: u32, subscribers: u32) -> u32 {
     match presence {
-        Presence::List => users,
-        Presence::Count => subscribers,
+        Some(Presence::List) | None => users,
+        Some(Presence::Count) => subscribers,
     }
 }
 
@@ -161,12 +161,15 @@ async fn list_users(
 ) -> Result<Value, Problem> {
     let app = authenticate_get(context, id, head)?;
     let channel = channel_name(name)?;
-    if channel.kind() != ChannelKind::Presence {
-        let message = format!("{channel} is not a presence channel, so it has no user list");
-        return Err(Problem::new(ErrorCode::BadRequest, message));
-    }
     let key = key(&app, channel);
-    if context.config.namespaces.presence(&key) == Presence::Count {
+    let Some(presence) = context.config.namespaces.rules(&key).presence else {
+        let message = format!(
+            "{} is not a presence channel, so it has no user list",
+            key.channel
+        );
+        return Err(Problem::new(ErrorCode::BadRequest, message));
+    };
+    if presence == Presence::Count {
         let message = format!(
             "{} has no user list, because its namespace has presence = \"count\"; request the channel with info=user_count for the number of connections",
             key.channel

@@ -20,14 +20,19 @@ use proto::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::connect::refuse_path;
+use super::api::events;
+use super::{health, refuse_path};
+use crate::body::read_body;
 use crate::context::Context;
 use crate::core::token;
 use crate::problem::Problem;
 use crate::protocol::pusher::{auth, event};
+use crate::publishing::publish_unlimited;
 use crate::rebinding::is_rebindable;
 use crate::request::wants_websocket;
-use crate::{api, probes};
+
+/// The label of publishes that come from the page.
+pub(super) const SOURCE: &str = "playground";
 
 const PAGE: &str = concat!(
     include_str!("playground/index.html"),
@@ -36,18 +41,24 @@ const PAGE: &str = concat!(
     "</script>\n"
 );
 /// The page has the style of the dashboard, and adds only its own layout.
-const STYLE: &str = include_str!("../../dunlin/admin/src/dashboard/style.css");
-const FONT: &[u8] = include_bytes!("../../dunlin/admin/src/dashboard/sans.woff2");
+const STYLE: &str = include_str!("../../../../dunlin/admin/src/dashboard/style.css");
+const FONT: &[u8] = include_bytes!("../../../../dunlin/admin/src/dashboard/sans.woff2");
 /// The pages of the manual that the page links to. They belong to this version, and need no
 /// network.
 const MANUAL: [(&str, &str); 5] = [
-    ("pusher", include_str!("../../docs/protocol/pusher.md")),
-    ("sse", include_str!("../../docs/protocol/sse.md")),
-    ("http", include_str!("../../docs/protocol/http.md")),
-    ("laravel", include_str!("../../docs/protocol/laravel.md")),
+    (
+        "pusher",
+        include_str!("../../../../docs/protocol/pusher.md"),
+    ),
+    ("sse", include_str!("../../../../docs/protocol/sse.md")),
+    ("http", include_str!("../../../../docs/protocol/http.md")),
+    (
+        "laravel",
+        include_str!("../../../../docs/protocol/laravel.md"),
+    ),
     (
         "one-server",
-        include_str!("../../docs/operating/one-server.md"),
+        include_str!("../../../../docs/operating/one-server.md"),
     ),
 ];
 /// How long a token of the page is valid, in seconds.
@@ -59,9 +70,9 @@ const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; font
 /// Maximum size of a request's body.
 const BODY_BYTES_MAX: usize = 256 * 1_024;
 
-pub(crate) fn routes() -> Router<Context> {
+pub(super) fn routes() -> Router<Context> {
     Router::new()
-        .route("/", any(page).options(probes::options))
+        .route("/", any(page).options(health::options))
         .route(
             "/dev/style.css",
             any(async || ([(CONTENT_TYPE, "text/css; charset=utf-8")], STYLE)),
@@ -127,17 +138,12 @@ async fn try_publish(context: &Context, request: Request) -> Result<(), Problem>
     let app = &app_of_page(context, &request)?;
     let (head, body) = request.into_parts();
     let permit = context.bodies.permit(&app.id);
-    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
+    let body = read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
     let event = event::parse(body.text(), app)
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
-    let published = api::publish(&context.mesh, app, &event, None).await;
-    let result = if published.is_ok() { "ok" } else { "failed" };
-    context
-        .metrics
-        .publishes
-        .with_label_values(&["playground", result])
-        .inc();
-    published.map(drop)
+    let orders = events::orders(app, &event, None);
+    let receipt = publish_unlimited(context, orders, SOURCE).await;
+    events::copies(&receipt, false).map(drop)
 }
 
 /// Signs a subscription, as a backend does. An event stream has no socket id, and gets a token.
@@ -154,7 +160,7 @@ async fn sign(State(context): State<Context>, request: Request) -> Result<Respon
     let app = app_of_page(&context, &request)?;
     let (head, body) = request.into_parts();
     let permit = context.bodies.permit(&app.id);
-    let body = api::read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
+    let body = read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
     let invalid = |why: String| Problem::new(ErrorCode::BadRequest, why);
     let asked: Subscription =
         serde_json::from_slice(body.text()).map_err(|error| invalid(error.to_string()))?;

@@ -13,7 +13,6 @@ use proto::error::ErrorCode;
 
 use crate::in_flight::Permit;
 use crate::problem::Problem;
-use crate::protocol::pusher::auth;
 
 /// How long a client can take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,20 +25,13 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// A complete body.
 #[derive(Debug)]
 pub(crate) struct RequestBody {
-    sent: Bytes,
+    pub(crate) sent: Bytes,
     /// The decompressed body. Equal to `sent` if it was not compressed.
-    unpacked: Bytes,
+    pub(crate) unpacked: Bytes,
     _permit: Permit,
 }
 
 impl RequestBody {
-    /// Checks that this body was signed. SDKs sign the bytes that they send. If a proxy
-    /// compresses the request later, the signature covers the decompressed body.
-    pub(crate) fn check(&self, signed: &auth::Signed) -> Result<(), auth::Error> {
-        let of_sent = signed.check_body(&self.sent);
-        of_sent.or_else(|error| signed.check_body(&self.unpacked).map_err(|_| error))
-    }
-
     /// The decompressed text.
     pub(crate) fn text(&self) -> &[u8] {
         let text = &self.unpacked;

@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::any;
 use futures_util::stream::{self, Stream, StreamExt};
-use proto::channel::{ChannelKey, ChannelKind, ChannelName};
+use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::message::{QueryAnswer, QueryKind};
@@ -27,6 +27,9 @@ use crate::request::parameter;
 
 /// Concurrent queries.
 const QUERIES_MAX: usize = 64;
+/// How a `filter_by_prefix` begins that selects only presence channels.
+const PRESENCE_PREFIX: &str = "presence-";
+
 /// Highest `limit`.
 const LIMIT_MAX: usize = 10_000;
 /// Timeout for all answers together.
@@ -103,7 +106,7 @@ async fn list(context: &Context, id: &str, head: &Parts) -> Result<Value, Proble
                 app: request.app.clone(),
                 channel: occupied.name.clone(),
             };
-            let presence = context.config.namespaces.presence(&key);
+            let presence = context.config.namespaces.rules(&key).presence;
             let count = user_count(presence, occupied.users, occupied.subscribers);
             attributes.insert("user_count".into(), json!(count));
         }
@@ -226,10 +229,9 @@ fn parse(context: &Context, id: &str, head: &Parts) -> Result<ListRequest, Probl
             "info: cache is only available for a single channel".into()
         ));
     }
-    let presence = ChannelKind::Presence.prefix();
-    if info.user_count && !prefix.starts_with(presence) {
+    if info.user_count && !prefix.starts_with(PRESENCE_PREFIX) {
         let message =
-            format!("info: user_count needs a filter_by_prefix that begins with {presence}");
+            format!("info: user_count needs a filter_by_prefix that begins with {PRESENCE_PREFIX}");
         return Err(bad(message));
     }
     let limit = parameter(&head.uri, "limit").map(|limit| {

@@ -1,0 +1,242 @@
+//! Shell: starts the tasks of a gateway, and stops them in order.
+//!
+//! ```text
+//!   bind ─▶ find the shard map ─▶ await the apps ─▶ serve ─▶ drain ─▶ stop workers ─▶ stop the mesh
+//! ```
+
+use std::sync::Arc;
+
+use proto_bus::BusHandle;
+use proto_bus::conditions::{self, of_gateways::WAITING_FOR_APPS};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+use crate::protocol::Frontends;
+use crate::{
+    Config, Error, Gateway, Inspector, Metrics, Mode, context, core, in_flight, lag, mesh, restart,
+    server, tls, worker,
+};
+
+/// Starts a gateway: binds its address and subscribes on the bus. The gateway then searches
+/// for a node in the background, and serves as soon as it has the shard map.
+///
+/// When `shutdown` turns true, the gateway is no longer ready, but goes on for
+/// [`Config::drain_delay`]. Then it accepts no new clients, and disconnects the others at
+/// the pace of [`Config::leaving`].
+///
+/// # Errors
+/// [`Error::Listen`] and [`Error::Subscribe`].
+pub async fn start(
+    config: Config,
+    bus: BusHandle,
+    metrics: Arc<Metrics>,
+    shutdown: watch::Receiver<bool>,
+) -> Result<Gateway, Error> {
+    let frontends = Frontends::of(&config);
+    // First, so that a wrong address is reported before anything that waits.
+    let bound = match frontends.iter().find_map(|frontend| frontend.socket()) {
+        Some(path) => server::BoundSocket::unix(path)?,
+        None => server::BoundSocket::tcp(config.listen)?,
+    };
+    let address = bound.address().unwrap_or(config.listen);
+    let tls = config.tls.clone().map(tls::Tls::load).transpose()?;
+    if config.mode == Mode::Server {
+        bound.queue_connections()?;
+    }
+    metrics.connections.set_capacity(&config.limits.admission);
+    let seeker = mesh::Seeker::subscribe(config, bus, Arc::clone(&metrics)).await?;
+    let (admission, format) = (seeker.admission.clone(), seeker.format());
+    let (ready, is_ready) = watch::channel(false);
+    let inspector = Inspector {
+        mesh: seeker.handle(),
+    };
+    let hurry = Arc::new(Notify::new());
+    let needs_apps = frontends.iter().any(|frontend| frontend.needs_apps());
+    let startup = Startup {
+        bound,
+        tls,
+        frontends,
+        metrics,
+        shutdown: shutdown.clone(),
+        hurry: Arc::clone(&hurry),
+    };
+    let task = tokio::spawn(async move {
+        let served = match seeker.find(shutdown.clone()).await {
+            Some(mesh) if !needs_apps || await_apps(&mesh.config(), shutdown).await => {
+                serve(mesh, startup, &ready).await
+            }
+            _ => Ok(()),
+        };
+        ready.send_replace(false);
+        served
+    });
+    Ok(Gateway {
+        address,
+        ready: is_ready,
+        inspector,
+        hurry,
+        door: admission,
+        format,
+        task,
+    })
+}
+
+/// Waits until the apps of all sources are known, because a client with an unknown key never
+/// reconnects. A gateway that has apps does not wait long: nodes of the previous release send
+/// none. Then waits while the cluster stores their webhooks, because no endpoint would receive the
+/// events until then. `false`: the shutdown has begun.
+async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> bool {
+    const APPS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+    let mut apps = config.apps.clone();
+    let known = async {
+        let cause = "it has no app, and the stored apps or the table of apps have not arrived";
+        conditions::raise(WAITING_FOR_APPS, "", cause);
+        let _ = tokio::time::timeout(APPS_TIMEOUT, apps.wait_for(|apps| !apps.is_partial)).await;
+        let _ = apps
+            .wait_for(|apps| !apps.is_partial || apps.iter().next().is_some())
+            .await;
+        let mut undeclared = apps.borrow().undeclared;
+        while undeclared > 0 {
+            let cause = format!("the cluster has not stored the webhooks of {undeclared} apps yet");
+            conditions::raise(WAITING_FOR_APPS, "", cause);
+            let time_limit = APPS_TIMEOUT + std::time::Duration::from_millis(2 * undeclared as u64);
+            let progress = async {
+                apps.wait_for(|apps| apps.undeclared < undeclared)
+                    .await
+                    .is_ok()
+            };
+            if tokio::time::timeout(time_limit, progress).await != Ok(true) {
+                tracing::warn!(
+                    apps = undeclared,
+                    "serving apps whose webhooks the cluster has not stored yet, so their endpoints miss events; see the log of the leader"
+                );
+                break;
+            }
+            undeclared = apps.borrow().undeclared;
+        }
+    };
+    let may_serve = tokio::select! {
+        () = known => true,
+        _ = shutdown.wait_for(|stop| *stop) => false,
+    };
+    conditions::clear(WAITING_FOR_APPS, "");
+    may_serve
+}
+
+/// What a gateway has prepared before it has a shard map.
+struct Startup {
+    bound: server::BoundSocket,
+    tls: Option<tls::Tls>,
+    frontends: Frontends,
+    metrics: Arc<Metrics>,
+    shutdown: watch::Receiver<bool>,
+    /// Ends the drain delay early.
+    hurry: Arc<Notify>,
+}
+
+/// Serves until shutdown, or until the first failure.
+async fn serve(
+    mesh: mesh::Mesh,
+    startup: Startup,
+    ready: &watch::Sender<bool>,
+) -> Result<(), Error> {
+    let Startup {
+        bound,
+        tls,
+        frontends,
+        metrics,
+        shutdown,
+        hurry,
+    } = startup;
+    let listener = bound.listen()?;
+    let config = mesh.config();
+    let mut begun = shutdown.clone();
+    // Load balancers need time to notice that the gateway is no longer ready.
+    let (stop, stopping) = watch::channel(false);
+    let draining = metrics.connections.draining.clone();
+    let mut tasks = JoinSet::new();
+    let mut workers = Vec::new();
+    let mut probed = Vec::new();
+    for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
+        let (handle, ended) = worker::spawn(
+            core::workers::WorkerId(number as u8),
+            Arc::clone(&config),
+            mesh.handle(),
+            Arc::clone(&metrics),
+            stopping.clone(),
+        )
+        .map_err(Error::Thread)?;
+        let lag = metrics.delivery.worker_lag.clone();
+        probed.push(lag::ProbedRuntime::new(handle.runtime(), lag));
+        workers.push(handle);
+        tasks.spawn(async move {
+            // A worker that panics drops the sender.
+            ended.await.map_err(|_| Error::WorkerPanicked)
+        });
+    }
+    let (to_mesh, to_workers) = (mesh.handle(), workers.clone());
+    let mut delay = std::pin::pin!(async {
+        let _ = begun.wait_for(|stop| *stop).await;
+        tokio::select! {
+            () = tokio::time::sleep(config.drain_delay) => {}
+            () = hurry.notified() => {}
+        }
+        restart::announce(&config, &to_mesh, &to_workers).await;
+    });
+    let _probe = lag::start(probed).map_err(Error::Thread)?;
+    let context = context::Context {
+        config: Arc::clone(&config),
+        mesh: mesh.handle(),
+        admission: mesh.admission(),
+        bodies: in_flight::SharedInFlight::new(config.limits.shares.in_flight_bytes),
+        metrics: Arc::clone(&metrics),
+        draining: shutdown.clone(),
+    };
+    let routes = Arc::new(server::Routes::new(frontends.clone(), context));
+    let mailboxes: Vec<_> = workers.iter().map(worker::Handle::mailbox).collect();
+    for frontend in frontends.iter() {
+        frontend.start(&mailboxes);
+    }
+    // The mesh signals last, so that pending requests get their answers.
+    let (stop_mesh, mesh_shutdown) = watch::channel(false);
+    // The node of a single server stops while its gateway drains, which is no outage.
+    let mesh = mesh.serving(frontends).probing_until(shutdown.clone());
+    let mut mesh = tokio::spawn(mesh.run(mailboxes, mesh_shutdown));
+    if let Some(tls) = tls.clone() {
+        let fresh = tls.keep_fresh(Arc::clone(&metrics), stopping.clone());
+        tasks.spawn(async move {
+            fresh.await;
+            Ok(())
+        });
+    }
+    let serving = server::Parts {
+        routes,
+        workers,
+        tls,
+        config: Arc::clone(&config),
+        metrics,
+        draining: shutdown.clone(),
+    };
+    tasks.spawn(server::run(listener, serving, stopping));
+    tracing::info!(gateway = %config.gateway.id, incarnation = config.gateway.incarnation.0, "gateway serves");
+    ready.send_replace(true);
+    let mut shutdown = shutdown;
+    loop {
+        tokio::select! {
+            _ = shutdown.wait_for(|stop| *stop), if *ready.borrow() => {
+                ready.send_replace(false);
+                draining.set(1);
+            }
+            () = &mut delay, if !*stop.borrow() => {
+                stop.send_replace(true);
+            }
+            ended = &mut mesh => return ended.map_err(Error::Panicked)?,
+            ended = tasks.join_next() => match ended {
+                Some(ended) => ended.map_err(Error::Panicked)??,
+                None => break,
+            },
+        }
+    }
+    let _ = stop_mesh.send(true);
+    mesh.await.map_err(Error::Panicked)?
+}

@@ -1,0 +1,63 @@
+//! Shell: what a gateway sends on the bus, in the format of its cluster.
+
+use std::sync::Arc;
+
+use proto::codec;
+use proto::format::Format;
+use proto::id::{GatewayRef, NodeId};
+use proto::message::{Message, Request, Requests};
+use proto::subject::{Address, ClusterName, Subject};
+use proto_bus::{BusHandle, Switcher};
+use tokio::sync::watch;
+
+use crate::metrics::Metrics;
+
+/// Publishes on the bus, and chooses its server.
+pub(super) struct Output {
+    pub(super) cluster: ClusterName,
+    pub(super) bus: BusHandle,
+    pub(super) switcher: Switcher,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) format: watch::Sender<Format>,
+}
+
+impl Output {
+    pub(super) fn set_format(&self, format: Format) {
+        if *self.format.borrow() != format {
+            self.format.send_replace(format);
+        }
+    }
+
+    pub(super) fn request(
+        &self,
+        from: &GatewayRef,
+        map_version: u64,
+        node: &NodeId,
+        requests: Vec<Request>,
+    ) {
+        if proto::probe::are_probes(&requests) {
+            self.metrics.mesh.beats_sent.inc();
+        } else {
+            self.metrics.mesh.requests_sent.inc();
+        }
+        let message = Message::Requests(Requests {
+            from: from.clone(),
+            map_version,
+            requests,
+        });
+
+        self.publish(Address::Node(node.clone()), &message);
+    }
+
+    pub(super) fn publish(&self, address: Address, message: &Message) {
+        let subject = Subject {
+            cluster: self.cluster.clone(),
+            address,
+        };
+        let payload = codec::encode(*self.format.borrow(), message);
+        if let Err(error) = self.bus.publish(&subject, payload) {
+            self.metrics.mesh.refused.inc();
+            tracing::warn!(%subject, %error, "the bus did not take a message");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Metrics of subscriptions, of their resumption, and of gaps.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use prometheus::{IntCounter, IntCounterVec, IntGauge};
+use proto::channel::ChannelKey;
+use proto::position::GapReason;
+
+use super::{LiveGaps, Registrar};
+
+#[derive(Debug)]
+pub(crate) struct SubscriptionMetrics {
+    pub(crate) current: IntGauge,
+    pub(crate) active_channels: IntGauge,
+    pub(crate) accepted: IntCounter,
+    pub(crate) refused: IntCounter,
+    pub(crate) ended_by_client: IntCounter,
+    pub(crate) ended_by_disconnect: IntCounter,
+    pub(crate) recoveries_gap: IntCounter,
+    pub(crate) gaps_announced: IntCounterVec,
+    recoveries_recovered: IntCounter,
+    recoveries_not_needed: IntCounter,
+    live_gaps: Mutex<LiveGaps>,
+}
+
+impl SubscriptionMetrics {
+    pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
+        let subscribes = registrar.counters(
+            "dunlin_channel_subscribes_total",
+            "Requested subscriptions, by result.",
+            &["result"],
+        )?;
+        let unsubscribes = registrar.counters(
+            "dunlin_channel_unsubscribes_total",
+            "Subscriptions ended, by reason.",
+            &["reason"],
+        )?;
+        let recoveries = registrar.counters("dunlin_recoveries_total", "Clients that resumed a channel, by result: they received what they had missed (recovered), had missed nothing (not_needed), or were notified of a gap (gap).", &["result"])?;
+        let metrics = Self {
+            current: registrar.gauge(
+                "dunlin_subscriptions",
+                "Current subscriptions of all clients.",
+            )?,
+            active_channels: registrar.gauge(
+                "dunlin_active_channels",
+                "Channels with at least one subscriber, summed over workers.",
+            )?,
+            accepted: subscribes.with_label_values(&["ok"]),
+            refused: subscribes.with_label_values(&["refused"]),
+            ended_by_client: unsubscribes.with_label_values(&["client"]),
+            ended_by_disconnect: unsubscribes.with_label_values(&["disconnect"]),
+            recoveries_gap: recoveries.with_label_values(&["gap"]),
+            gaps_announced: registrar.counters(
+                "dunlin_gaps_announced_total",
+                "Announced gaps, by reason.",
+                &["reason"],
+            )?,
+            recoveries_recovered: recoveries.with_label_values(&["recovered"]),
+            recoveries_not_needed: recoveries.with_label_values(&["not_needed"]),
+            live_gaps: Mutex::default(),
+        };
+        for reason in GapReason::ALL {
+            metrics.gaps_announced.with_label_values(&[reason.as_str()]);
+        }
+        Ok(metrics)
+    }
+
+    /// Counts a client that has resumed a channel without a gap.
+    pub(crate) fn count_recovery(&self, nothing_missed: bool) {
+        if nothing_missed {
+            self.recoveries_not_needed.inc();
+        } else {
+            self.recoveries_recovered.inc();
+        }
+    }
+
+    /// Counts a gap for all subscribers of a channel. `is_fed`: the channel has a source outside
+    /// the cluster, so a new epoch means that events of that source were lost.
+    pub(crate) fn count_live_gap(&self, key: &ChannelKey, reason: GapReason, is_fed: bool) {
+        self.gaps_announced
+            .with_label_values(&[reason.as_str()])
+            .inc();
+        let mut gaps = self.live_gaps();
+        match reason {
+            GapReason::NewEpoch if is_fed => gaps.expired += 1,
+            GapReason::NewEpoch => gaps.reset += 1,
+            GapReason::Expired | GapReason::Ahead | GapReason::Forgotten => gaps.expired += 1,
+        }
+        gaps.latest = Some(key.clone());
+    }
+
+    pub(super) fn live_gaps(&self) -> MutexGuard<'_, LiveGaps> {
+        self.live_gaps
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}

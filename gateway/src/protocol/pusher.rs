@@ -1,0 +1,138 @@
+//! Shell of the Pusher protocol: WebSockets at `/app/{key}`, the HTTP API of backends, the health
+//! checks of other Pusher servers, and the playground of `dunlin dev`.
+
+mod api;
+mod health;
+mod playground;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+pub use gateway_core::protocol::pusher::*;
+use hyper::body::Body as _;
+
+use super::{Close, CloseCode, DirectAnswer, Frontend, Protocol};
+use crate::connect::{Attempt, websocket};
+use crate::context::Context;
+use crate::core::worker::Transport;
+use crate::metrics::Metrics;
+use crate::problem::{Problem, shown_path};
+use crate::request::wants_websocket;
+use crate::server::counted;
+
+#[derive(Debug)]
+pub(super) struct PusherFrontend;
+
+impl Frontend for PusherFrontend {
+    fn routes(self: Arc<Self>, context: &Context) -> Router<Context> {
+        let front_page = match context.config.playground {
+            Some(_) => playground::routes(),
+            None => health::front(),
+        };
+        let routes = Router::new()
+            .route("/app/{key}", any(connect))
+            .merge(api::routes())
+            .merge(health::routes())
+            .merge(front_page)
+            .fallback(unknown_path);
+        counted(routes, context)
+    }
+
+    fn answer_directly<'a>(
+        &self,
+        context: &'a Context,
+        head: &'a Parts,
+        body: &mut Body,
+    ) -> Option<DirectAnswer<'a>> {
+        let (kind, id) = api::publishing::Kind::of(head.uri.path())?;
+        let response = api::publishing::handle(context, id, head, std::mem::take(body), kind);
+        Some(DirectAnswer {
+            route: kind.route(),
+            response: Box::pin(response),
+        })
+    }
+}
+
+/// Exposes the labels of this protocol from 0 on, so that all gateways have the same metrics.
+pub(crate) fn prime_metrics(metrics: &Metrics) {
+    for op in [
+        "subscribe",
+        "unsubscribe",
+        "signin",
+        "ping",
+        "pong",
+        "unsupported",
+    ] {
+        metrics
+            .connections
+            .messages_received
+            .with_label_values(&["websocket", op]);
+    }
+    for source in [api::SOURCE, playground::SOURCE] {
+        for result in ["ok", "failed"] {
+            metrics
+                .requests
+                .publishes
+                .with_label_values(&[source, result]);
+        }
+    }
+    let route = api::publishing::Kind::Event.route();
+    metrics
+        .requests
+        .total
+        .with_label_values(&[route, "POST", "200"]);
+    metrics.requests.duration.with_label_values(&[route]);
+}
+
+async fn connect(
+    State(context): State<Context>,
+    Path(key): Path<String>,
+    request: Request,
+) -> Response {
+    if !wants_websocket(&request) {
+        let advice = "this path is for WebSocket; event streams are at /app/{key}/sse";
+        return websocket::upgrade_required(request.headers(), advice).into_response();
+    }
+    let attempt = Attempt::new(context, request, Transport::WebSocket);
+    let Some(app) = attempt.context.apps().by_key(&key).cloned() else {
+        let close = Close {
+            code: CloseCode::UnknownApp,
+            message: "no app has this key".into(),
+        };
+        return websocket::refuse(attempt, Protocol::PUSHER, None, close).await;
+    };
+    match Protocol::PUSHER.check(attempt.query()) {
+        Ok(()) => websocket::accept(attempt, Protocol::PUSHER, &app).await,
+        Err(close) => websocket::refuse(attempt, Protocol::PUSHER, Some(&app), close).await,
+    }
+}
+
+/// The response for a path without a route.
+async fn unknown_path(State(context): State<Context>, request: Request) -> Response {
+    if wants_websocket(&request) {
+        return refuse_path(&context, request).await;
+    }
+    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+        return health::options(State(context)).await;
+    }
+    let problem = Problem::unknown_route(request.uri().path());
+    api::refused(problem, !request.body().is_end_stream())
+}
+
+/// Refuses a WebSocket at a path that has none. The client gets a close code, because after an
+/// HTTP status it would try again forever.
+async fn refuse_path(context: &Context, request: Request) -> Response {
+    let path = shown_path(request.uri().path());
+    let close = Close {
+        code: CloseCode::UnknownPath,
+        message: format!("there is no WebSocket at {path}; use /app/{{key}}"),
+    };
+    let attempt = Attempt::new(context.clone(), request, Transport::WebSocket);
+    websocket::refuse(attempt, Protocol::PUSHER, None, close).await
+}

@@ -1,0 +1,272 @@
+//! Publishing: `POST /apps/{id}/events` and `/batch_events`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::any;
+use hyper::body::Body as _;
+use proto::app::App;
+use proto::error::ErrorCode;
+use proto::outcome::{Operation, Outcome};
+use proto::time::UnixTime;
+use serde_json::{Map, Value, json};
+
+use super::access::{check_body, refused, signed, unknown_app};
+use super::events::{self, RequestKey};
+use super::{BODY_OVERHEAD, SOURCE, channel};
+use crate::body::read_body;
+use crate::context::Context;
+use crate::core::limits::Limiter;
+use crate::core::{idempotency, token};
+use crate::problem::Problem;
+use crate::protocol::pusher::auth;
+use crate::protocol::pusher::event::{self, Item};
+use crate::request::{bearer, origin};
+use crate::{cors, publishing};
+
+/// JSON can escape one byte as six.
+const ESCAPED: usize = 6;
+
+/// The response header with the number of processes that have the publication.
+const COPIES: &str = "dunlin-copies";
+
+pub(super) fn routes() -> Router<Context> {
+    [Kind::Event, Kind::Batch]
+        .into_iter()
+        .fold(Router::new(), |router, kind| {
+            let handler = move |State(context): State<Context>,
+                                Path(id): Path<String>,
+                                request: Request| async move {
+                let (head, body) = request.into_parts();
+                handle(&context, &id, &head, body, kind).await
+            };
+            router.route(kind.route(), any(handler))
+        })
+}
+
+/// The form of a request's body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Event,
+    Batch,
+}
+
+impl Kind {
+    /// The kind and the app of a path that publishes and needs no decoding.
+    pub(crate) fn of(path: &str) -> Option<(Self, &str)> {
+        let (kind, id) = match path.strip_prefix("/apps/")?.split_once('/')? {
+            (id, "events") => (Self::Event, id),
+            (id, "batch_events") => (Self::Batch, id),
+            _ => return None,
+        };
+        (!id.is_empty() && !id.contains('%')).then_some((kind, id))
+    }
+
+    pub(crate) fn route(self) -> &'static str {
+        match self {
+            Self::Event => "/apps/{id}/events",
+            Self::Batch => "/apps/{id}/batch_events",
+        }
+    }
+}
+
+pub(crate) async fn handle(
+    context: &Context,
+    id: &str,
+    head: &Parts,
+    body: Body,
+    kind: Kind,
+) -> Response {
+    let apps = context.apps();
+    let app = apps.by_id(id);
+    let origin = origin(&head.headers);
+    if head.method == Method::OPTIONS {
+        let usual = "authorization, content-type, idempotency-key, x-idempotency-key";
+        return cors::preflight(app.map(AsRef::as_ref), &head.headers, "POST", usual);
+    }
+    let unread = !body.is_end_stream();
+    let mut response = if head.method == Method::POST {
+        let answered = answer(context, app, head, body, kind).await;
+        let outcome = match &answered {
+            Ok(Ok(_)) => Outcome::ACCEPTED,
+            Ok(Err(problem)) | Err(problem) => problem.code.into(),
+        };
+        context
+            .metrics
+            .outcomes
+            .count(app.map(|app| &app.id), Operation::Publish, outcome);
+        answered.map_or_else(
+            |problem| refused(problem, unread),
+            IntoResponse::into_response,
+        )
+    } else {
+        refused(Problem::method_not_allowed("POST, OPTIONS"), unread)
+    };
+    // A web page with a token can read the response.
+    if let Some(app) = app {
+        cors::allow_origin(response.headers_mut(), app, origin);
+    }
+    response
+}
+
+/// Publishes, and returns the response. The outer error: refused before the body was read.
+async fn answer(
+    context: &Context,
+    app: Option<&Arc<App>>,
+    head: &Parts,
+    body: Body,
+    kind: Kind,
+) -> Result<Result<Response, Problem>, Problem> {
+    let app = app.ok_or_else(unknown_app)?;
+    let credential = match bearer(&head.headers) {
+        Some(token) => Credential::Token(context.verify_token(app, token, UnixTime::now())?),
+        None => Credential::Signature(signed(context, app, head, None)?),
+    };
+    context.admit_request(app)?;
+    let key = idempotency_key(&head.headers)
+        .map_err(|error| Problem::new(ErrorCode::BadRequest, error.to_string()))?;
+    let head_of = Head {
+        kind,
+        credential,
+        key,
+    };
+    let published = publish_all(context, app, head_of, &head.headers, body).await;
+    Ok(published.map(|(copies, attributes)| {
+        let copies = [(COPIES, HeaderValue::from(u16::from(copies)))];
+        (copies, Json(attributes)).into_response()
+    }))
+}
+
+/// The parts of a request that are known before its body.
+struct Head<'a> {
+    kind: Kind,
+    credential: Credential,
+    key: Option<idempotency::Key<'a>>,
+}
+
+/// The proof that a request may publish.
+enum Credential {
+    /// A signature with the app's secret.
+    Signature(auth::Signed),
+    /// A token.
+    Token(token::Claims),
+}
+
+impl Credential {
+    /// Checks that these events may be published.
+    fn check(&self, items: &[Item]) -> Result<(), Problem> {
+        let Self::Token(claims) = self else {
+            return Ok(());
+        };
+        for Item { event, .. } in items {
+            let foreign = event
+                .channels
+                .iter()
+                .find(|channel| !claims.may_publish(channel));
+            if let Some(channel) = foreign {
+                let message = format!("{channel}: this token may not publish to this channel");
+                return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
+            }
+            if !event.info.is_empty() {
+                let message = "`info` needs a signed request; it is not available with a token";
+                return Err(Problem::new(ErrorCode::BadRequest, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn idempotency_key(
+    headers: &HeaderMap,
+) -> Result<Option<idempotency::Key<'_>>, idempotency::Error> {
+    let values = idempotency::HEADERS
+        .into_iter()
+        .flat_map(|name| headers.get_all(name));
+    idempotency::Key::of(values.map(HeaderValue::as_bytes))
+}
+
+/// Publishes all events of a body. Returns the smallest number of processes that have one of the
+/// publications, and the requested attributes of the channels.
+async fn publish_all(
+    context: &Context,
+    app: &App,
+    head: Head<'_>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(u8, Value), Problem> {
+    let count_large = |problem: &Problem| {
+        if problem.code == ErrorCode::TooLarge {
+            context.metrics.count_limited(Limiter::MessageSize, 1);
+        }
+    };
+    let events_max = match head.kind {
+        Kind::Event => 1,
+        Kind::Batch => app.bounds.batch_events_max,
+    };
+    let bytes_max = app.payload_bytes_max * ESCAPED * events_max + BODY_OVERHEAD;
+    let body = read_body(headers, body, bytes_max, context.bodies.permit(&app.id)).await;
+    let body = body.inspect_err(count_large)?;
+    if let Credential::Signature(signed) = &head.credential {
+        check_body(context, signed, &body)?;
+    }
+    let body = body.text();
+    let items = match head.kind {
+        Kind::Event => event::parse(body, app).map(|event| vec![Item { event, key: None }]),
+        Kind::Batch => event::parse_batch(body, app),
+    };
+    let items = items
+        .map_err(|invalid| Problem::new(invalid.code, invalid.message))
+        .inspect_err(count_large)?;
+    head.credential.check(&items)?;
+    let key = head.key.map(|key| RequestKey {
+        key,
+        digest: idempotency::body_digest(body),
+    });
+    let orders = match head.kind {
+        Kind::Event => events::orders(app, &items[0].event, key),
+        Kind::Batch => events::batch_orders(app, &items, key).or_else(|invalid_key| {
+            // Such a batch counts as a publish that has failed.
+            publishing::check_rate(context, app, items.len())?;
+            context.metrics.requests.count_publish(SOURCE, false);
+            Err(invalid_key)
+        })?,
+    };
+    let receipt = publishing::publish(context, app, orders, SOURCE).await?;
+    let copies = events::copies(&receipt, key.is_some()).map_err(|problem| match head.kind {
+        Kind::Event => problem,
+        Kind::Batch => problem.with("failed_events", events::failed_events(&receipt)),
+    })?;
+    Ok((copies, attributes(context, app, head.kind, &items).await))
+}
+
+/// The requested attributes of the channels. Those of a channel whose owner does not answer are
+/// left out: an error would mean that nothing was published.
+async fn attributes(context: &Context, app: &App, kind: Kind, items: &[Item]) -> Value {
+    if items.iter().all(|item| item.event.info.is_empty()) {
+        return json!({});
+    }
+    let mut of_items = Vec::new();
+    for Item { event, .. } in items {
+        let mut channels = Map::new();
+        for channel in &event.channels {
+            let attributes = channel::attributes(context, app, channel, event.info).await;
+            let attributes = attributes.unwrap_or_default();
+            channels.insert(channel.to_string(), Value::Object(attributes));
+        }
+        of_items.push(channels);
+    }
+    match kind {
+        Kind::Event => json!({"channels": of_items.pop()}),
+        Kind::Batch => {
+            let of_item = |channels: Map<String, Value>| channels.into_iter().next();
+            let of_items = of_items.into_iter().filter_map(of_item);
+            let batch: Vec<Value> = of_items.map(|(_, attributes)| attributes).collect();
+            json!({ "batch": batch })
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Publishes for a backend, whatever its protocol: applies the app's rate, sends the orders to
+//! their owners, and combines the results. This is not a transaction: some orders can fail.
+
+use proto::app::App;
+use proto::channel::ChannelName;
+use proto::error::ErrorCode;
+
+use crate::context::Context;
+use crate::core::uplink::{Accepted, Order};
+use crate::problem::Problem;
+
+/// The result of each order of a request, in the request's order.
+#[derive(Debug)]
+pub(crate) struct Receipt {
+    pub(crate) results: Vec<(ChannelName, Result<Accepted, ErrorCode>)>,
+}
+
+impl Receipt {
+    /// The smallest number of processes that have one of the publications, or the most uncertain
+    /// error. For example, if one outcome is unknown, "nothing was published" would be wrong.
+    pub(crate) fn copies(&self) -> Result<u8, ErrorCode> {
+        let results = self.results.iter().map(|(_, result)| result.as_ref());
+        // Reversed, so that the first of equal errors is chosen.
+        let errors = results.clone().filter_map(Result::err).rev();
+        match errors.max_by_key(|code| uncertainty(**code)) {
+            Some(code) => Err(*code),
+            None => Ok(results
+                .flatten()
+                .fold(u8::MAX, |least, accepted| least.min(accepted.copies))),
+        }
+    }
+}
+
+/// Publishes the orders of one app, in order within each channel. `source` is the label of the
+/// metric. An error means that nothing was published.
+pub(crate) async fn publish(
+    context: &Context,
+    app: &App,
+    orders: Vec<Order>,
+    source: &str,
+) -> Result<Receipt, Problem> {
+    debug_assert!(
+        orders.iter().all(|order| order.key.app == app.id),
+        "the orders belong to the app whose rate they use"
+    );
+    check_rate(context, app, orders.len())?;
+    Ok(publish_unlimited(context, orders, source).await)
+}
+
+/// Counts this many publications against the rate of the app.
+pub(crate) fn check_rate(context: &Context, app: &App, publications: usize) -> Result<(), Problem> {
+    let message = "publish rate limit of this app exceeded; nothing was published";
+    let checked = context.admission.check_publish(app, publications);
+    checked.map_err(|refusal| context.too_often(refusal, message))
+}
+
+/// Publishes like [`publish`], but ignores the rate of the app.
+pub(crate) async fn publish_unlimited(
+    context: &Context,
+    orders: Vec<Order>,
+    source: &str,
+) -> Receipt {
+    let channels: Vec<_> = orders
+        .iter()
+        .map(|order| order.key.channel.clone())
+        .collect();
+    let results = context.mesh.publish_all(orders).await;
+    assert_eq!(results.len(), channels.len(), "each order has one result");
+    let is_ok = results.iter().all(Result::is_ok);
+    context.metrics.requests.count_publish(source, is_ok);
+    Receipt {
+        results: channels.into_iter().zip(results).collect(),
+    }
+}
+
+/// Higher for errors that leave more open. A retry never resolves a mismatch.
+fn uncertainty(code: ErrorCode) -> u8 {
+    match code {
+        ErrorCode::IdempotencyMismatch => 3,
+        ErrorCode::UnknownOutcome => 2,
+        ErrorCode::Unprotected => 1,
+        _ => 0,
+    }
+}
