@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::core::feed::envelope::Message;
-use crate::core::feed::{Fed, Feed, Input, Work};
+use crate::core::feed::{Feed, FeedItem, Input, Work};
 use crate::worker;
 pub use address::{Address, Login, Place, Server};
 use conditions::Outage;
@@ -59,7 +59,7 @@ pub(crate) fn mailbox() -> (Mailbox, mpsc::UnboundedReceiver<Input>) {
 }
 
 /// The end of what the task does at Redis.
-enum Done {
+enum Completion {
     Connected(Box<Connection>, Messages),
     Worked(Box<Connection>, Option<usize>),
 }
@@ -71,11 +71,11 @@ pub(crate) struct Driver {
     notices: Option<Notices>,
     mail: mpsc::UnboundedReceiver<Input>,
     workers: Vec<mpsc::Sender<worker::Mail>>,
-    fed: Vec<Fed>,
+    fed: Vec<FeedItem>,
     stream: Option<Messages>,
     /// The connection, unless `busy` has it.
     idle: Option<Box<Connection>>,
-    busy: JoinSet<Result<Done, Error>>,
+    busy: JoinSet<Result<Completion, Error>>,
     sentinels: Option<Sentinels>,
     health: Health,
     outage: Outage,
@@ -171,7 +171,11 @@ impl Driver {
                 None => break,
             };
             self.health.heard();
-            if let Some(notice) = self.notices.as_ref().and_then(|it| it.decode(&message)) {
+            if let Some(notice) = self
+                .notices
+                .as_ref()
+                .and_then(|notices| notices.decode(&message))
+            {
                 self.publish().await;
                 self.handle(Input::Notice(notice));
                 continue;
@@ -196,10 +200,10 @@ impl Driver {
         loop {
             let mut answers = Vec::new();
             for (index, worker) in self.workers.iter().enumerate() {
-                let own: Vec<Fed> = self
+                let own: Vec<FeedItem> = self
                     .fed
-                    .extract_if(.., |it| {
-                        usize::from(it.shard.0) % self.workers.len() == index
+                    .extract_if(.., |item| {
+                        usize::from(item.shard.0) % self.workers.len() == index
                     })
                     .collect();
                 if !own.is_empty() {
@@ -231,25 +235,25 @@ impl Driver {
         }
         self.busy.spawn(async move {
             let receivers = connection.perform(work, checks).await?;
-            Ok(Done::Worked(connection, receivers))
+            Ok(Completion::Worked(connection, receivers))
         });
     }
 
-    fn finish(&mut self, done: Result<Done, Error>) {
+    fn finish(&mut self, done: Result<Completion, Error>) {
         match done {
-            Ok(Done::Connected(connection, stream)) => {
+            Ok(Completion::Connected(connection, stream)) => {
                 tracing::info!(redis = ?self.config.address, channels = self.feed.channels(), "connected to Redis");
                 self.config.metrics.connects.inc();
                 (self.idle, self.stream) = (Some(connection), Some(stream));
                 self.handle(Input::Connected);
             }
-            Ok(Done::Worked(connection, receivers)) => {
+            Ok(Completion::Worked(connection, receivers)) => {
                 self.health.worked();
                 self.outage.clear();
                 self.idle = Some(connection);
                 receivers
                     .into_iter()
-                    .for_each(|it| self.handle(Input::Claimed(it)));
+                    .for_each(|receivers| self.handle(Input::Claimed(receivers)));
                 self.handle(Input::Worked);
             }
             Err(error) => self.reconnect(&error.to_string()),
@@ -271,7 +275,7 @@ impl Driver {
         self.busy.spawn(async move {
             sleep(after).await;
             let (connection, stream) = Connection::open(server, sentinels, notices).await?;
-            Ok(Done::Connected(Box::new(connection), stream))
+            Ok(Completion::Connected(Box::new(connection), stream))
         });
     }
 }

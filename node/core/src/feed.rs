@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use envelope::Message;
 pub use gaps::Cause;
-use gaps::{Gaps, Hearing};
+use gaps::{Coverage, Gaps};
 
 /// How long an old owner waits for a claim. A new owner makes claims for twice as long.
 const HOLD: Duration = Duration::from_secs(5);
@@ -58,12 +58,14 @@ pub struct Demand {
 
 /// A message for a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fed {
+pub struct FeedItem {
     pub shard: ShardId,
     pub key: ChannelKey,
     /// `None`: messages may have been lost before the next one.
     pub message: Option<Message>,
 }
+
+pub type Fed = FeedItem;
 
 /// What nodes send each other through Redis.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,9 +95,9 @@ pub enum Input {
     /// A message in a channel of Redis.
     Message(String, Message),
     /// Messages that came too late for their shards. Must precede all later inputs.
-    Returned(Vec<Fed>),
+    Returned(Vec<FeedItem>),
     /// Its shard had no room for it.
-    Dropped(Fed),
+    Dropped(FeedItem),
     Notice(Notice),
     /// This many nodes have received the last claim.
     Claimed(usize),
@@ -145,12 +147,12 @@ struct Channel {
     /// While the channel is claimed: how many held messages have arrived before the claim.
     before_claim: Option<usize>,
     held: Vec<Message>,
-    hearing: Hearing,
+    coverage: Coverage,
 }
 
 impl Channel {
-    fn fed(&self, message: Option<Message>) -> Fed {
-        Fed {
+    fn fed(&self, message: Option<Message>) -> FeedItem {
+        FeedItem {
             shard: self.shard,
             key: self.key.clone(),
             message,
@@ -176,14 +178,14 @@ impl Feed {
 
     /// Applies one input. `fed` receives what is to be published. That has to be done before the
     /// next notice.
-    pub fn handle(&mut self, now: Timestamp, input: Input, fed: &mut Vec<Fed>) {
+    pub fn handle(&mut self, now: Timestamp, input: Input, fed: &mut Vec<FeedItem>) {
         match input {
             Input::Started(shard) => drop(self.started.insert(shard, now)),
             Input::Stopped(shard) => self.stop(now, shard),
             Input::Demand(demand) => self.demand(now, demand, fed),
             Input::Message(name, message) => return self.receive(&name, message, fed),
             Input::Returned(returned) => {
-                for Fed {
+                for FeedItem {
                     shard,
                     key,
                     message,
@@ -197,7 +199,7 @@ impl Feed {
                     }
                 }
             }
-            Input::Dropped(Fed { key, message, .. }) => {
+            Input::Dropped(FeedItem { key, message, .. }) => {
                 self.dropped += u64::from(message.is_some());
                 self.owe_gap(&redis_name(&key).unwrap_or_default(), Cause::Overflow);
             }
@@ -206,7 +208,7 @@ impl Feed {
             Input::Claimed(receivers) => {
                 self.claims
                     .entry(self.claimed)
-                    .and_modify(|it| it.receivers = receivers);
+                    .and_modify(|claim| claim.receivers = receivers);
             }
             Input::Connected => {
                 self.lose_subscriptions(now);
@@ -215,9 +217,13 @@ impl Feed {
             }
             Input::Tick => self.tick(now),
         }
-        let is_over = |it: &Claim| it.answers >= it.receivers || now.since(it.since) >= PATIENCE;
-        let over = self.claims.extract_if(.., |_, it| is_over(it));
-        for name in over.flat_map(|(_, it)| it.channels).collect::<Vec<_>>() {
+        let is_over =
+            |claim: &Claim| claim.answers >= claim.receivers || now.since(claim.since) >= PATIENCE;
+        let over = self.claims.extract_if(.., |_, claim| is_over(claim));
+        for name in over
+            .flat_map(|(_, claim)| claim.channels)
+            .collect::<Vec<_>>()
+        {
             self.release(&name, None, fed);
         }
     }
@@ -227,12 +233,12 @@ impl Feed {
         let mut work = take(&mut self.work);
         (work.subscribe, work.unsubscribe) = take(&mut self.changed)
             .into_iter()
-            .partition(|it| self.channels.contains_key(it));
+            .partition(|name| self.channels.contains_key(name));
         self.gaps.subscribing.clone_from(&work.subscribe);
         let claimed = work
             .subscribe
             .iter()
-            .filter(|it| self.channels[*it].before_claim.is_some());
+            .filter(|name| self.channels[*name].before_claim.is_some());
         let channels: Vec<String> = claimed.cloned().collect();
         if !channels.is_empty() {
             self.claimed += 1;
@@ -262,7 +268,7 @@ impl Feed {
         !self.leaving.is_empty()
     }
 
-    fn demand(&mut self, now: Timestamp, demand: Demand, fed: &mut Vec<Fed>) {
+    fn demand(&mut self, now: Timestamp, demand: Demand, fed: &mut Vec<FeedItem>) {
         let Demand { shard, ref key, .. } = demand;
         let Some(name) = redis_name(key) else { return };
         if !demand.is_followed {
@@ -274,7 +280,7 @@ impl Feed {
         if self.leaving.remove(&name).is_some() {
             self.channels
                 .entry(name.clone())
-                .and_modify(|channel| channel.hearing.come_back(&demand));
+                .and_modify(|channel| channel.coverage.come_back(&demand));
             self.release(&name, None, fed);
         } else if self.of_shards.insert((shard, name.clone())) {
             let is_new = self
@@ -286,7 +292,7 @@ impl Feed {
                 key: key.clone(),
                 before_claim: is_new.then_some(0),
                 held: Vec::new(),
-                hearing: Hearing::new(now, &demand),
+                coverage: Coverage::new(now, &demand),
             };
             self.channels.insert(name.clone(), channel);
             self.changed.insert(name.clone());
@@ -303,7 +309,7 @@ impl Feed {
             .extend(channels.map(|(_, name)| (name.clone(), now)));
     }
 
-    fn receive(&mut self, name: &str, message: Message, fed: &mut Vec<Fed>) {
+    fn receive(&mut self, name: &str, message: Message, fed: &mut Vec<FeedItem>) {
         let Some(channel) = self.channels.get_mut(name) else {
             return;
         };
@@ -319,18 +325,20 @@ impl Feed {
         }
     }
 
-    fn notice(&mut self, notice: Notice, fed: &mut Vec<Fed>) {
+    fn notice(&mut self, notice: Notice, fed: &mut Vec<FeedItem>) {
         match notice {
             Notice::Claim {
                 from,
                 number,
                 channels,
             } if from == self.me => {
-                self.claims.entry(number).and_modify(|it| it.answers += 1);
+                self.claims
+                    .entry(number)
+                    .and_modify(|claim| claim.answers += 1);
                 for name in channels {
-                    self.channels
-                        .entry(name)
-                        .and_modify(|it| it.before_claim = it.before_claim.map(|_| it.held.len()));
+                    self.channels.entry(name).and_modify(|channel| {
+                        channel.before_claim = channel.before_claim.map(|_| channel.held.len())
+                    });
                 }
             }
             Notice::Claim {
@@ -366,7 +374,7 @@ impl Feed {
     }
 
     /// Ends the claim of a channel. `earlier` replaces what has arrived before the claim.
-    fn release(&mut self, name: &str, earlier: Option<Vec<Message>>, fed: &mut Vec<Fed>) {
+    fn release(&mut self, name: &str, earlier: Option<Vec<Message>>, fed: &mut Vec<FeedItem>) {
         let Some(channel) = self.channels.get_mut(name) else {
             return;
         };
@@ -412,7 +420,7 @@ impl Feed {
         let read = self
             .channels
             .iter()
-            .filter(|(_, it)| !is_system(&it.key.channel));
+            .filter(|(_, channel)| !is_system(&channel.key.channel));
         self.work.keys = read.map(|(name, _)| name.clone()).collect();
     }
 }

@@ -43,7 +43,7 @@ use std::time::Duration;
 use crate::budget::{Refusals, Usage};
 use crate::cluster::gateways::LiveGateways;
 use crate::disk::Receipt;
-use crate::feed::{Demand, Fed};
+use crate::feed::{Demand, FeedItem};
 use crate::sharing::Sharing;
 use crate::webhooks::Settlement;
 use crate::webhooks::endpoints::Endpoints;
@@ -72,7 +72,7 @@ use publish_table::PublishTable;
 use record::Record;
 use replication::{Leases, Replication};
 use roster::Roster;
-use tombstones::{Stood, Tombstones};
+use tombstones::{LastPosition, Tombstones};
 use work::Work;
 
 use counting::Counting;
@@ -146,7 +146,7 @@ pub enum Input {
     /// What has become of a webhook job.
     Settle(Settlement),
     /// A message from Redis.
-    Feed(Fed),
+    Feed(FeedItem),
     /// Time has passed.
     Tick,
 }
@@ -501,11 +501,11 @@ impl Shard {
         let to = from.clone();
         let is_accepted = matches!(&reply, Reply::Published { result: Ok(_), .. });
         decisions.push(if standby != Standby::None && is_accepted {
-            let may_be_alone = standby != Standby::Require;
+            let allows_one_copy = standby != Standby::Require;
             Decision::Acknowledge {
                 to,
                 reply,
-                may_be_alone,
+                allows_one_copy,
             }
         } else {
             Decision::Reply { to, reply }
@@ -561,9 +561,9 @@ impl Shard {
             return Err(Refusal::Overloaded);
         }
         let is_alone = self.namespaces.standby(key) == Standby::None;
-        let stood = self.tombstones.lift(key);
-        let mut channel = match stood {
-            Some(stood) if stood.is_alone == is_alone => Channel::resumed(stood.position),
+        let last = self.tombstones.take(key);
+        let mut channel = match last {
+            Some(last) if last.is_alone == is_alone => Channel::resumed(last.position),
             _ => Channel::new(self.mint(), self.tombstones.is_forgetful()),
         };
         channel.is_alone = is_alone;
@@ -574,7 +574,7 @@ impl Shard {
                 position: channel.position(),
                 forgetful: channel.is_forgetful(),
             });
-        } else if stood.is_some_and(|stood| !stood.is_alone) {
+        } else if last.is_some_and(|last| !last.is_alone) {
             self.replication.log(|| Record::Forget { key: key.clone() });
         }
         self.insert_channel(key.clone(), channel);
@@ -586,7 +586,7 @@ impl Shard {
         let Some(channel) = self
             .channels
             .get_mut(key)
-            .filter(|channel| !channel.check_is_set)
+            .filter(|channel| !channel.has_timer)
         else {
             return;
         };
@@ -598,7 +598,7 @@ impl Shard {
             .min();
         let due = due.or((channel.is_idle() && !self.rosters.contains_key(key)).then_some(now));
         if let Some(due) = due {
-            channel.check_is_set = true;
+            channel.has_timer = true;
             self.timers.set(due.max(now + CHECK_EVERY), key.clone());
         }
     }
@@ -620,7 +620,7 @@ impl Shard {
     /// The timer of a channel is due.
     fn expire_channel(&mut self, now: Timestamp, key: &ChannelKey) {
         if let Some(channel) = self.channels.get_mut(key) {
-            channel.check_is_set = false;
+            channel.has_timer = false;
             let (clock, limits) = (self.replication.clock(now), self.namespaces.history(key));
             channel.change(key, &mut self.usage, |channel| {
                 channel.expire(clock, limits)
@@ -637,7 +637,8 @@ impl Shard {
             return false;
         };
         let (position, is_alone) = (channel.position(), channel.is_alone);
-        self.tombstones.lay(now, key, Stood { position, is_alone });
+        self.tombstones
+            .insert(now, key, LastPosition { position, is_alone });
         self.remove_channel(key);
         if !is_alone {
             let key = key.clone();

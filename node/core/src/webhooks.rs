@@ -29,7 +29,7 @@ pub type EndpointId = u64;
 /// What has happened in a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum What {
+pub enum ChannelEvent {
     Occupied,
     Vacated,
     /// The first connection of this user has joined.
@@ -41,11 +41,13 @@ pub enum What {
     Count(u32),
 }
 
+pub type What = ChannelEvent;
+
 /// An event. The jobs of all endpoints share it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub key: ChannelKey,
-    pub what: What,
+    pub what: ChannelEvent,
 }
 
 /// Why a job was given up.
@@ -97,7 +99,7 @@ pub struct Settlement {
     pub fate: Fate,
 }
 
-impl What {
+impl ChannelEvent {
     pub fn kind(&self) -> Kind {
         match self {
             Self::Occupied => Kind::ChannelOccupied,
@@ -115,8 +117,8 @@ impl Event {
     /// The approximate size in memory, with one job.
     pub fn bytes(&self) -> usize {
         let more = match &self.what {
-            What::Client(publication) => publication.bytes(),
-            What::Added(user) | What::Removed(user) => user.len(),
+            ChannelEvent::Client(publication) => publication.bytes(),
+            ChannelEvent::Added(user) | ChannelEvent::Removed(user) => user.len(),
             _ => 0,
         };
         200 + self.key.channel.as_str().len() + more
@@ -126,6 +128,10 @@ impl Event {
 impl Job {
     /// The approximate size in memory.
     pub fn bytes(&self) -> usize {
-        self.event.bytes() + self.failure.as_ref().map_or(0, |it| it.response.text.len())
+        self.event.bytes()
+            + self
+                .failure
+                .as_ref()
+                .map_or(0, |failure| failure.response.text.len())
     }
 }

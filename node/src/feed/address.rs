@@ -48,7 +48,7 @@ impl Login {
     /// An empty text counts as none.
     pub fn new(user: Option<&str>, password: Option<&str>) -> Self {
         let [user, password] =
-            [user, password].map(|text| text.filter(|it| !it.is_empty()).map(String::from));
+            [user, password].map(|text| text.filter(|text| !text.is_empty()).map(String::from));
         Self {
             user,
             password,

@@ -58,7 +58,10 @@ impl Sentinels {
             .map_err(|_| Error::Closed)?;
         let masters = ranked(&answers);
         if masters.is_empty() {
-            let reasons: Vec<String> = answers.iter().filter_map(|it| it.clone()?.err()).collect();
+            let reasons: Vec<String> = answers
+                .iter()
+                .filter_map(|answer| answer.clone()?.err())
+                .collect();
             return Err(Error::Failed(reasons.join("; ")));
         }
         Ok(masters)
@@ -111,7 +114,7 @@ fn named(answers: &[Answer]) -> impl Iterator<Item = &Place> {
 }
 
 fn votes(answers: &[Answer], place: &Place) -> usize {
-    named(answers).filter(|it| *it == place).count()
+    named(answers).filter(|named| *named == place).count()
 }
 
 /// With equal votes, the order of the sentinels decides.

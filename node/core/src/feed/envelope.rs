@@ -33,10 +33,10 @@ impl Message {
     /// The reason, as metrics name it.
     pub fn parse(bytes: &[u8], received_at: UnixTime) -> Result<Self, &'static str> {
         let text = String::from_utf8_lossy(bytes);
-        let is_valid = |it: &Envelope<'_>| {
+        let is_valid = |envelope: &Envelope<'_>| {
             text.trim_start().starts_with('{')
-                && (1..=EVENT_BYTES_MAX).contains(&it.event.len())
-                && !it.event.contains(char::is_control)
+                && (1..=EVENT_BYTES_MAX).contains(&envelope.event.len())
+                && !envelope.event.contains(char::is_control)
         };
         let Envelope { event, payload } = serde_json::from_str(&text)
             .ok()
@@ -74,13 +74,13 @@ fn rewrite(mut rest: &str) -> String {
         let other = match first {
             b'"' if token.contains('\\') => serde_json::from_str::<serde_json::Value>(token)
                 .ok()
-                .map(|it| it.to_string()),
+                .map(|value| value.to_string()),
             // The sum turns -0 into 0.
             b'-' | b'0'..=b'9' => token
                 .parse()
                 .ok()
                 .filter(is_plain)
-                .map(|it| (it + 0.0).to_string()),
+                .map(|number| (number + 0.0).to_string()),
             _ => None,
         };
         done += other.as_deref().unwrap_or(token.trim_ascii());

@@ -11,7 +11,7 @@ use proto::mastodon::BEGINS_WITHIN;
 use proto::position::Offset;
 use proto::time::Timestamp;
 
-use super::{Channel, Demand, Fed, Feed};
+use super::{Channel, Demand, Feed, FeedItem};
 
 /// Why a channel has a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ pub(super) struct Gaps {
 
 /// Which messages of a channel this node has received.
 #[derive(Debug)]
-pub(super) struct Hearing {
+pub(super) struct Coverage {
     /// Since when the subscription waits for Redis.
     asked_at: Option<Timestamp>,
     /// The offset at which the node began to listen. `None`: it has what came before, too, or a gap
@@ -61,7 +61,7 @@ pub(super) struct Hearing {
     is_released: bool,
 }
 
-impl Hearing {
+impl Coverage {
     pub(super) fn new(now: Timestamp, demand: &Demand) -> Self {
         Self {
             asked_at: Some(now),
@@ -92,7 +92,7 @@ impl Gaps {
         &mut self,
         name: &str,
         channel: &mut Channel,
-        fed: &mut Vec<Fed>,
+        fed: &mut Vec<FeedItem>,
     ) {
         if self
             .owed
@@ -103,10 +103,10 @@ impl Gaps {
         }
     }
 
-    fn announce(&mut self, name: &str, channel: &mut Channel, fed: &mut Vec<Fed>) {
+    fn announce(&mut self, name: &str, channel: &mut Channel, fed: &mut Vec<FeedItem>) {
         if let Some(cause) = self.owed.remove(name) {
             *self.announced.entry(cause).or_default() += 1;
-            channel.hearing.began_at = None;
+            channel.coverage.began_at = None;
             fed.push(channel.fed(None));
         }
     }
@@ -135,7 +135,7 @@ impl Feed {
         let began_at = self
             .channels
             .get(name)
-            .and_then(|channel| channel.hearing.began_at);
+            .and_then(|channel| channel.coverage.began_at);
         if offset
             .zip(began_at)
             .is_some_and(|(offset, began_at)| offset <= began_at)
@@ -148,9 +148,9 @@ impl Feed {
     pub(super) fn take_over(&mut self, name: &str) {
         if let Some(channel) = self.channels.get_mut(name)
             && channel.before_claim.is_some()
-            && channel.hearing.is_released
+            && channel.coverage.is_released
         {
-            channel.hearing.began_at = None;
+            channel.coverage.began_at = None;
             if self.gaps.owed.get(name) == Some(&Cause::Owner) {
                 self.gaps.forget(name);
             }
@@ -163,17 +163,17 @@ impl Feed {
         // The first connection replaces none.
         if self.refreshed_at.is_some() {
             for (name, channel) in &mut self.channels {
-                channel.hearing.asked_at = Some(now);
+                channel.coverage.asked_at = Some(now);
                 self.gaps.owed.insert(name.clone(), Cause::Connection);
             }
         }
     }
 
     /// Redis has performed the last work.
-    pub(super) fn confirm_subscriptions(&mut self, now: Timestamp, fed: &mut Vec<Fed>) {
+    pub(super) fn confirm_subscriptions(&mut self, now: Timestamp, fed: &mut Vec<FeedItem>) {
         for name in take(&mut self.gaps.subscribing) {
             let channel = self.channels.get_mut(&name);
-            let asked_at = channel.and_then(|channel| channel.hearing.asked_at.take());
+            let asked_at = channel.and_then(|channel| channel.coverage.asked_at.take());
             if asked_at.is_some_and(|at| now.since(at) >= BEGINS_WITHIN) {
                 self.owe_gap(&name, Cause::Late);
             }
@@ -184,9 +184,9 @@ impl Feed {
     }
 
     /// Announces the gap that a channel owes, if this node serves the channel and listens.
-    pub(super) fn announce(&mut self, name: &str, fed: &mut Vec<Fed>) {
+    pub(super) fn announce(&mut self, name: &str, fed: &mut Vec<FeedItem>) {
         if let Some(channel) = self.channels.get_mut(name)
-            && channel.hearing.asked_at.is_none()
+            && channel.coverage.asked_at.is_none()
             && channel.before_claim.is_none()
             && !self.leaving.contains_key(name)
         {

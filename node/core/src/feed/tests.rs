@@ -49,7 +49,7 @@ fn resume(offset: u64, is_released: bool) -> Input {
     })
 }
 
-fn run(feed: &mut Feed, inputs: impl IntoIterator<Item = Input>) -> Vec<Fed> {
+fn run(feed: &mut Feed, inputs: impl IntoIterator<Item = Input>) -> Vec<FeedItem> {
     let mut fed = Vec::new();
     inputs
         .into_iter()
@@ -58,7 +58,7 @@ fn run(feed: &mut Feed, inputs: impl IntoIterator<Item = Input>) -> Vec<Fed> {
 }
 
 /// The payloads, with `_` for a gap.
-fn numbers(fed: Vec<Fed>) -> String {
+fn numbers(fed: Vec<FeedItem>) -> String {
     fed.iter()
         .map(|fed| fed.message.as_ref().map_or("_", |message| &message.payload))
         .collect()

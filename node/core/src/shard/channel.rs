@@ -35,7 +35,7 @@ pub struct Channel {
     /// The gateways that follow the channel.
     pub interest: Interest,
     /// Whether the shard has a timer for this channel.
-    pub check_is_set: bool,
+    pub has_timer: bool,
     /// Whether only the owner has the channel, because it is not replicated.
     pub is_alone: bool,
     /// Whether the history is on disk, and therefore never evicted.
@@ -67,7 +67,7 @@ impl Channel {
             head: position.offset,
             history: History::default(),
             interest: Interest::default(),
-            check_is_set: false,
+            has_timer: false,
             is_alone: false,
             is_durable: false,
             is_unfollowed: false,

@@ -16,7 +16,7 @@ use proto::time::{Timers, Timestamp};
 
 use super::Shard;
 use super::effect::Decision;
-use crate::webhooks::What;
+use crate::webhooks::ChannelEvent;
 
 /// The shortest time between two counts of a channel.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -156,7 +156,7 @@ impl Shard {
         let counted = self.counting.channels.get_mut(key);
         let is_new = counted.is_some_and(|it| std::mem::replace(&mut it.told, count) != count);
         if is_new && key.channel.kind() != ChannelKind::Presence {
-            self.tell(now, key, What::Count(count), decisions);
+            self.tell(now, key, ChannelEvent::Count(count), decisions);
         }
     }
 

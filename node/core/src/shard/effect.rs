@@ -20,7 +20,7 @@ use proto::shard::{Fence, ShardId};
 use super::interest::Recipients;
 use super::record::Changes;
 use crate::disk;
-use crate::feed::{Demand, Fed};
+use crate::feed::{Demand, FeedItem};
 use crate::webhooks::Offer;
 
 /// What a shard wants to be done, in this order.
@@ -51,7 +51,7 @@ pub enum Decision {
         /// The answer.
         reply: Reply,
         /// Whether one process is enough.
-        may_be_alone: bool,
+        allows_one_copy: bool,
     },
     /// Deliver a webhook.
     Offer(Offer),
@@ -144,7 +144,7 @@ pub enum ToWorker {
     /// Begin or end to listen to a channel of Redis.
     Demand(Demand),
     /// The shard holds too much to take this message from Redis.
-    Dropped(Fed),
+    Dropped(FeedItem),
     /// Give a job to the dispatcher of webhooks.
     Offer(Offer),
     /// Append an entry to the log, and return the receipt when it is on disk.
@@ -216,9 +216,9 @@ impl Decision {
             Self::Acknowledge {
                 to,
                 mut reply,
-                may_be_alone,
+                allows_one_copy,
             } => {
-                acknowledge(&mut reply, copies, may_be_alone);
+                acknowledge(&mut reply, copies, allows_one_copy);
                 Effect::Egress(ToEgress::Reply { to, reply })
             }
             Self::Offer(offer) => Effect::Worker(ToWorker::Offer(offer)),
@@ -229,12 +229,12 @@ impl Decision {
 
 /// Adds to an acknowledgement how many processes hold the publication. If that is
 /// too few, the acknowledgement becomes a refusal.
-fn acknowledge(reply: &mut Reply, count: u8, may_be_alone: bool) {
+fn acknowledge(reply: &mut Reply, count: u8, allows_one_copy: bool) {
     if let Reply::Published { result, .. } = reply
         && let Ok(Published::Accepted { copies, .. }) = result
     {
         *copies = count;
-        if count < 2 && !may_be_alone {
+        if count < 2 && !allows_one_copy {
             *result = Err(Refusal::AcceptedUnreplicated);
         }
     }

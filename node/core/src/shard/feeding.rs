@@ -14,7 +14,7 @@ use super::effect::Decision;
 use super::record::Record;
 use super::{OpenChannel, Shard};
 
-use crate::feed::{Demand, Fed};
+use crate::feed::{Demand, FeedItem};
 
 impl Shard {
     /// Sets whether the previous owner has handed over all that it has published.
@@ -60,7 +60,7 @@ impl Shard {
     pub(super) fn feed(
         &mut self,
         now: Timestamp,
-        Fed { key, message, .. }: Fed,
+        FeedItem { key, message, .. }: FeedItem,
         decisions: &mut Vec<Decision>,
     ) {
         if message.is_none() {

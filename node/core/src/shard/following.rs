@@ -139,12 +139,12 @@ impl Shard {
         &mut self,
         now: Timestamp,
         gateway: &GatewayId,
-        goes: impl Fn(Incarnation, u64) -> bool,
+        is_selected: impl Fn(Incarnation, u64) -> bool,
     ) -> Vec<ChannelKey> {
         let mut ended = Vec::new();
         let mut unwanted = Vec::new();
         for (key, channel) in &mut self.channels {
-            let forget = |channel: &mut Channel| channel.interest.forget(gateway, &goes);
+            let forget = |channel: &mut Channel| channel.interest.forget(gateway, &is_selected);
             if channel.change(key, &mut self.usage, forget) == Change::Ended {
                 ended.push(key.clone());
             }

@@ -24,7 +24,7 @@ use super::effect::Decision;
 use super::record::Record;
 use super::{Shard, Tenure};
 use crate::webhooks::endpoints::Endpoints;
-use crate::webhooks::{Event, Offer, Settlement, What};
+use crate::webhooks::{ChannelEvent, Event, Offer, Settlement};
 use outbox::{HookRecord, Outbox};
 
 /// Longer than the 16 s after which pusher-js makes its second attempt to reconnect.
@@ -105,7 +105,7 @@ impl Shard {
     ) -> bool {
         let is_wanted = self.wants(key, &OF_STATE);
         if is_wanted && !self.hooks.outbox.told.contains_key(key) {
-            self.happen(now, key, What::Occupied, decisions);
+            self.happen(now, key, ChannelEvent::Occupied, decisions);
         }
         is_wanted
     }
@@ -126,7 +126,7 @@ impl Shard {
                 .listens_since()
                 .is_some_and(|since| now.since(since) >= RESTATING)
             {
-                self.happen(now, key, What::Vacated, decisions);
+                self.happen(now, key, ChannelEvent::Vacated, decisions);
             } else {
                 self.doubt(now, key);
             }
@@ -180,7 +180,7 @@ impl Shard {
         decisions: &mut Vec<Decision>,
     ) {
         if self.caches.get(now, key).is_none() && self.hooks.missed.insert(key.clone()) {
-            self.tell(now, key, What::CacheMiss, decisions);
+            self.tell(now, key, ChannelEvent::CacheMiss, decisions);
         }
     }
 
@@ -189,7 +189,7 @@ impl Shard {
         &mut self,
         now: Timestamp,
         key: &ChannelKey,
-        what: What,
+        what: ChannelEvent,
         decisions: &mut Vec<Decision>,
     ) {
         if self.wants(key, &[what.kind()]) {
@@ -270,9 +270,9 @@ impl Shard {
             .is_some_and(|users| users.contains(&user) != is_present)
         {
             let what = if is_present {
-                What::Added(user)
+                ChannelEvent::Added(user)
             } else {
-                What::Removed(user)
+                ChannelEvent::Removed(user)
             };
             self.happen(now, key, what, decisions);
         }
@@ -282,7 +282,7 @@ impl Shard {
         &mut self,
         now: Timestamp,
         key: &ChannelKey,
-        what: What,
+        what: ChannelEvent,
         decisions: &mut Vec<Decision>,
     ) {
         let kinds = [what.kind()];

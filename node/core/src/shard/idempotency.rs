@@ -33,7 +33,7 @@ pub const KEYS_MAX: usize = BYTES_MAX / ENTRY_BYTES;
 /// See the [module](self).
 #[derive(Debug)]
 pub struct Keys {
-    known: HashMap<Digest, Remembered>,
+    known: HashMap<Digest, KeyEntry>,
     /// The keys in order of their age.
     order: VecDeque<(Timestamp, Digest)>,
     max: usize,
@@ -41,14 +41,14 @@ pub struct Keys {
 }
 
 #[derive(Debug)]
-struct Remembered {
+struct KeyEntry {
     body: Digest,
-    first: Publication,
+    first: FirstResult,
     /// `None`: the key has come from another process, which sends only digests.
     app: Option<AppId>,
 }
 
-impl Remembered {
+impl KeyEntry {
     fn count(&self, usage: &mut Usage) {
         usage.add(self.app.as_ref(), &Account::of(Kind::Keys, ENTRY_BYTES));
     }
@@ -62,7 +62,7 @@ impl Remembered {
 /// The result of the first publish. Without the fence, because a repeated request is
 /// answered under the present one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Publication {
+pub struct FirstResult {
     /// The position of the publication.
     pub position: Position,
     /// Whether its channel is not replicated.
@@ -75,7 +75,7 @@ pub enum Admission {
     /// Perform it, then [`Keys::remember`] the result.
     New,
     /// It was performed before, with this result.
-    Repeat(Publication),
+    Repeat(FirstResult),
     /// Refuse it: the key was used for another request.
     Mismatch,
     /// Refuse it: there is no room for the key.
@@ -115,12 +115,12 @@ impl Keys {
         &mut self,
         now: Timestamp,
         publish: &Idempotency,
-        first: Publication,
+        first: FirstResult,
         app: Option<AppId>,
     ) {
         if let Entry::Vacant(free) = self.known.entry(publish.key) {
             let body = publish.body;
-            free.insert(Remembered { body, first, app })
+            free.insert(KeyEntry { body, first, app })
                 .count(&mut self.usage);
             self.order.push_back((now, publish.key));
         }
@@ -131,7 +131,7 @@ impl Keys {
         &mut self,
         now: Timestamp,
         publish: &Idempotency,
-        now_known: Publication,
+        now_known: FirstResult,
         app: Option<AppId>,
     ) {
         if let Some(known) = self.known.remove(&publish.key) {
@@ -173,10 +173,12 @@ impl Keys {
     }
 
     /// Forgets the keys of publications that are lost.
-    pub fn forget(&mut self, goes: impl Fn(&Publication) -> bool) {
+    pub fn forget(&mut self, is_selected: impl Fn(&FirstResult) -> bool) {
         let (known, usage) = (&mut self.known, &mut self.usage);
         self.order.retain(|(_, key)| {
-            let stays = known.get(key).is_some_and(|known| !goes(&known.first));
+            let stays = known
+                .get(key)
+                .is_some_and(|known| !is_selected(&known.first));
             if !stays && let Some(lost) = known.remove(key) {
                 lost.uncount(usage);
             }
@@ -201,9 +203,9 @@ impl Keys {
     /// Remembers a key of another process.
     pub fn restore(&mut self, now: Timestamp, piece: &KeyPiece) {
         if let Entry::Vacant(free) = self.known.entry(piece.key) {
-            free.insert(Remembered {
+            free.insert(KeyEntry {
                 body: piece.body,
-                first: Publication {
+                first: FirstResult {
                     position: piece.position,
                     is_alone: piece.copies < 2,
                 },
@@ -254,8 +256,8 @@ mod tests {
         }
     }
 
-    fn publication(offset: u64) -> Publication {
-        Publication {
+    fn publication(offset: u64) -> FirstResult {
+        FirstResult {
             position: Position {
                 epoch: Epoch(1),
                 offset: Offset(offset),
@@ -314,7 +316,7 @@ mod tests {
     fn an_entry_takes_no_more_than_it_is_counted_as() {
         // hashbrown doubles a table when 7/8 of it are full, and needs a control byte per slot. A
         // queue doubles when it is full.
-        let in_table = (size_of::<(Digest, Remembered)>() + 1) * 16 / 7;
+        let in_table = (size_of::<(Digest, KeyEntry)>() + 1) * 16 / 7;
         let in_queue = size_of::<(Timestamp, Digest)>() * 2;
         assert!(in_table + in_queue <= ENTRY_BYTES, "{in_table} {in_queue}");
     }
@@ -346,7 +348,7 @@ mod tests {
             steps in prop::collection::vec((0_u64..60_000, 0_u128..4, 0_u128..2), 0..60),
         ) {
             let mut keys = Keys::with_room_for(3);
-            let mut model: Vec<(Timestamp, Idempotency, Publication)> = Vec::new();
+            let mut model: Vec<(Timestamp, Idempotency, FirstResult)> = Vec::new();
             let mut now = Timestamp(0);
             for (number, (later, key, body)) in (1..).zip(steps) {
                 now = now + Duration::from_millis(later);

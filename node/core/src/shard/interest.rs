@@ -36,11 +36,11 @@ pub struct Interest {
 struct Row {
     gateway: GatewayRef,
     version: u64,
-    wish: Wish,
+    state: RowState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Wish {
+enum RowState {
     /// The gateway has this many subscribers, at least one.
     Subscribers(u32),
     /// A tombstone, and when it was made.
@@ -66,28 +66,28 @@ pub enum Change {
 
 impl Change {
     /// The table of transitions. `None`: there is no row.
-    fn between(before: Option<Wish>, after: Option<Wish>) -> Self {
+    fn between(before: Option<RowState>, after: Option<RowState>) -> Self {
         match (before, after) {
-            (None | Some(Wish::Removed(_)), Some(Wish::Subscribers(_))) => Self::Began,
-            (Some(Wish::Subscribers(_)), None | Some(Wish::Removed(_))) => Self::Ended,
-            (Some(Wish::Subscribers(_)), Some(Wish::Subscribers(_)))
-            | (None | Some(Wish::Removed(_)), None | Some(Wish::Removed(_))) => Self::Same,
+            (None | Some(RowState::Removed(_)), Some(RowState::Subscribers(_))) => Self::Began,
+            (Some(RowState::Subscribers(_)), None | Some(RowState::Removed(_))) => Self::Ended,
+            (Some(RowState::Subscribers(_)), Some(RowState::Subscribers(_)))
+            | (None | Some(RowState::Removed(_)), None | Some(RowState::Removed(_))) => Self::Same,
         }
     }
 }
 
 impl Row {
     fn subscribers(&self) -> Option<u32> {
-        match self.wish {
-            Wish::Subscribers(count) => Some(count),
-            Wish::Removed(_) => None,
+        match self.state {
+            RowState::Subscribers(count) => Some(count),
+            RowState::Removed(_) => None,
         }
     }
 
     fn removed_at(&self) -> Option<Timestamp> {
-        match self.wish {
-            Wish::Removed(at) => Some(at),
-            Wish::Subscribers(_) => None,
+        match self.state {
+            RowState::Removed(at) => Some(at),
+            RowState::Subscribers(_) => None,
         }
     }
 
@@ -109,19 +109,19 @@ impl Interest {
         let row = Row {
             gateway: gateway.clone(),
             version,
-            wish: match count {
-                0 => Wish::Removed(now),
-                count => Wish::Subscribers(count),
+            state: match count {
+                0 => RowState::Removed(now),
+                count => RowState::Subscribers(count),
             },
         };
-        let after = Some(row.wish);
+        let after = Some(row.state);
         let before = match self.find(&gateway.id) {
             Ok(at) => {
                 let known = &self.rows[at];
                 if known.order() > row.order() {
                     return Change::Stale;
                 }
-                let before = Some(known.wish);
+                let before = Some(known.state);
                 Arc::make_mut(&mut self.rows)[at] = row;
                 before
             }
@@ -135,24 +135,24 @@ impl Interest {
         Change::between(before, after)
     }
 
-    /// Removes the row of a gateway, without a tombstone, if `goes` accepts its
+    /// Removes the row of a gateway, without a tombstone, if `is_selected` accepts its
     /// incarnation and version.
     pub fn forget(
         &mut self,
         gateway: &GatewayId,
-        goes: impl FnOnce(Incarnation, u64) -> bool,
+        is_selected: impl FnOnce(Incarnation, u64) -> bool,
     ) -> Change {
         let Ok(at) = self.find(gateway) else {
             return Change::Same;
         };
         let row = &self.rows[at];
-        if !goes(row.gateway.incarnation, row.version) {
+        if !is_selected(row.gateway.incarnation, row.version) {
             return Change::Same;
         }
-        let wish = row.wish;
+        let state = row.state;
         let (before, after) = (&self.rows[..at], &self.rows[at + 1..]);
         self.rows = before.iter().chain(after).cloned().collect();
-        Change::between(Some(wish), None)
+        Change::between(Some(state), None)
     }
 
     /// Removes old tombstones.
@@ -202,7 +202,7 @@ impl Recipients {
         Self(Arc::new([Row {
             gateway,
             version: 0,
-            wish: Wish::Subscribers(1),
+            state: RowState::Subscribers(1),
         }]))
     }
 
@@ -302,7 +302,7 @@ mod tests {
         assert_eq!(
             forget("d", 0, 9),
             Change::Same,
-            "a tombstone goes unnoticed"
+            "a tombstone is_selected unnoticed"
         );
         assert_eq!(recipients(&interest), [gateway("a", 2)]);
         assert_eq!(interest.expires_at(), None);

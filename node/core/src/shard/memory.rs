@@ -116,7 +116,7 @@ impl Shard {
         self.timers = Timers::default();
         let mut keys = Vec::with_capacity(self.channels.len());
         for (key, channel) in &mut self.channels {
-            channel.check_is_set = false;
+            channel.has_timer = false;
             keys.push(key.clone());
         }
         keys.sort_unstable();

@@ -177,19 +177,19 @@ impl Shard {
             return;
         }
         let live = Arc::clone(&self.presence.live_gateways);
-        let goes =
+        let is_selected =
             |of: &GatewayRef, is_confirmed: bool| !is_confirmed && !live.gateways.contains(of);
-        self.remove_members(now, goes, decisions);
+        self.remove_members(now, is_selected, decisions);
     }
 
-    /// Removes the members of gateways that `goes` accepts, in a fixed order.
+    /// Removes the members of gateways that `is_selected` accepts, in a fixed order.
     pub(super) fn remove_members(
         &mut self,
         now: Timestamp,
-        goes: impl Fn(&GatewayRef, bool) -> bool,
+        is_selected: impl Fn(&GatewayRef, bool) -> bool,
         decisions: &mut Vec<Decision>,
     ) {
-        let of = |(key, roster): (&ChannelKey, &Roster)| (key.clone(), roster.of(&goes));
+        let of = |(key, roster): (&ChannelKey, &Roster)| (key.clone(), roster.of(&is_selected));
         let going: Vec<(ChannelKey, Vec<ConnectionId>)> = self.rosters.iter().map(of).collect();
         for (key, connections) in going {
             for connection in connections {
@@ -252,7 +252,7 @@ impl Shard {
             // The gateway states the members that it had before this owner began.
             Admission::New => {}
             Admission::Full => return Err(Refusal::RosterFull),
-            Admission::Here | Admission::Moved => {
+            Admission::Present | Admission::Moved => {
                 let connection = member.connection;
                 if let Some(roster) = self.rosters.get_mut(&key) {
                     roster.confirm(from, connection);
@@ -303,10 +303,10 @@ impl Shard {
         // The members may have been stated to another owner.
         if stated.to == self.tenure.fence {
             self.gateway(from).stated = true;
-            let goes = |of: &GatewayRef, is_confirmed: bool| {
+            let is_selected = |of: &GatewayRef, is_confirmed: bool| {
                 of.id == from.id && (of != from || !is_confirmed)
             };
-            self.remove_members(now, goes, decisions);
+            self.remove_members(now, is_selected, decisions);
         }
         Ok(Published::Skipped)
     }

@@ -27,7 +27,7 @@ impl Shard {
         decisions.push(Decision::Acknowledge {
             to: from.clone(),
             reply: published(place, result),
-            may_be_alone: true,
+            allows_one_copy: true,
         });
     }
 

@@ -18,7 +18,7 @@ use super::idempotency;
 use super::publish_table::{Admission, PublishTable};
 use super::record::{Performed, Record};
 use super::{OpenChannel, Shard, Tenure};
-use crate::webhooks::What;
+use crate::webhooks::ChannelEvent;
 
 /// What a request has changed, for the standbys.
 pub(super) enum Done {
@@ -170,7 +170,7 @@ impl Shard {
         let result = self.publish(now, publish, standby, done, decisions)?;
         if let Published::Accepted { position, .. } = result {
             let is_alone = matches!(done, Some(Done::Alone(_)));
-            let first = idempotency::Publication { position, is_alone };
+            let first = idempotency::FirstResult { position, is_alone };
             self.keys.remember(now, &idempotency, first, Some(app));
         }
         Ok(result)
@@ -229,7 +229,12 @@ impl Shard {
             .content()
             .and_then(|content| content.publisher());
         if publisher.is_some_and(|publisher| publisher.connection.is_some()) {
-            self.tell(now, &key, What::Client(Arc::clone(&publication)), decisions);
+            self.tell(
+                now,
+                &key,
+                ChannelEvent::Client(Arc::clone(&publication)),
+                decisions,
+            );
         }
         *done = match standby {
             Standby::None => Some(Done::Alone(idempotency)),

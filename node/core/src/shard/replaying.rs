@@ -15,7 +15,7 @@ use proto::time::Timestamp;
 use super::idempotency;
 use super::record::{Begin, ChannelPiece, Held, Performed, PresencePiece, Record, TombstonePiece};
 use super::roster::Roster;
-use super::tombstones::Stood;
+use super::tombstones::LastPosition;
 use super::{Channel, PublishTable, Shard, Tenure};
 
 /// Most keys, or tombstones, in one record.
@@ -78,16 +78,16 @@ impl Shard {
         records
     }
 
-    fn stones(&self, now: Timestamp, goes: impl Fn(&TombstonePiece) -> bool) -> Vec<Record> {
-        let stones: Vec<_> = self.tombstones.pieces(now).filter(goes).collect();
+    fn stones(&self, now: Timestamp, is_selected: impl Fn(&TombstonePiece) -> bool) -> Vec<Record> {
+        let stones: Vec<_> = self.tombstones.pieces(now).filter(is_selected).collect();
         let stones = stones.chunks(PIECES);
         stones
             .map(|piece| Record::Tombstones(piece.to_vec()))
             .collect()
     }
 
-    /// The state without the channels. `goes` selects the tombstones.
-    fn head(&self, now: Timestamp, goes: impl Fn(&TombstonePiece) -> bool) -> Vec<Record> {
+    /// The state without the channels. `is_selected` selects the tombstones.
+    fn head(&self, now: Timestamp, is_selected: impl Fn(&TombstonePiece) -> bool) -> Vec<Record> {
         let mut tables: Vec<_> = self
             .gateways
             .values()
@@ -108,7 +108,7 @@ impl Shard {
             keys.chunks(PIECES)
                 .map(|piece| Record::Keys(piece.to_vec())),
         );
-        head.extend(self.stones(now, goes));
+        head.extend(self.stones(now, is_selected));
         let mut closed: Vec<Epoch> = self.closed.iter().copied().collect();
         closed.sort_unstable();
         head.extend(
@@ -171,7 +171,7 @@ impl Shard {
                 position,
                 forgetful,
             } => {
-                self.tombstones.lift(&key);
+                self.tombstones.take(&key);
                 self.insert_channel(key, Channel::begun(position, forgetful));
             }
             Record::Publish(performed) => self.replay_publish(now, *performed),
@@ -202,7 +202,7 @@ impl Shard {
                     && let Ok(Published::Accepted { position, .. }) = result
                 {
                     let is_alone = true;
-                    let first = idempotency::Publication { position, is_alone };
+                    let first = idempotency::FirstResult { position, is_alone };
                     self.keys.replace(now, &idempotency, first, None);
                 }
                 if let Some(table) = self.table_of(now, &from, low_mark) {
@@ -212,11 +212,11 @@ impl Shard {
             Record::Evict { key, position } => {
                 self.remove_channel(&key);
                 let is_alone = false;
-                let stood = Stood { position, is_alone };
-                self.tombstones.lay(now, &key, stood);
+                let last = LastPosition { position, is_alone };
+                self.tombstones.insert(now, &key, last);
             }
             Record::Forget { key } => {
-                self.tombstones.lift(&key);
+                self.tombstones.take(&key);
                 self.drop_channels(&[key]);
             }
         }
@@ -342,7 +342,7 @@ impl Shard {
     fn begin(&mut self, begin: Begin) {
         *self = Self::new(self.tenure.clone(), Arc::clone(&self.namespaces));
         if begin.forgetful {
-            self.tombstones.be_forgetful();
+            self.tombstones.mark_forgetful();
         }
         // The tables are valid only for the same incarnations, and do not end others: until
         // this node serves the shard, a gateway may have restarted with its clock set back.
@@ -368,7 +368,7 @@ impl Shard {
             let bytes = publication.bytes();
             self.repair.push(at, key.clone(), publication.offset, bytes);
         }
-        self.tombstones.lift(&key);
+        self.tombstones.take(&key);
         self.insert_channel(key.clone(), Channel::of(now, piece));
         self.set_expiry(now, &key);
         true
@@ -394,7 +394,7 @@ impl Shard {
         self.replay_append(now, key, epoch, publication, Some((&from, is_unfollowed)));
         if let Some(idempotency) = idempotency {
             let is_alone = false;
-            let first = idempotency::Publication { position, is_alone };
+            let first = idempotency::FirstResult { position, is_alone };
             self.keys.replace(now, &idempotency, first, app);
         }
         let fence = self.tenure.fence;
@@ -431,7 +431,7 @@ impl Shard {
         if let Some(channel) = self.channels.get_mut(&key)
             && channel.change(&key, &mut self.usage, replay)
         {
-            let has_timer = channel.check_is_set;
+            let has_timer = channel.has_timer;
             self.caches.keep(now, &key, &publication);
             if !has_timer {
                 self.set_expiry(now, &key);

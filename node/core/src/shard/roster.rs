@@ -28,14 +28,14 @@ const USER_MEMORY: usize = 160;
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub struct Roster {
-    members: BTreeMap<ConnectionId, Held>,
-    users: BTreeMap<Arc<str>, Here>,
+    members: BTreeMap<ConnectionId, MemberEntry>,
+    users: BTreeMap<Arc<str>, UserEntry>,
     /// The bytes of the ids and infos of all users.
     texts: usize,
 }
 
 #[derive(Debug)]
-struct Held {
+struct MemberEntry {
     user: Arc<str>,
     /// The gateway that last stated the member.
     gateway: GatewayRef,
@@ -44,12 +44,12 @@ struct Held {
 }
 
 #[derive(Debug)]
-struct Here {
+struct UserEntry {
     info: Option<Arc<str>>,
     connections: u32,
 }
 
-impl Here {
+impl UserEntry {
     fn texts(&self, id: &str) -> usize {
         id.len() + self.info.as_ref().map_or(0, |info| info.len())
     }
@@ -61,7 +61,7 @@ pub enum Admission {
     /// The member joins.
     New,
     /// The member is present already, from the same gateway.
-    Here,
+    Present,
     /// The member is present already, from another incarnation of the gateway.
     Moved,
     /// The channel has as many users as it may have.
@@ -82,9 +82,9 @@ impl Roster {
         member: &Member,
         users_max: Option<u32>,
     ) -> Admission {
-        if let Some(held) = self.members.get(&member.connection) {
-            return if held.gateway == *gateway {
-                Admission::Here
+        if let Some(entry) = self.members.get(&member.connection) {
+            return if entry.gateway == *gateway {
+                Admission::Present
             } else {
                 Admission::Moved
             };
@@ -98,10 +98,10 @@ impl Roster {
 
     /// A gateway has stated a member that is present.
     pub fn confirm(&mut self, gateway: &GatewayRef, connection: ConnectionId) {
-        if let Some(held) = self.members.get_mut(&connection) {
-            held.is_confirmed = true;
-            if held.gateway != *gateway {
-                held.gateway = gateway.clone();
+        if let Some(entry) = self.members.get_mut(&connection) {
+            entry.is_confirmed = true;
+            if entry.gateway != *gateway {
+                entry.gateway = gateway.clone();
             }
         }
     }
@@ -141,57 +141,60 @@ impl Roster {
             Some((id, _)) => Arc::clone(id),
             None => Arc::clone(&user.id),
         };
-        let here = self.users.entry(Arc::clone(&id)).or_insert_with(|| Here {
-            info: user.info.clone(),
-            connections: 0,
-        });
+        let here = self
+            .users
+            .entry(Arc::clone(&id))
+            .or_insert_with(|| UserEntry {
+                info: user.info.clone(),
+                connections: 0,
+            });
         if here.connections == 0 {
             self.texts += here.texts(&id);
         }
         here.connections += 1;
-        let held = Held {
+        let entry = MemberEntry {
             user: id,
             gateway: gateway.clone(),
             is_confirmed,
         };
-        self.members.insert(*connection, held);
+        self.members.insert(*connection, entry);
     }
 
     fn remove(&mut self, connection: ConnectionId) {
-        let Some(held) = self.members.remove(&connection) else {
+        let Some(entry) = self.members.remove(&connection) else {
             return;
         };
-        if let Some(here) = self.users.get_mut(&held.user) {
+        if let Some(here) = self.users.get_mut(&entry.user) {
             here.connections -= 1;
             if here.connections == 0 {
-                self.texts -= here.texts(&held.user);
-                self.users.remove(&held.user);
+                self.texts -= here.texts(&entry.user);
+                self.users.remove(&entry.user);
             }
         }
     }
 
     /// The shard has a new owner, to which no gateway has stated members yet.
     pub fn begin(&mut self) {
-        for held in self.members.values_mut() {
-            held.is_confirmed = false;
+        for entry in self.members.values_mut() {
+            entry.is_confirmed = false;
         }
     }
 
     /// Whether gateways have stated all members to this owner.
     pub fn is_confirmed(&self) -> bool {
-        self.members.values().all(|held| held.is_confirmed)
+        self.members.values().all(|entry| entry.is_confirmed)
     }
 
-    /// The members for which `goes` accepts the gateway and whether they are confirmed.
-    pub fn of(&self, goes: impl Fn(&GatewayRef, bool) -> bool) -> Vec<ConnectionId> {
+    /// The members for which `is_selected` accepts the gateway and whether they are confirmed.
+    pub fn of(&self, is_selected: impl Fn(&GatewayRef, bool) -> bool) -> Vec<ConnectionId> {
         let members = self.members.iter();
-        let going = members.filter(|(_, held)| goes(&held.gateway, held.is_confirmed));
+        let going = members.filter(|(_, entry)| is_selected(&entry.gateway, entry.is_confirmed));
         going.map(|(connection, _)| *connection).collect()
     }
 
     /// The gateway of each member.
     pub fn gateways(&self) -> impl Iterator<Item = &GatewayRef> {
-        self.members.values().map(|held| &held.gateway)
+        self.members.values().map(|entry| &entry.gateway)
     }
 
     /// The memory of the roster, in bytes.
@@ -243,14 +246,14 @@ impl Roster {
     pub fn members_page(&self, after: Option<ConnectionId>) -> (Vec<Member>, bool) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut page, mut bytes) = (Vec::new(), 0);
-        for (&connection, held) in self.members.range((from, Bound::Unbounded)) {
-            let here = &self.users[&held.user];
-            bytes += MEMBER_BYTES + here.texts(&held.user);
+        for (&connection, entry) in self.members.range((from, Bound::Unbounded)) {
+            let here = &self.users[&entry.user];
+            bytes += MEMBER_BYTES + here.texts(&entry.user);
             if bytes > PAGE_BYTES_MAX && !page.is_empty() {
                 return (page, true);
             }
             let user = User {
-                id: Arc::clone(&held.user),
+                id: Arc::clone(&entry.user),
                 info: here.info.clone(),
             };
             page.push(Member { connection, user });
@@ -267,9 +270,9 @@ impl Roster {
         gateways.sort_unstable();
         gateways.dedup();
         let mut connections: BTreeMap<&Arc<str>, Vec<(ConnectionId, u32)>> = BTreeMap::new();
-        for (connection, held) in &self.members {
-            let gateway = gateways.binary_search(&held.gateway).unwrap_or_default();
-            let of_user = connections.entry(&held.user).or_default();
+        for (connection, entry) in &self.members {
+            let gateway = gateways.binary_search(&entry.gateway).unwrap_or_default();
+            let of_user = connections.entry(&entry.user).or_default();
             of_user.push((*connection, gateway as u32));
         }
         let users = connections.into_iter().map(|(id, connections)| UserPiece {
@@ -355,7 +358,7 @@ mod tests {
         let mut roster = Roster::default();
         here(&mut roster, 1, "a");
         let one = member(1, "a");
-        assert_eq!(roster.admit(&gateway(1), &one, None), Admission::Here);
+        assert_eq!(roster.admit(&gateway(1), &one, None), Admission::Present);
         assert_eq!(roster.admit(&gateway(2), &one, None), Admission::Moved);
         assert_eq!(
             roster.admit(&gateway(1), &member(2, "a"), None),

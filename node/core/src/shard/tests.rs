@@ -818,7 +818,7 @@ fn a_full_table_refuses_only_publishes_with_keys() {
             key: Digest(key),
             body: Digest(0),
         };
-        let first = idempotency::Publication {
+        let first = idempotency::FirstResult {
             position,
             is_alone: false,
         };

@@ -25,20 +25,20 @@ const MEMORY: usize = 144;
 #[derive(Debug, Default)]
 pub struct Tombstones {
     stones: HashMap<u64, Tombstone>,
-    /// The fingerprints in order of time. Some may have been lifted since.
+    /// The fingerprints in order of time. Some may have been taken since.
     order: VecDeque<(Timestamp, u64)>,
     forgetful: bool,
 }
 
 #[derive(Debug)]
 struct Tombstone {
-    stood: Stood,
-    laid_at: Timestamp,
+    last: LastPosition,
+    inserted_at: Timestamp,
 }
 
 /// What is remembered of a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stood {
+pub struct LastPosition {
     /// The last position.
     pub position: Position,
     /// Whether the channel was not replicated.
@@ -47,25 +47,25 @@ pub struct Stood {
 
 impl Tombstones {
     /// Remembers a channel whose state is dropped.
-    pub fn lay(&mut self, now: Timestamp, key: &ChannelKey, stood: Stood) {
+    pub fn insert(&mut self, now: Timestamp, key: &ChannelKey, last: LastPosition) {
         let name = key.fingerprint();
-        let laid_at = now;
-        self.stones.insert(name, Tombstone { stood, laid_at });
+        let inserted_at = now;
+        self.stones.insert(name, Tombstone { last, inserted_at });
         self.order.push_back((now, name));
         while self.stones.len() > COUNT_MAX {
             self.forget_first();
         }
-        // Lifted entries accumulate when channels are created and dropped again and again.
+        // Taken entries accumulate when channels are created and dropped again and again.
         if self.order.len() > 2 * self.stones.len() + 64 {
             let stones = &self.stones;
-            self.order.retain(|entry| is_laid(stones, *entry));
+            self.order.retain(|entry| is_current(stones, *entry));
         }
     }
 
     /// Removes the tombstone of a channel that gets state again.
-    pub fn lift(&mut self, key: &ChannelKey) -> Option<Stood> {
+    pub fn take(&mut self, key: &ChannelKey) -> Option<LastPosition> {
         let stone = self.stones.remove(&key.fingerprint())?;
-        Some(stone.stood)
+        Some(stone.last)
     }
 
     /// Time has passed.
@@ -73,7 +73,7 @@ impl Tombstones {
         while self
             .order
             .front()
-            .is_some_and(|(laid_at, _)| now.since(*laid_at) >= AGE_MAX)
+            .is_some_and(|(inserted_at, _)| now.since(*inserted_at) >= AGE_MAX)
         {
             self.forget_first();
         }
@@ -103,7 +103,7 @@ impl Tombstones {
 
     /// The epochs of all remembered channels.
     pub fn epochs(&self) -> impl Iterator<Item = Epoch> {
-        self.stones.values().map(|stone| stone.stood.position.epoch)
+        self.stones.values().map(|stone| stone.last.position.epoch)
     }
 
     /// Whether any channel was forgotten. Then an unknown channel may have had state.
@@ -113,10 +113,11 @@ impl Tombstones {
 
     /// All tombstones, the oldest first.
     pub fn pieces(&self, now: Timestamp) -> impl Iterator<Item = TombstonePiece> {
-        let laid = self.order.iter();
-        laid.filter(|entry| is_laid(&self.stones, **entry))
+        let order = self.order.iter();
+        order
+            .filter(|entry| is_current(&self.stones, **entry))
             .filter_map(move |(at, name)| {
-                let Stood { position, is_alone } = self.stones.get(name)?.stood;
+                let LastPosition { position, is_alone } = self.stones.get(name)?.last;
                 Some(TombstonePiece {
                     age_ms: now.since(*at).as_millis() as u64,
                     name: *name,
@@ -128,17 +129,18 @@ impl Tombstones {
 
     /// Adds a tombstone of another process.
     pub fn restore(&mut self, now: Timestamp, piece: &TombstonePiece) {
-        let laid_at = Timestamp(now.0.saturating_sub(piece.age_ms));
-        let stood = Stood {
+        let inserted_at = Timestamp(now.0.saturating_sub(piece.age_ms));
+        let last = LastPosition {
             position: piece.position,
             is_alone: piece.is_alone,
         };
-        self.stones.insert(piece.name, Tombstone { stood, laid_at });
-        self.order.push_back((laid_at, piece.name));
+        self.stones
+            .insert(piece.name, Tombstone { last, inserted_at });
+        self.order.push_back((inserted_at, piece.name));
     }
 
     /// The process from which the tombstones come had forgotten some.
-    pub fn be_forgetful(&mut self) {
+    pub fn mark_forgetful(&mut self) {
         self.forgetful = true;
     }
 
@@ -152,10 +154,10 @@ impl Tombstones {
         self.stones.is_empty()
     }
 
-    /// Forgets the oldest tombstone, unless it was lifted.
+    /// Forgets the oldest tombstone, unless it was taken.
     fn forget_first(&mut self) {
         if let Some(entry) = self.order.pop_front()
-            && is_laid(&self.stones, entry)
+            && is_current(&self.stones, entry)
         {
             self.stones.remove(&entry.1);
             self.forgetful = true;
@@ -163,8 +165,10 @@ impl Tombstones {
     }
 }
 
-fn is_laid(stones: &HashMap<u64, Tombstone>, (at, name): (Timestamp, u64)) -> bool {
-    stones.get(&name).is_some_and(|stone| stone.laid_at == at)
+fn is_current(stones: &HashMap<u64, Tombstone>, (at, name): (Timestamp, u64)) -> bool {
+    stones
+        .get(&name)
+        .is_some_and(|stone| stone.inserted_at == at)
 }
 
 #[cfg(test)]
@@ -179,58 +183,58 @@ mod tests {
         }
     }
 
-    fn at(offset: u64) -> Stood {
+    fn at(offset: u64) -> LastPosition {
         let position = Position {
             epoch: Epoch(1),
             offset: Offset(offset),
         };
         let is_alone = false;
-        Stood { position, is_alone }
+        LastPosition { position, is_alone }
     }
 
     #[test]
     fn within_a_day_a_channel_continues_from_its_last_position() {
         let mut stones = Tombstones::default();
-        stones.lay(Timestamp(0), &key(1), at(7));
-        stones.lay(Timestamp(1), &key(2), at(8));
-        assert_eq!(stones.lift(&key(1)), Some(at(7)));
-        assert_eq!(stones.lift(&key(1)), None, "it has state now");
+        stones.insert(Timestamp(0), &key(1), at(7));
+        stones.insert(Timestamp(1), &key(2), at(8));
+        assert_eq!(stones.take(&key(1)), Some(at(7)));
+        assert_eq!(stones.take(&key(1)), None, "it has state now");
         let day = AGE_MAX.as_millis() as u64;
         stones.expire(Timestamp(day));
-        assert!(!stones.is_forgetful(), "the first had been lifted");
+        assert!(!stones.is_forgetful(), "the first had been taken");
         assert_eq!(stones.len(), 1);
         stones.expire(Timestamp(day + 1));
         assert!(stones.is_forgetful() && stones.is_empty());
-        assert_eq!(stones.lift(&key(2)), None);
+        assert_eq!(stones.take(&key(2)), None);
     }
 
     #[test]
-    fn one_laid_again_counts_from_then() {
+    fn a_tombstone_that_is_inserted_again_ages_from_then() {
         let mut stones = Tombstones::default();
-        stones.lay(Timestamp(0), &key(1), at(7));
-        stones.lift(&key(1));
-        stones.lay(Timestamp(1_000), &key(1), at(9));
+        stones.insert(Timestamp(0), &key(1), at(7));
+        stones.take(&key(1));
+        stones.insert(Timestamp(1_000), &key(1), at(9));
         stones.expire(Timestamp(AGE_MAX.as_millis() as u64));
-        assert_eq!(stones.lift(&key(1)), Some(at(9)));
+        assert_eq!(stones.take(&key(1)), Some(at(9)));
     }
 
     #[test]
     fn the_channel_that_was_quiet_longest_is_forgotten_first() {
         let mut stones = Tombstones::default();
         for n in 0..=COUNT_MAX {
-            stones.lay(Timestamp(n as u64), &key(n), at(1));
+            stones.insert(Timestamp(n as u64), &key(n), at(1));
         }
         assert_eq!(stones.len(), COUNT_MAX);
-        assert_eq!(stones.lift(&key(0)), None);
-        assert_eq!(stones.lift(&key(1)), Some(at(1)));
+        assert_eq!(stones.take(&key(0)), None);
+        assert_eq!(stones.take(&key(1)), Some(at(1)));
     }
 
     #[test]
     fn repeated_creation_does_not_accumulate_tombstones() {
         let mut stones = Tombstones::default();
         for n in 0..10_000 {
-            stones.lay(Timestamp(n), &key(1), at(n));
-            assert_eq!(stones.lift(&key(1)), Some(at(n)));
+            stones.insert(Timestamp(n), &key(1), at(n));
+            assert_eq!(stones.take(&key(1)), Some(at(n)));
         }
         assert!(stones.order.len() < 100 && !stones.is_forgetful());
     }

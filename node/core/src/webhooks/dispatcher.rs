@@ -126,7 +126,7 @@ impl Dispatcher {
                 if self
                     .fences
                     .insert(offer.shard, offer.fence)
-                    .is_some_and(|it| it != offer.fence)
+                    .is_some_and(|known| known != offer.fence)
                 {
                     self.handle(now, Input::Stopped(offer.shard), effects);
                 }
@@ -160,7 +160,10 @@ impl Dispatcher {
         let sixteenth = self.memory_budget.unwrap_or(usize::MAX) / 16;
         let mut failed: usize = self.queues.values().map(|queue| queue.failed_bytes).sum();
         while failed > sixteenth
-            && let Some(largest) = self.queues.values_mut().max_by_key(|it| it.failed_bytes)
+            && let Some(largest) = self
+                .queues
+                .values_mut()
+                .max_by_key(|queue| queue.failed_bytes)
         {
             failed -= largest.failed_bytes;
             largest.shrink_failed(largest.failed_bytes / 8 * 7, effects);

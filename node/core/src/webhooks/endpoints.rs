@@ -110,7 +110,10 @@ impl Endpoints {
             kinds.iter().any(|kind| endpoint.events.contains(kind))
                 && name.starts_with(&endpoint.channel_prefix)
                 && name.ends_with(&endpoint.channel_suffix)
-                && target.pattern.as_ref().is_none_or(|it| it.is_match(name))
+                && target
+                    .pattern
+                    .as_ref()
+                    .is_none_or(|pattern| pattern.is_match(name))
         };
         of_app
             .into_iter()

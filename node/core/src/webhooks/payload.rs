@@ -10,7 +10,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use sha2::Sha256;
 
-use super::{Event, What};
+use super::{ChannelEvent, Event};
 
 struct Json<'a>(&'a Event);
 
@@ -21,10 +21,12 @@ impl Serialize for Json<'_> {
         map.serialize_entry("name", &what.kind())?;
         map.serialize_entry("channel", key.channel.as_str())?;
         match what {
-            What::Occupied | What::Vacated | What::CacheMiss => {}
-            What::Added(user) | What::Removed(user) => map.serialize_entry("user_id", user)?,
-            What::Count(count) => map.serialize_entry("subscription_count", count)?,
-            What::Client(publication) => {
+            ChannelEvent::Occupied | ChannelEvent::Vacated | ChannelEvent::CacheMiss => {}
+            ChannelEvent::Added(user) | ChannelEvent::Removed(user) => {
+                map.serialize_entry("user_id", user)?
+            }
+            ChannelEvent::Count(count) => map.serialize_entry("subscription_count", count)?,
+            ChannelEvent::Client(publication) => {
                 let Some(content) = publication.content() else {
                     return map.end();
                 };

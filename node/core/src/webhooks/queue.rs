@@ -196,7 +196,11 @@ impl Queue {
 
     fn due_by_own_rules(&self) -> Option<Timestamp> {
         let ((first, shard), endpoint) = (self.ready.first()?, &self.target.as_ref()?.endpoint);
-        if let Some(trouble) = self.trouble.as_ref().filter(|it| it.failures >= FAILURES) {
+        if let Some(trouble) = self
+            .trouble
+            .as_ref()
+            .filter(|trouble| trouble.failures >= FAILURES)
+        {
             return self
                 .requests
                 .is_empty()
@@ -227,15 +231,15 @@ impl Queue {
             && bytes < REQUEST_BYTES
         {
             let lane = self.lanes.get_mut(&shard).expect("a ready lane exists");
-            let is_alone = lane.retry.as_ref().is_some_and(|retry| retry.attempts >= 2);
-            if is_alone && !events.is_empty() {
+            let is_only_job = lane.retry.as_ref().is_some_and(|retry| retry.attempts >= 2);
+            if is_only_job && !events.is_empty() {
                 break;
             }
             let before = events.len();
             for job in lane.jobs.iter().take(most - before) {
                 events.push(Arc::clone(&job.event));
                 since = since.min(job.since);
-                bytes += if is_alone {
+                bytes += if is_only_job {
                     REQUEST_BYTES
                 } else {
                     job.event.bytes()
@@ -313,7 +317,7 @@ impl Queue {
         if self
             .trouble
             .take()
-            .is_some_and(|it| it.failures >= FAILURES)
+            .is_some_and(|trouble| trouble.failures >= FAILURES)
         {
             self.hurry(now, |_| true);
         }
@@ -321,10 +325,10 @@ impl Queue {
 
     fn note_failure(&mut self, now: Timestamp, shards: &[ShardId], response: &Response) {
         let before = self.trouble.take();
-        let failures = before.as_ref().map_or(0, |it| it.failures);
+        let failures = before.as_ref().map_or(0, |trouble| trouble.failures);
         // The same job refused again says nothing new about the endpoint.
-        let is_new =
-            response.status.is_none() || shards.iter().any(|it| self.lanes[it].retry.is_none());
+        let is_new = response.status.is_none()
+            || shards.iter().any(|shard| self.lanes[shard].retry.is_none());
         // Requests that fail together count as one probe.
         let counts = if failures < FAILURES {
             is_new
@@ -335,10 +339,11 @@ impl Queue {
         self.trouble = Some(Trouble {
             failures,
             next_probe: now + pause(failures.saturating_sub(FAILURES)),
-            silent_since: response
-                .status
-                .is_none()
-                .then(|| before.and_then(|it| it.silent_since).unwrap_or(now)),
+            silent_since: response.status.is_none().then(|| {
+                before
+                    .and_then(|trouble| trouble.silent_since)
+                    .unwrap_or(now)
+            }),
             response: response.clone(),
         });
     }
@@ -351,14 +356,13 @@ impl Queue {
         effects: &mut Vec<Effect>,
     ) {
         let lane = self.lanes.get_mut(&shard).expect("it is sending");
-        let (attempts, refusals, accepted) = lane
-            .retry
-            .take()
-            .map_or((0, 0, 0), |it| (it.attempts, it.refusals, it.accepted));
+        let (attempts, refusals, accepted) = lane.retry.take().map_or((0, 0, 0), |retry| {
+            (retry.attempts, retry.refusals, retry.accepted)
+        });
         // These statuses mean that the receiver is busy or away.
         let is_refused = response
             .status
-            .is_some_and(|it| ![408, 429, 502, 503, 504].contains(&it));
+            .is_some_and(|status| ![408, 429, 502, 503, 504].contains(&status));
         let refusals =
             refusals + u32::from(is_refused && attempts >= 2 && accepted < self.accepted);
         let (attempts, response) = (attempts + 1, response.clone());
@@ -394,14 +398,19 @@ impl Queue {
         let is_down = self
             .trouble
             .as_ref()
-            .is_some_and(|it| it.failures >= FAILURES);
+            .is_some_and(|trouble| trouble.failures >= FAILURES);
         let old = self.lanes.iter().filter(|(_, lane)| {
             (is_down || lane.retry.is_some())
                 && lane.sending.is_none()
                 && lane.jobs.front().is_some_and(is_old)
         });
         let old: Vec<_> = old
-            .map(|(shard, lane)| (*shard, lane.retry.as_ref().map_or(0, |it| it.attempts)))
+            .map(|(shard, lane)| {
+                (
+                    *shard,
+                    lane.retry.as_ref().map_or(0, |retry| retry.attempts),
+                )
+            })
             .collect();
         for (shard, attempts) in old {
             let failure = Arc::new(Failure {
@@ -444,13 +453,13 @@ impl Queue {
     }
 
     /// Takes jobs out of a lane, by their place in it.
-    fn take(&mut self, shard: ShardId, goes: impl Fn(usize, &Job) -> bool) -> Vec<Offer> {
+    fn take(&mut self, shard: ShardId, is_selected: impl Fn(usize, &Job) -> bool) -> Vec<Offer> {
         let Some(lane) = self.lanes.get_mut(&shard) else {
             return Vec::new();
         };
         let (mut taken, sent) = (Vec::new(), lane.sending.map_or(0, |(_, count)| count));
         for (place, job) in std::mem::take(&mut lane.jobs).into_iter().enumerate() {
-            if !goes(place, &job) {
+            if !is_selected(place, &job) {
                 lane.jobs.push_back(job);
                 continue;
             }

@@ -15,7 +15,7 @@ use super::*;
 use crate::shard::hooks::outbox::HookRecord;
 use crate::shard::record::Record;
 
-fn event(channel: &str, what: What) -> Arc<Event> {
+fn event(channel: &str, what: ChannelEvent) -> Arc<Event> {
     let key = ChannelKey {
         app: "a".parse().unwrap(),
         channel: channel.parse().unwrap(),
@@ -23,8 +23,8 @@ fn event(channel: &str, what: What) -> Arc<Event> {
     Arc::new(Event { key, what })
 }
 
-fn client(event: &str, data: &str, user: Option<&str>) -> What {
-    What::Client(Arc::new(Publication {
+fn client(event: &str, data: &str, user: Option<&str>) -> ChannelEvent {
+    ChannelEvent::Client(Arc::new(Publication {
         offset: Offset(1),
         body: Body::Message(Content::new(event, data).with_publisher(Publisher {
             connection: "123.456".parse().ok(),
@@ -93,7 +93,7 @@ impl Rig {
             let job = Job {
                 number: number.into(),
                 endpoint: target.id,
-                event: event("c", What::Count(number)),
+                event: event("c", ChannelEvent::Count(number)),
                 since: Timestamp(self.now),
                 failure: None,
             };
@@ -123,7 +123,7 @@ impl Rig {
 
     fn answer(&mut self, request: Request, answer: impl Fn(&Request, &[u32]) -> Option<u16>) {
         let number = |event: &Arc<Event>| {
-            if let What::Count(number) = event.what {
+            if let ChannelEvent::Count(number) = event.what {
                 number
             } else {
                 unreachable!()
@@ -164,16 +164,16 @@ fn bodies_have_the_signatures_of_the_test_vectors() {
         payload::signature(&Secret::new("wh-secret-1"), &body)
     };
     assert_eq!(
-        signed(0, &[event("private-orders", What::Occupied)]),
+        signed(0, &[event("private-orders", ChannelEvent::Occupied)]),
         "e2eb59480cd09878a184d8551bc496132ffba6b8a6855a91cffeebc591f455ad"
     );
     let three = [
-        event("presence-room", What::Added("42".into())),
+        event("presence-room", ChannelEvent::Added("42".into())),
         event(
             "presence-room",
             client("client-typing", r#"{"on":true}"#, Some("42")),
         ),
-        event("news", What::Count(3)),
+        event("news", ChannelEvent::Count(3)),
     ];
     assert_eq!(
         signed(250, &three),
@@ -197,12 +197,12 @@ fn records_and_the_catalog_have_these_bytes() {
         },
     });
     let whats = [
-        What::Occupied,
-        What::Vacated,
-        What::Added("u".into()),
-        What::Removed("u".into()),
+        ChannelEvent::Occupied,
+        ChannelEvent::Vacated,
+        ChannelEvent::Added("u".into()),
+        ChannelEvent::Removed("u".into()),
         client("e", "d", None),
-        What::CacheMiss,
+        ChannelEvent::CacheMiss,
     ];
     let events = whats.map(|what| HookRecord::Event(event("c", what), 1, vec![2]));
     let fates = [
@@ -214,7 +214,7 @@ fn records_and_the_catalog_have_these_bytes() {
     let job = HookRecord::Job {
         number: 1,
         endpoint: 2,
-        event: event("c", What::Count(4)),
+        event: event("c", ChannelEvent::Count(4)),
         age_ms: 5,
         failure: Some(failure),
     };

@@ -8,7 +8,7 @@ use proto::channel::ChannelKey;
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::webhooks::{EndpointId, Event, Failure, Fate, Job, What};
+use crate::webhooks::{ChannelEvent, EndpointId, Event, Failure, Fate, Job};
 
 /// A change of an outbox, or a piece of it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -93,9 +93,9 @@ impl Outbox {
     pub(in crate::shard) fn pieces(&self, now: Timestamp) -> impl Iterator<Item = HookRecord> {
         let told: BTreeMap<_, _> = self.told.iter().collect();
         let told = told.into_iter().flat_map(|(key, users)| {
-            let all = [What::Occupied]
+            let all = [ChannelEvent::Occupied]
                 .into_iter()
-                .chain(users.iter().cloned().map(What::Added));
+                .chain(users.iter().cloned().map(ChannelEvent::Added));
             all.map(|what| {
                 HookRecord::Event(
                     Arc::new(Event {
@@ -133,10 +133,10 @@ impl Outbox {
 
     fn tell(&mut self, Event { key, what }: &Event) {
         match (what, self.told.get_mut(key)) {
-            (What::Occupied, None) => drop(self.told.insert(key.clone(), BTreeSet::new())),
-            (What::Vacated, _) => drop(self.told.remove(key)),
-            (What::Added(user), Some(users)) => drop(users.insert(Arc::clone(user))),
-            (What::Removed(user), Some(users)) => drop(users.remove(user)),
+            (ChannelEvent::Occupied, None) => drop(self.told.insert(key.clone(), BTreeSet::new())),
+            (ChannelEvent::Vacated, _) => drop(self.told.remove(key)),
+            (ChannelEvent::Added(user), Some(users)) => drop(users.insert(Arc::clone(user))),
+            (ChannelEvent::Removed(user), Some(users)) => drop(users.remove(user)),
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use proto::webhook::{Endpoint, Kind, Webhooks};
 
 use super::super::{Input, Tenure};
 use super::*;
-use crate::webhooks::What;
+use crate::webhooks::ChannelEvent;
 use crate::webhooks::endpoints::Endpoints;
 
 const SHARD: ShardId = ShardId(7);
@@ -52,7 +52,7 @@ struct World {
     /// The publications of the channel, abbreviated.
     told: Vec<String>,
     offsets: Vec<Offset>,
-    webhooks: Vec<What>,
+    webhooks: Vec<ChannelEvent>,
 }
 
 impl World {
@@ -469,7 +469,7 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     let (mut world, first, second) = (World::new(), gateway("a", 1), gateway("b", 1));
     world.tell(endpoint_for_removals());
     world.hear(&[&first, &second]);
-    for (number, user) in [(1, "stays"), (2, "goes")] {
+    for (number, user) in [(1, "stays"), (2, "is_selected")] {
         world.enter(&first, number, user).unwrap();
         world.exit(&first, number).unwrap();
     }
@@ -481,7 +481,10 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     world.stated(&second, 1);
     world.shard.converge(world.now);
     world.pass(1_000);
-    assert_eq!(world.webhooks, [What::Removed("goes".into())]);
+    assert_eq!(
+        world.webhooks,
+        [ChannelEvent::Removed("is_selected".into())]
+    );
 }
 
 #[test]

@@ -30,7 +30,7 @@ impl Replication {
         effects: &mut Vec<Effect>,
     ) {
         if self.is_open(leases) {
-            effects.extend(decisions.drain(..).map(|it| it.confirmed_by(1)));
+            effects.extend(decisions.drain(..).map(|decision| decision.confirmed_by(1)));
             self.is_settled = true;
             return;
         }
@@ -48,7 +48,9 @@ impl Replication {
         // After a proposal, only the present fence can be claimed, so the log must have it.
         if now < leases.node && self.synced() > 0 {
             let proposal = self.propose(now, shard, fence);
-            effects.extend(proposal.map(|it| Effect::Replicator(ToReplicator::Propose(it))));
+            effects.extend(
+                proposal.map(|proposal| Effect::Replicator(ToReplicator::Propose(proposal))),
+            );
         }
         if self.acts(now, leases) {
             self.release(now, shard, fence, effects);

@@ -28,7 +28,7 @@ fn follow(shard: &mut Shard, version: u64, since: Since) -> Joined {
 /// Returns the position of what the gateway receives, and whether it is blank.
 fn feed(shard: &mut Shard, message: Option<Message>) -> (Position, bool) {
     let (fed, mut decisions) = (
-        Fed {
+        FeedItem {
             shard: SHARD,
             key: timeline(),
             message,

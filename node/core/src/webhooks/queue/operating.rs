@@ -63,14 +63,14 @@ impl Queue {
         let trouble = self.trouble.as_ref();
         let silent_since = trouble
             .filter(|_| !self.lanes.is_empty())
-            .and_then(|it| it.silent_since);
+            .and_then(|trouble| trouble.silent_since);
         EndpointInfo {
             app: self.app.clone(),
             name: self.name.clone(),
             waiting: self.lanes.values().map(|lane| lane.jobs.len() as u64).sum(),
             failed: self.failed.len() as u64,
             unreachable: silent_since.is_some_and(|since| now.since(since) >= UNREACHABLE),
-            response: trouble.map(|it| it.response.clone()),
+            response: trouble.map(|trouble| trouble.response.clone()),
         }
     }
 
@@ -90,8 +90,11 @@ impl Queue {
             all.truncate(Jobs::LISTED_MAX);
         }
         let describe = |found @ (shard, job, retry): Found<'_>| {
-            let failure = job.failure.as_ref().map(|it| (it.attempts, &it.response));
-            let last = failure.or(retry.map(|it| (it.attempts, &it.response)));
+            let failure = job
+                .failure
+                .as_ref()
+                .map(|failure| (failure.attempts, &failure.response));
+            let last = failure.or(retry.map(|retry| (retry.attempts, &retry.response)));
             let next = retry.map(|_| self.lanes[&shard].due.max(self.due().unwrap_or(now)));
             JobInfo {
                 id: format!("{shard}-{}", job.number),
@@ -116,7 +119,7 @@ impl Queue {
 
     pub(in crate::webhooks) fn delete(&mut self, filter: &JobFilter, effects: &mut Vec<Effect>) {
         let (jobs, shards) = self.select(filter);
-        let mut deleted = self.take_failed(|it| jobs.contains(&(it.shard, it.job.number)));
+        let mut deleted = self.take_failed(|offer| jobs.contains(&(offer.shard, offer.job.number)));
         for shard in shards {
             deleted.extend(self.take(shard, |_, job| jobs.contains(&(shard, job.number))));
         }
@@ -140,7 +143,7 @@ impl Queue {
         if !jobs.is_empty() {
             self.deferred_until = now;
         }
-        let mut revived = self.take_failed(|it| jobs.contains(&(it.shard, it.job.number)));
+        let mut revived = self.take_failed(|offer| jobs.contains(&(offer.shard, offer.job.number)));
         for offer in &mut revived {
             let job = &mut offer.job;
             if self.target.is_none() {
@@ -166,7 +169,7 @@ impl Queue {
         // The name without masking is accepted too.
         let unmasked = self.target.as_ref().map(|target| &target.endpoint.name);
         let is_other = |name: &String| *name != self.name && Some(name) != unmasked;
-        if filter.app.as_ref().is_some_and(|it| *it != self.app)
+        if filter.app.as_ref().is_some_and(|app| *app != self.app)
             || filter.endpoint.as_ref().is_some_and(is_other)
         {
             return Vec::new();
@@ -181,22 +184,28 @@ impl Queue {
         });
         let matches = |found @ (shard, job, _): &Found<'_>| {
             id.is_none_or(|id| id == Some((*shard, job.number)))
-                && filter.state.is_none_or(|it| it == state(found))
+                && filter.state.is_none_or(|wanted| wanted == state(found))
                 && filter
                     .channel
                     .as_ref()
-                    .is_none_or(|it| it == job.event.key.channel.as_str())
+                    .is_none_or(|channel| channel == job.event.key.channel.as_str())
         };
         queued
-            .chain(self.failed.iter().map(|it| (it.shard, &it.job, None)))
+            .chain(
+                self.failed
+                    .iter()
+                    .map(|offer| (offer.shard, &offer.job, None)),
+            )
             .filter(matches)
             .collect()
     }
 
-    fn take_failed(&mut self, goes: impl Fn(&Offer) -> bool) -> VecDeque<Offer> {
+    fn take_failed(&mut self, is_selected: impl Fn(&Offer) -> bool) -> VecDeque<Offer> {
         let taken: VecDeque<Offer>;
-        (taken, self.failed) = std::mem::take(&mut self.failed).into_iter().partition(goes);
-        self.failed_bytes -= taken.iter().map(|it| it.job.bytes()).sum::<usize>();
+        (taken, self.failed) = std::mem::take(&mut self.failed)
+            .into_iter()
+            .partition(is_selected);
+        self.failed_bytes -= taken.iter().map(|offer| offer.job.bytes()).sum::<usize>();
         taken
     }
 }

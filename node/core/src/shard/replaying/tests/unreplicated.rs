@@ -186,7 +186,7 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
             }
         }
         assert_eq!(standby.describe(&key(1)), None);
-        assert_eq!(standby.tombstones.lift(&key(1)), None);
+        assert_eq!(standby.tombstones.take(&key(1)), None);
         let now = next.channels[&key(ALONE)].position();
         let known = standby.channels[&key(ALONE)].position();
         assert_eq!(known, now);
