@@ -12,6 +12,7 @@ mod socket;
 
 use std::time::Duration;
 
+use proto::mastodon::{self, Envelope};
 use proto::pace::Pace;
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::conditions::{of_nodes, raise};
@@ -20,8 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::core::feed::envelope::Message;
-use crate::core::feed::{Feed, FeedItem, Input, Work};
+use crate::core::feed::{Feed, FeedItem, Input, Message, Source, Work};
 use crate::worker;
 pub use address::{Address, Login, Place, Server};
 use conditions::Outage;
@@ -30,6 +30,13 @@ use health::Health;
 pub use link::{Error, Link};
 pub use metrics::Metrics;
 use sentinels::Sentinels;
+
+/// The names that Mastodon uses in its Redis.
+const REDIS: Source = Source {
+    topic: mastodon::redis_name,
+    has_key: |key| !mastodon::is_system(&key.channel),
+    begins_within: mastodon::BEGINS_WITHIN,
+};
 
 /// Most messages that go to the shards together.
 const ROUND: usize = 64;
@@ -93,7 +100,7 @@ impl Driver {
         Self {
             outage: Outage::new(format!("{:?}", config.address)),
             config,
-            feed: Feed::new(me),
+            feed: Feed::new(me, REDIS),
             notices: cluster.map(|cluster| Notices::of(&cluster, me)),
             mail,
             workers,
@@ -182,8 +189,15 @@ impl Driver {
             }
             self.config.metrics.received.inc();
             let channel = message.get_channel_name();
-            match Message::parse(message.get_payload_bytes(), UnixTime::now()) {
-                Ok(message) => self.handle(Input::Message(channel.into(), message)),
+            match Envelope::parse(message.get_payload_bytes()) {
+                Ok(Envelope { event, payload }) => {
+                    let message = Message {
+                        event,
+                        payload,
+                        received_at: UnixTime::now(),
+                    };
+                    self.handle(Input::Message(channel.into(), message));
+                }
                 Err(reason) => {
                     self.config.metrics.count_dropped(reason, 1);
                     if self.message_warnings.allows(Timestamp::now()) {

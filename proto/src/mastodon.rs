@@ -1,6 +1,8 @@
 //! The channels of a Mastodon instance. Each channel `timeline:…` of its Redis is a channel of a
 //! reserved app.
 
+mod envelope;
+
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 
 use crate::channel::{ChannelKey, ChannelName};
 use crate::id::AppId;
+pub use envelope::Envelope;
 
 const APP: &str = "_mastodon";
 /// Private, in case an operator gives that id to an app.

@@ -1,18 +1,19 @@
-//! The channels of Mastodon's Redis that a node listens to: those that gateways follow in its
-//! shards.
+//! Channels that are fed from an external *source*: a server that sends the messages of *topics*
+//! to its subscribers. A node listens to the channels that gateways follow in its shards.
 //!
-//! Redis keeps nothing, so during a move both owners listen. All subscribers receive the messages
-//! of Redis in one order. A *claim* that passes through Redis therefore divides them exactly:
+//! The source keeps nothing, so during a move both owners listen. All subscribers receive its
+//! messages in one order. A *claim* that passes through the source therefore divides them exactly:
 //!
 //! ```text
 //!   old owner ─ publishes ─┤ stops, holds a b ──────┤ answers with a b, unsubscribes
-//!   Redis     ───────────────── a ────── b ── claim ── c ── answer ──▶
+//!   source    ───────────────── a ────── b ── claim ── c ── answer ──▶
 //!   new owner                subscribes ├ b, dropped ┤ holds c ┤ publishes a b c
 //! ```
 //!
-//! Every node answers a claim, and Redis reports how many have received it. So no time is spent
+//! Every node answers a claim, and the source reports how many have received it. So no time is spent
 //! waiting for a dead owner. What no answer covers is a gap: see `gaps`.
 
+mod claims;
 pub mod envelope;
 mod gaps;
 #[cfg(test)]
@@ -20,16 +21,15 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::mastodon::{is_system, redis_name};
 use proto::position::Offset;
 use proto::shard::ShardId;
-use proto::time::Timestamp;
+use proto::time::{Timestamp, UnixTime};
 use serde::{Deserialize, Serialize};
 
-use envelope::Message;
 pub use gaps::Cause;
 use gaps::{Coverage, Gaps};
 
@@ -37,10 +37,35 @@ use gaps::{Coverage, Gaps};
 const HOLD: Duration = Duration::from_secs(5);
 /// How long a new owner waits for answers.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Most bytes that all channels hold. Redis disconnects a subscriber for which 32 MiB wait.
+/// Most bytes that all channels hold. The source disconnects a subscriber for which 32 MiB wait.
 const HELD_BYTES_MAX: usize = 16 * 1_024 * 1_024;
-/// How often the keys `subscribed:…` are set.
+/// How often the keys of topics are set.
 pub const REFRESH: Duration = Duration::from_secs(360);
+
+/// The conventions of a source.
+#[derive(Debug, Clone, Copy)]
+pub struct Source {
+    /// The topic of a channel. `None`: the source does not feed it.
+    pub topic: fn(&ChannelKey) -> Option<String>,
+    /// Whether the topic of a channel gets one of the [keys](Work::keys).
+    pub has_key: fn(&ChannelKey) -> bool,
+    /// How long a subscription may take to begin. The messages of a longer time count as lost.
+    pub begins_within: Duration,
+}
+
+/// An event of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    pub event: Arc<str>,
+    pub payload: Arc<str>,
+    pub received_at: UnixTime,
+}
+
+impl Message {
+    fn bytes(&self) -> usize {
+        64 + self.event.len() + self.payload.len()
+    }
+}
 
 /// Whether any gateway follows a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +92,7 @@ pub struct FeedItem {
 
 pub type Fed = FeedItem;
 
-/// What nodes send each other through Redis.
+/// What nodes send each other through the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Notice {
@@ -92,7 +117,7 @@ pub enum Input {
     Started(ShardId),
     Stopped(ShardId),
     Demand(Demand),
-    /// A message in a channel of Redis.
+    /// A message of a topic.
     Message(String, Message),
     /// Messages that came too late for their shards. Must precede all later inputs.
     Returned(Vec<FeedItem>),
@@ -101,26 +126,27 @@ pub enum Input {
     Notice(Notice),
     /// This many nodes have received the last claim.
     Claimed(usize),
-    /// Redis has performed the last work.
+    /// The source has performed the last work.
     Worked,
-    /// There is a new connection to Redis, without subscriptions.
+    /// There is a new connection to the source, without subscriptions.
     Connected,
     Tick,
 }
 
-/// What is to be done at Redis, in this order.
+/// What is to be done at the source, in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Work {
     pub subscribe: Vec<String>,
     pub notices: Vec<Notice>,
     pub unsubscribe: Vec<String>,
-    /// Channels whose key `subscribed:…` is set. Rails publishes only while it exists.
+    /// Topics whose key is set. It tells their publishers that a subscriber exists, and expires.
     pub keys: BTreeSet<String>,
 }
 
-/// See the [module](self).
-#[derive(Debug, Default)]
+/// The topics that a node listens to, and the messages that it holds during moves.
+#[derive(Debug)]
 pub struct Feed {
+    source: Source,
     /// Random, so that it differs between processes.
     me: u64,
     channels: BTreeMap<String, Channel>,
@@ -130,7 +156,7 @@ pub struct Feed {
     leaving: BTreeMap<String, Timestamp>,
     claims: BTreeMap<u64, Claim>,
     claimed: u64,
-    /// Channels that Redis has not been told about.
+    /// Channels that the source has not been told about.
     changed: BTreeSet<String>,
     work: Work,
     refreshed_at: Option<Timestamp>,
@@ -169,10 +195,22 @@ struct Claim {
 }
 
 impl Feed {
-    pub fn new(me: u64) -> Self {
+    pub fn new(me: u64, source: Source) -> Self {
         Self {
+            source,
             me,
-            ..Self::default()
+            channels: BTreeMap::new(),
+            of_shards: BTreeSet::new(),
+            started: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            claims: BTreeMap::new(),
+            claimed: 0,
+            changed: BTreeSet::new(),
+            work: Work::default(),
+            refreshed_at: None,
+            held_bytes: 0,
+            gaps: Gaps::default(),
+            dropped: 0,
         }
     }
 
@@ -192,7 +230,7 @@ impl Feed {
                 } in returned
                 {
                     self.stop(now, shard);
-                    let name = redis_name(&key).unwrap_or_default();
+                    let name = (self.source.topic)(&key).unwrap_or_default();
                     match message {
                         Some(message) => self.receive(&name, message, fed),
                         None => self.owe_gap(&name, Cause::Overflow),
@@ -201,7 +239,10 @@ impl Feed {
             }
             Input::Dropped(FeedItem { key, message, .. }) => {
                 self.dropped += u64::from(message.is_some());
-                self.owe_gap(&redis_name(&key).unwrap_or_default(), Cause::Overflow);
+                self.owe_gap(
+                    &(self.source.topic)(&key).unwrap_or_default(),
+                    Cause::Overflow,
+                );
             }
             Input::Worked => self.confirm_subscriptions(now, fed),
             Input::Notice(notice) => self.notice(notice, fed),
@@ -270,13 +311,15 @@ impl Feed {
 
     fn demand(&mut self, now: Timestamp, demand: Demand, fed: &mut Vec<FeedItem>) {
         let Demand { shard, ref key, .. } = demand;
-        let Some(name) = redis_name(key) else { return };
+        let Some(name) = (self.source.topic)(key) else {
+            return;
+        };
         if !demand.is_followed {
             return drop(self.remove(&name));
         }
         self.work
             .keys
-            .extend((!is_system(&key.channel)).then(|| name.clone()));
+            .extend(((self.source.has_key)(key)).then(|| name.clone()));
         if self.leaving.remove(&name).is_some() {
             self.channels
                 .entry(name.clone())
@@ -325,69 +368,6 @@ impl Feed {
         }
     }
 
-    fn notice(&mut self, notice: Notice, fed: &mut Vec<FeedItem>) {
-        match notice {
-            Notice::Claim {
-                from,
-                number,
-                channels,
-            } if from == self.me => {
-                self.claims
-                    .entry(number)
-                    .and_modify(|claim| claim.answers += 1);
-                for name in channels {
-                    self.channels.entry(name).and_modify(|channel| {
-                        channel.before_claim = channel.before_claim.map(|_| channel.held.len())
-                    });
-                }
-            }
-            Notice::Claim {
-                from,
-                number,
-                mut channels,
-            } => {
-                channels.retain(|name| self.leaving.contains_key(name));
-                let mut held = Vec::new();
-                for name in channels {
-                    // The next owner announces a gap in channels that no answer contains.
-                    let is_whole = !self.gaps.is_owed(&name);
-                    let messages = self.remove(&name);
-                    held.extend(is_whole.then_some((name, messages)));
-                }
-                self.work.notices.push(Notice::Answer {
-                    to: from,
-                    number,
-                    held,
-                });
-            }
-            Notice::Answer { number, held, .. } => {
-                let Some(claim) = self.claims.get_mut(&number) else {
-                    return;
-                };
-                claim.answers += 1;
-                for (name, earlier) in held {
-                    self.take_over(&name);
-                    self.release(&name, Some(earlier), fed);
-                }
-            }
-        }
-    }
-
-    /// Ends the claim of a channel. `earlier` replaces what has arrived before the claim.
-    fn release(&mut self, name: &str, earlier: Option<Vec<Message>>, fed: &mut Vec<FeedItem>) {
-        let Some(channel) = self.channels.get_mut(name) else {
-            return;
-        };
-        let mut held = take(&mut channel.held);
-        self.held_bytes -= held.iter().map(Message::bytes).sum::<usize>();
-        if let Some((count, earlier)) = channel.before_claim.take().zip(earlier) {
-            held.splice(..count, earlier);
-        }
-        held.into_iter()
-            .for_each(|message| self.receive(name, message, fed));
-        self.announce(name, fed);
-    }
-
     /// Returns what the channel held.
     fn remove(&mut self, name: &str) -> Vec<Message> {
         let Some((name, channel)) = self.channels.remove_entry(name) else {
@@ -420,7 +400,7 @@ impl Feed {
         let read = self
             .channels
             .iter()
-            .filter(|(_, channel)| !is_system(&channel.key.channel));
+            .filter(|(_, channel)| (self.source.has_key)(&channel.key));
         self.work.keys = read.map(|(name, _)| name.clone()).collect();
     }
 }

@@ -1,4 +1,4 @@
-//! When a channel may have lost messages of Redis. Its shard then begins a new epoch, which gateways
+//! When a channel may have lost messages of the source. Its shard then begins a new epoch, which gateways
 //! see as a gap, so that they make their clients reload.
 //!
 //! A gap is *owed* until the node listens to the channel again. A client that reloaded earlier
@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use proto::mastodon::BEGINS_WITHIN;
 use proto::position::Offset;
 use proto::time::Timestamp;
 
@@ -16,11 +15,11 @@ use super::{Channel, Demand, Feed, FeedItem};
 /// Why a channel has a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// The connection to Redis was lost.
+    /// The connection to the source was lost.
     Connection,
     /// A gateway followed the channel before this node listened, and no owner has handed it over.
     Owner,
-    /// Redis has confirmed the subscription too late.
+    /// The source has confirmed the subscription too late.
     Late,
     /// There was no room for a message.
     Overflow,
@@ -44,7 +43,7 @@ impl Cause {
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     owed: BTreeMap<String, Cause>,
-    /// The subscriptions of the work that Redis performs.
+    /// The subscriptions of the work that the source performs.
     pub(super) subscribing: Vec<String>,
     /// Until the driver counts them.
     announced: BTreeMap<Cause, u64>,
@@ -53,7 +52,7 @@ pub(super) struct Gaps {
 /// Which messages of a channel this node has received.
 #[derive(Debug)]
 pub(super) struct Coverage {
-    /// Since when the subscription waits for Redis.
+    /// Since when the subscription waits for the source.
     asked_at: Option<Timestamp>,
     /// The offset at which the node began to listen. `None`: it has what came before, too, or a gap
     /// has been announced since.
@@ -157,7 +156,7 @@ impl Feed {
         }
     }
 
-    /// A connection to Redis has begun or ended.
+    /// A connection to the source has begun or ended.
     pub(super) fn lose_subscriptions(&mut self, now: Timestamp) {
         self.gaps.subscribing.clear();
         // The first connection replaces none.
@@ -169,12 +168,12 @@ impl Feed {
         }
     }
 
-    /// Redis has performed the last work.
+    /// The source has performed the last work.
     pub(super) fn confirm_subscriptions(&mut self, now: Timestamp, fed: &mut Vec<FeedItem>) {
         for name in take(&mut self.gaps.subscribing) {
             let channel = self.channels.get_mut(&name);
             let asked_at = channel.and_then(|channel| channel.coverage.asked_at.take());
-            if asked_at.is_some_and(|at| now.since(at) >= BEGINS_WITHIN) {
+            if asked_at.is_some_and(|at| now.since(at) >= self.source.begins_within) {
                 self.owe_gap(&name, Cause::Late);
             }
         }

@@ -1,6 +1,3 @@
-use proto::mastodon;
-use proto::time::UnixTime;
-
 use super::*;
 
 mod gaps;
@@ -9,22 +6,28 @@ const NAME: &str = "timeline:1";
 const NOW: Timestamp = Timestamp(0);
 const SHARD: ShardId = ShardId(0);
 
-fn parse(text: &str) -> Result<Message, &'static str> {
-    Message::parse(text.as_bytes(), UnixTime(0))
-}
+const SOURCE: Source = Source {
+    topic: |key| Some(format!("timeline:{}", key.channel)),
+    has_key: |key| !key.channel.as_str().starts_with("system"),
+    begins_within: Duration::from_secs(3),
+};
 
 fn message(number: u32) -> Input {
     Input::Message(
         NAME.into(),
-        parse(&format!(r#"{{"event":"e","payload":{number}}}"#)).unwrap(),
+        Message {
+            event: "e".into(),
+            payload: number.to_string().into(),
+            received_at: UnixTime(0),
+        },
     )
 }
 
 /// A gateway begins to follow a channel that is at offset 7.
 fn followed(timeline: &str) -> Demand {
     let key = ChannelKey {
-        app: mastodon::app(),
-        channel: mastodon::channel(timeline).unwrap(),
+        app: "fed".parse().unwrap(),
+        channel: timeline.parse().unwrap(),
     };
     Demand {
         shard: SHARD,
@@ -66,7 +69,7 @@ fn numbers(fed: Vec<FeedItem>) -> String {
 
 /// A new owner that has received 3, its claim, and 4.
 fn claiming(demand: Input) -> (Feed, Notice) {
-    let mut new = Feed::new(2);
+    let mut new = Feed::new(2, SOURCE);
     run(&mut new, [Input::Started(SHARD), demand]);
     let claim = new.work(NOW).notices.remove(0);
     assert_eq!(
@@ -81,7 +84,7 @@ fn claiming(demand: Input) -> (Feed, Notice) {
 
 #[test]
 fn a_move_loses_and_repeats_nothing() {
-    let (mut old, (mut new, claim)) = (Feed::new(1), claiming(resume(7, true)));
+    let (mut old, (mut new, claim)) = (Feed::new(1, SOURCE), claiming(resume(7, true)));
     let late = Input::Returned(run(&mut old, [demand("1"), message(1)]));
     let inputs = [
         late,
@@ -120,10 +123,10 @@ fn a_dead_owner_is_not_awaited_and_a_silent_one_not_for_long() {
 
 #[test]
 fn keys_are_set_again_in_time_but_not_for_system_channels() {
-    let mut feed = Feed::new(1);
+    let mut feed = Feed::new(1, SOURCE);
     run(
         &mut feed,
-        [demand("1"), demand("system:1"), Input::Connected],
+        [demand("1"), demand("system.1"), Input::Connected],
     );
     for (after, is_due) in [
         (Duration::ZERO, true),
@@ -135,32 +138,5 @@ fn keys_are_set_again_in_time_but_not_for_system_channels() {
             feed.work(NOW).keys,
             is_due.then(|| NAME.into()).into_iter().collect()
         );
-    }
-}
-
-#[test]
-fn payloads_are_written_as_javascript_writes_them() {
-    let text = "{\"event\":\"e\",\"payload\": {\"z\" : [1.0,\n-0.0, 12345678901234567890, true], \"a\": \"\\u003c\\/ é\\n\", \"s\": \"\\ud800\"}}";
-    assert_eq!(
-        &*parse(text).unwrap().payload,
-        r#"{"z":[1,0,12345678901234567000,true],"a":"</ é\n","s":"\ud800"}"#
-    );
-    for text in [
-        "",
-        "null",
-        r#"["e",1]"#,
-        r#"{"payload":1}"#,
-        r#"{"event":"a\nb"}"#,
-    ] {
-        assert_eq!(parse(text), Err("malformed"), "{text}");
-    }
-}
-
-proptest::proptest! {
-    #[test]
-    fn any_text_stays_the_same_value(key: String, text: String, number: i32) {
-        let payload = serde_json::json!({ key: [text, number, null] });
-        let message = parse(&format!(r#"{{"event":"e","payload":{payload:#}}}"#)).unwrap();
-        assert_eq!(*message.payload, payload.to_string());
     }
 }

@@ -29,9 +29,9 @@ fn account(publication: &Publication) -> Account {
 }
 
 impl Caches {
-    /// Takes a publication, if its channel is a cache channel.
+    /// Takes a publication of a cache channel, if a backend has published it.
     pub fn keep(&mut self, now: Timestamp, key: &ChannelKey, publication: &Arc<Publication>) {
-        if key.channel.is_cache() && publication.is_cached() {
+        if publication.is_cached() {
             self.insert(key.clone(), now, Arc::clone(publication));
         }
     }

@@ -37,9 +37,13 @@ pub struct Channel {
     /// Whether the shard has a timer for this channel.
     pub has_timer: bool,
     /// Whether only the owner has the channel, because it is not replicated.
-    pub is_alone: bool,
+    pub is_unreplicated: bool,
     /// Whether the history is on disk, and therefore never evicted.
     pub is_durable: bool,
+    /// Whether new subscribers receive its last event.
+    pub is_cache: bool,
+    /// Whether its publications come from an external source.
+    pub is_fed: bool,
     /// Whether no gateway followed the channel at its last publication. No gateway can then ask for
     /// a repair, so its part of the repair log may be evicted, too.
     pub is_unfollowed: bool,
@@ -68,8 +72,10 @@ impl Channel {
             history: History::default(),
             interest: Interest::default(),
             has_timer: false,
-            is_alone: false,
+            is_unreplicated: false,
             is_durable: false,
+            is_cache: false,
+            is_fed: false,
             is_unfollowed: false,
 
             other_epoch: GapReason::NewEpoch,
@@ -81,7 +87,7 @@ impl Channel {
         let history = History::of(now, piece.past, piece.retired, piece.held);
         Self {
             history,
-            is_alone: piece.is_alone,
+            is_unreplicated: piece.is_alone,
             ..Self::begun(piece.position, piece.forgetful)
         }
     }
@@ -96,11 +102,11 @@ impl Channel {
             past,
             retired,
             held,
-            is_alone: self.is_alone,
+            is_alone: self.is_unreplicated,
         }
     }
 
-    /// The same, but only with the publications of the repair log.
+    /// The state of the channel with only the publications of the repair log.
     pub fn repairable_piece(&self, now: Timestamp, key: ChannelKey) -> ChannelPiece {
         let mut piece = self.piece(now, key);
         let older = piece.past.len().saturating_sub(piece.held as usize);
@@ -166,6 +172,10 @@ impl Channel {
     ) -> Arc<Publication> {
         self.head = self.head.next();
         let publication = Arc::new(make(self.head));
+        assert_eq!(
+            publication.offset, self.head,
+            "a publication keeps the offset that it was given"
+        );
         self.history.append(now, Arc::clone(&publication), limits);
         publication
     }
@@ -306,7 +316,7 @@ impl Channel {
             followers: followers
                 .map(|(gateway, count)| (gateway.clone(), count))
                 .collect(),
-            is_alone: self.is_alone,
+            is_alone: self.is_unreplicated,
         }
     }
 

@@ -9,186 +9,180 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::ChannelKey;
 use proto::id::{GatewayId, GatewayRef};
 use proto::message::{Reply, Subscribers};
 use proto::time::{Timers, Timestamp};
 
-use super::Shard;
+use super::Tenure;
+use super::change::{ChangeKind, ChannelChange};
+use super::channels::Channels;
 use super::effect::Decision;
-use crate::webhooks::ChannelEvent;
 
 /// The shortest time between two counts of a channel.
 const PAUSE: Duration = Duration::from_millis(500);
+
 /// Channels with this many subscribers use [`CROWD_PAUSE`]: their counts change often,
 /// and each count goes to every subscriber.
 const CROWD: u32 = 100;
 const CROWD_PAUSE: Duration = Duration::from_secs(5);
+
 /// How often a count is repeated, because messages may have been lost.
 const AGAIN: Duration = Duration::from_secs(5);
 const REPEATS: u8 = 6;
 
-/// See the [module](self).
+/// The channels whose counts gateways want, and when each count is sent next.
 #[derive(Debug, Default)]
 pub(super) struct Counting {
-    channels: BTreeMap<ChannelKey, Counted>,
+    channels: BTreeMap<ChannelKey, Counter>,
     timers: Timers<ChannelKey>,
 }
 
 #[derive(Debug, Default)]
-struct Counted {
+struct Counter {
     /// The gateways that want the count.
     gateways: BTreeSet<GatewayId>,
-    last: Option<Sent>,
-    /// The count of the last webhook.
-    told: u32,
+    last: Option<LastCount>,
+    /// The count of the last [`ChangeKind::Counted`].
+    reported: u32,
     /// When the count is checked next.
     due: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Sent {
+struct LastCount {
     count: u32,
     at: Timestamp,
     repeats: u8,
 }
 
-impl Shard {
+/// The sum of a channel's subscribers, which is to be sent now.
+#[derive(Debug)]
+pub(super) struct Sum {
+    key: ChannelKey,
+    count: u32,
+    to: Vec<GatewayRef>,
+    /// Whether the count differs from the previous sum.
+    is_new: bool,
+}
+
+impl Counting {
     /// A gateway wants the subscriber count of a channel.
-    pub(super) fn count_for(&mut self, now: Timestamp, key: &ChannelKey, gateway: &GatewayId) {
-        let counted = self.counting.channels.entry(key.clone()).or_default();
-        if !counted.gateways.contains(gateway) {
-            counted.gateways.insert(gateway.clone());
+    pub(super) fn watch(&mut self, now: Timestamp, key: &ChannelKey, gateway: &GatewayId) {
+        let counter = self.channels.entry(key.clone()).or_default();
+        if !counter.gateways.contains(gateway) {
+            counter.gateways.insert(gateway.clone());
             // This gateway lacks the count that the others have.
-            counted.last = None;
-        } else if let Some(last) = &mut counted.last {
+            counter.last = None;
+        } else if let Some(last) = &mut counter.last {
             // It may lack the count too, if it had left and the leave was lost.
             last.repeats = 0;
         }
-        self.recount(now, key);
+        counter.recount(now, key, &mut self.timers);
     }
 
     /// A gateway no longer follows a channel.
-    pub(super) fn uncount(&mut self, now: Timestamp, key: &ChannelKey, gateway: &GatewayId) {
-        if let Some(counted) = self.counting.channels.get_mut(key) {
-            counted.gateways.remove(gateway);
-        }
-        self.recount(now, key);
-    }
-
-    /// The count of a channel may have changed.
-    fn recount(&mut self, now: Timestamp, key: &ChannelKey) {
-        let Some(counted) = self.counting.channels.get_mut(key) else {
-            return;
-        };
-        let pause = |last: Sent| {
-            let pause = if last.count < CROWD {
-                PAUSE
-            } else {
-                CROWD_PAUSE
-            };
-            last.at + pause
-        };
-        let due = counted.last.map_or(now, pause).max(now);
-        if counted.due.is_none_or(|planned| due < planned) {
-            counted.due = Some(due);
-            self.counting.timers.set(due, key.clone());
+    pub(super) fn unwatch(&mut self, now: Timestamp, key: &ChannelKey, gateway: &GatewayId) {
+        if let Some(counter) = self.channels.get_mut(key) {
+            counter.gateways.remove(gateway);
+            counter.recount(now, key, &mut self.timers);
         }
     }
 
-    /// The sum of the subscribers that gateways last reported for a channel.
-    pub(super) fn subscribers(&self, key: &ChannelKey) -> u32 {
-        let channel = self.channels.get(key);
-        let followers = channel.into_iter().flat_map(|it| it.interest.followers());
-        let counts = followers.map(|(_, count)| count);
-        counts.fold(0, u32::saturating_add)
-    }
-
-    /// Sends the counts that are due. A new owner waits until it knows the interest of
-    /// all gateways.
-    pub(super) fn send_counts(&mut self, now: Timestamp, decisions: &mut Vec<Decision>) {
-        let counts = self.counts(now);
-        while let Some(key) = self.counting.timers.pop_due(now) {
-            let count = self.subscribers(&key);
-            let Some(counted) = self.counting.channels.get_mut(&key) else {
+    /// The next sum that is due. A new owner waits until it knows the interest of all gateways.
+    pub(super) fn pop_due(
+        &mut self,
+        now: Timestamp,
+        channels: &Channels,
+        knows_interest: bool,
+    ) -> Option<Sum> {
+        while let Some(key) = self.timers.pop_due(now) {
+            let Some(counter) = self.channels.get_mut(&key) else {
                 continue;
             };
-            if counted.due.take_if(|due| *due <= now).is_none() {
+            if counter.due.take_if(|due| *due <= now).is_none() {
                 continue;
             }
+            let count = channels.subscribers(&key);
             if count == 0 {
-                self.tell_count(now, &key, 0, decisions);
-                self.counting.channels.remove(&key);
-                continue;
+                let sum = counter.sum(key, count, channels);
+                self.channels.remove(&sum.key);
+                return Some(sum);
             }
-            let repeats = match counted.last {
+            let repeats = match counter.last {
                 Some(last) if last.count != count => 0,
                 Some(last) if last.repeats == REPEATS => continue,
                 Some(last) if now.since(last.at) < AGAIN => {
-                    self.plan(last.at + AGAIN, key);
+                    counter.schedule(last.at + AGAIN, key, &mut self.timers);
                     continue;
                 }
                 Some(last) => last.repeats + 1,
                 None => 0,
             };
-            if !counts {
-                self.plan(now + PAUSE, key);
+            if !knows_interest {
+                counter.schedule(now + PAUSE, key, &mut self.timers);
                 continue;
             }
             let at = now;
-            counted.last = Some(Sent { count, at, repeats });
-            let gateways = counted.gateways.clone();
-            self.send_count(&key, count, &gateways, decisions);
-            self.tell_count(now, &key, count, decisions);
+            counter.last = Some(LastCount { count, at, repeats });
             if repeats < REPEATS {
-                self.plan(now + AGAIN, key);
+                counter.schedule(now + AGAIN, key.clone(), &mut self.timers);
             }
+            return Some(counter.sum(key, count, channels));
+        }
+        None
+    }
+}
+
+impl Counter {
+    /// The count may have changed.
+    fn recount(&mut self, now: Timestamp, key: &ChannelKey, timers: &mut Timers<ChannelKey>) {
+        let after_pause = |last: LastCount| match last.count {
+            ..CROWD => last.at + PAUSE,
+            _ => last.at + CROWD_PAUSE,
+        };
+        let due = self.last.map_or(now, after_pause).max(now);
+        if self.due.is_none_or(|scheduled| due < scheduled) {
+            self.schedule(due, key.clone(), timers);
         }
     }
 
-    fn tell_count(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        count: u32,
+    fn schedule(&mut self, due: Timestamp, key: ChannelKey, timers: &mut Timers<ChannelKey>) {
+        self.due = Some(due);
+        timers.set(due, key);
+    }
+
+    fn sum(&mut self, key: ChannelKey, count: u32, channels: &Channels) -> Sum {
+        let followers = channels.followers(&key).map(|(gateway, _)| gateway);
+        let to = followers.filter(|gateway| self.gateways.contains(&gateway.id));
+        Sum {
+            to: to.cloned().collect(),
+            is_new: std::mem::replace(&mut self.reported, count) != count,
+            key,
+            count,
+        }
+    }
+}
+
+impl Sum {
+    pub(super) fn send(
+        self,
+        tenure: &Tenure,
         decisions: &mut Vec<Decision>,
+        channel_changes: &mut Vec<ChannelChange>,
     ) {
-        let counted = self.counting.channels.get_mut(key);
-        let is_new = counted.is_some_and(|it| std::mem::replace(&mut it.told, count) != count);
-        if is_new && key.channel.kind() != ChannelKind::Presence {
-            self.tell(now, key, ChannelEvent::Count(count), decisions);
-        }
-    }
-
-    fn plan(&mut self, due: Timestamp, key: ChannelKey) {
-        if let Some(counted) = self.counting.channels.get_mut(&key) {
-            counted.due = Some(due);
-            self.counting.timers.set(due, key);
-        }
-    }
-
-    fn send_count(
-        &self,
-        key: &ChannelKey,
-        count: u32,
-        gateways: &BTreeSet<GatewayId>,
-        decisions: &mut Vec<Decision>,
-    ) {
-        let channel = self.channels.get(key);
-        let followers = channel.into_iter().flat_map(|it| it.interest.followers());
-        let to: Vec<GatewayRef> = followers
-            .filter(|(gateway, _)| gateways.contains(&gateway.id))
-            .map(|(gateway, _)| gateway.clone())
-            .collect();
-        decisions.extend(to.into_iter().map(|to| Decision::Reply {
+        decisions.extend(self.to.into_iter().map(|to| Decision::Reply {
             to,
             reply: Reply::Subscribers(Subscribers {
-                shard: self.tenure.shard,
-                fence: self.tenure.fence,
-                key: key.clone(),
-                count,
+                shard: tenure.shard,
+                fence: tenure.fence,
+                key: self.key.clone(),
+                count: self.count,
             }),
         }));
+        if self.is_new {
+            channel_changes.push(ChangeKind::Counted(self.count).of(&self.key));
+        }
     }
 }
 

@@ -1,18 +1,92 @@
-//! The members and the latest publications of a channel, for operators. Processes that only know
-//! format 1 cannot read members, nor why the owner has made a publication.
+//! What a shard shows to its node, to metrics and to operators. Processes that only know format 1
+//! cannot read members, nor why the owner has made a publication.
 
 use std::collections::BTreeMap;
 
-use proto::channel::{ChannelKey, ChannelKind};
-use proto::inspection::{Excerpt, Made, MembersInfo};
+use proto::channel::ChannelKey;
+use proto::id::{AppId, GatewayRef};
+use proto::inspection::{ChannelState, Excerpt, Made, MembersInfo};
+use proto::message::{Missed, Since};
+use proto::position::Position;
 use proto::presence::Change;
-use proto::publication::Body;
-use proto::publication::Publication;
+use proto::publication::{Body, Publication};
+use proto::shard::Fence;
 use proto::time::Timestamp;
 
-use super::{Channel, Shard};
+use super::Shard;
+use super::channel::Channel;
+use super::replication::Replication;
+use super::work::Work;
 
 impl Shard {
+    /// The fence under which this node serves the shard.
+    pub fn fence(&self) -> Fence {
+        self.tenure.fence
+    }
+
+    /// The standbys.
+    pub fn replication(&self) -> &Replication {
+        &self.replication
+    }
+
+    /// How many channels have state.
+    pub fn channels(&self) -> usize {
+        self.channels.len()
+    }
+
+    /// The number of (gateway, channel) pairs that receive publications.
+    pub fn interest(&self) -> usize {
+        self.channels.interest()
+    }
+
+    /// An estimate of the work for this shard since this node became its owner.
+    pub fn work(&self) -> Work {
+        self.work
+    }
+
+    /// How many idempotency keys are remembered.
+    pub fn idempotency_keys(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// The number of members of each presence channel that has any, with its app.
+    pub fn members(&self) -> impl Iterator<Item = (&AppId, usize)> {
+        let rosters = self.channels.rosters.iter();
+        let rooms =
+            rosters.filter(|(key, _)| self.channels.namespaces.rules(key).presence.is_some());
+        rooms.map(|(key, roster)| (&key.app, roster.members()))
+    }
+
+    /// Whether every gateway has stated its members to this owner.
+    pub fn is_stated(&self, now: Timestamp) -> bool {
+        self.gateways.have_all_stated(now)
+    }
+
+    /// Whether all members are known, and none waits for its removal.
+    pub fn is_presence_settled(&self) -> bool {
+        self.presence.is_settled()
+    }
+
+    /// Whether members of a dead gateway are to be removed now.
+    pub fn has_leaving(&self, now: Timestamp) -> bool {
+        self.presence.has_leaving(now)
+    }
+
+    /// The state of a channel, for operators. `None`: the channel has no state.
+    pub fn describe(&self, key: &ChannelKey) -> Option<ChannelState> {
+        self.channels.get(key).map(Channel::describe)
+    }
+
+    /// The gateways that follow a channel.
+    pub fn followers(&self, key: &ChannelKey) -> impl Iterator<Item = &GatewayRef> {
+        self.channels.followers(key).map(|(gateway, _)| gateway)
+    }
+
+    /// The publications after a cursor, for tests. `None`: the channel has no state.
+    pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, Missed)> {
+        Some(self.channels.get(key)?.since(since))
+    }
+
     /// The latest publications of a channel, the latest first.
     pub fn latest(&self, now: Timestamp, key: &ChannelKey) -> Vec<Excerpt> {
         let latest = self.channels.get(key).into_iter().flat_map(Channel::latest);
@@ -28,10 +102,10 @@ impl Shard {
 
     /// Who is in a presence channel.
     pub fn describe_members(&self, key: &ChannelKey) -> Option<MembersInfo> {
-        if self.format.is_one() || key.channel.kind() != ChannelKind::Presence {
+        if self.format.is_one() || self.channels.namespaces.rules(key).presence.is_none() {
             return None;
         }
-        let Some(roster) = self.rosters.get(key) else {
+        let Some(roster) = self.channels.rosters.get(key) else {
             // In a namespace that only counts, gateways report their numbers.
             let followers = self.channels.get(key)?.interest.followers();
             return Some(MembersInfo {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use proto::id::{AppId, GatewayRef, NodeRef};
 use proto::message::{Entry, Published, ReadShared, Refusal, Repair, Reply};
+use proto::namespace::Standby;
 use proto::shard::{Fence, ShardId};
 
 use super::interest::Recipients;
@@ -141,9 +142,9 @@ pub enum ToReplicator {
 /// What the worker of a shard has to note.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ToWorker {
-    /// Begin or end to listen to a channel of Redis.
+    /// Begin or end to listen to a channel of the external source.
     Demand(Demand),
-    /// The shard holds too much to take this message from Redis.
+    /// The shard holds too much to take this message of the feed.
     Dropped(FeedItem),
     /// Give a job to the dispatcher of webhooks.
     Offer(Offer),
@@ -206,6 +207,19 @@ pub struct Proposal {
 }
 
 impl Decision {
+    /// Answers a request. `standby` is the rule of its channel, which decides whether the gate adds
+    /// the number of copies to an accepted publication.
+    pub(super) fn answer(to: GatewayRef, reply: Reply, standby: Standby) -> Self {
+        if standby == Standby::None || !matches!(reply, Reply::Published { result: Ok(_), .. }) {
+            return Self::Reply { to, reply };
+        }
+        Self::Acknowledge {
+            to,
+            reply,
+            allows_one_copy: standby != Standby::Require,
+        }
+    }
+
     /// The effect of a decision that this many processes have confirmed.
     pub(super) fn confirmed_by(self, copies: u8) -> Effect {
         match self {

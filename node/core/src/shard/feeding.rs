@@ -1,106 +1,74 @@
-//! Channels whose publications come from Redis: see [`crate::feed`].
-
-use std::slice;
+//! The shard's side of channels that are fed from an external source: see [`crate::feed`].
 
 use proto::channel::ChannelKey;
 use proto::content::Content;
-use proto::mastodon;
 use proto::message::Since;
-use proto::publication::Body;
-use proto::publication::Publication;
-use proto::time::Timestamp;
+use proto::publication::{Body, Publication};
+use proto::shard::ShardId;
 
-use super::effect::Decision;
-use super::record::Record;
-use super::{OpenChannel, Shard};
-
+use super::appending::Appender;
+use super::channels::Channels;
 use crate::feed::{Demand, FeedItem};
 
-impl Shard {
-    /// Sets whether the previous owner has handed over all that it has published.
-    pub fn set_released(&mut self, is_released: bool) {
-        self.is_released = is_released;
-    }
+/// What the feed has to learn about the followers of its channels.
+#[derive(Debug, Default)]
+pub(super) struct Feeding {
+    /// They depend on no standby, so the gate does not hold them.
+    pub(super) demands: Vec<Demand>,
+    /// Whether the previous owner has handed over all that it has published.
+    pub(super) is_released: bool,
+}
 
-    /// A channel has gained or lost a gateway, or a gateway has joined it again.
-    pub(super) fn demand(&mut self, key: &ChannelKey) {
-        self.push_demand(key, Since::Now);
-    }
-
-    /// A gateway that did not follow a channel here has joined it.
-    pub(super) fn demand_since(&mut self, key: &ChannelKey, since: Since) {
-        if matches!(since, Since::Delivered(_)) {
-            self.push_demand(key, since);
-        }
-    }
-
-    fn push_demand(&mut self, key: &ChannelKey, since: Since) {
-        if !mastodon::is_app(&key.app) {
-            return;
-        }
-        let Some(head) = self.channels.get(key).map(|channel| channel.position()) else {
+impl Feeding {
+    /// A channel has gained or lost a gateway, or a gateway has joined it again. `since` is where
+    /// a new gateway continues.
+    pub(super) fn demand(
+        &mut self,
+        shard: ShardId,
+        channels: &Channels,
+        key: &ChannelKey,
+        since: Since,
+    ) {
+        let Some(channel) = channels.get(key).filter(|channel| channel.is_fed) else {
             return;
         };
+        let head = channel.position();
         // A position of another epoch gets a gap in any case.
         let resumes = match since {
             Since::Delivered(position) if position.epoch == head.epoch => Some(position.offset),
             _ => None,
         };
-        let is_followed = self.followers(key).next().is_some();
         self.demands.push(Demand {
-            shard: self.tenure.shard,
+            shard,
             key: key.clone(),
-            is_followed,
+            is_followed: channel.interest.followers().next().is_some(),
             head: head.offset,
             resumes,
             is_released: self.is_released,
         });
     }
+}
 
-    pub(super) fn feed(
-        &mut self,
-        now: Timestamp,
-        FeedItem { key, message, .. }: FeedItem,
-        decisions: &mut Vec<Decision>,
-    ) {
-        if message.is_none() {
-            self.begin_epoch(&key);
-        }
-        self.work
-            .publish(message.as_ref().map_or(0, |message| message.payload.len()));
-        let appended = self.append(now, &key, decisions, |offset| match message {
-            Some(message) => Publication {
-                offset,
-                accepted_at: message.received_at,
-                body: Body::Message(Content::new(message.event, message.payload)),
-            },
-            // Gateways notice a new epoch by its first publication.
-            None => Publication::of_owner(offset, Body::Blank),
-        });
-        // A full shard refuses only channels that no gateway follows.
-        if let Ok((position, publication)) = appended {
-            self.set_check(now, &key);
-            self.replication.log(|| Record::Append {
-                key,
-                epoch: position.epoch,
-                publication,
-            });
-        }
+/// Publishes a message of the source, or begins a new epoch because messages were lost.
+pub(super) fn publish(mut appender: Appender<'_>, FeedItem { key, message, .. }: FeedItem) {
+    if message.is_none() {
+        appender
+            .channels
+            .restart(&key, appender.tenure, appender.replication);
     }
-
-    /// Replaces a channel by a new one with the same followers.
-    fn begin_epoch(&mut self, key: &ChannelKey) {
-        let Some(channel) = self.channels.get_mut(key) else {
-            return;
-        };
-        let interest = channel.change(key, &mut self.usage, |channel| {
-            std::mem::take(&mut channel.interest)
-        });
-        self.replication.log(|| Record::Forget { key: key.clone() });
-        self.drop_channels(slice::from_ref(key));
-        // The old channel has made room for the new one.
-        if let Ok(OpenChannel { channel, usage, .. }) = self.channel(key) {
-            channel.change(key, usage, |channel| channel.interest = interest);
-        }
+    let bytes = message.as_ref().map_or(0, |message| message.payload.len());
+    appender.work.publish(bytes);
+    let appended = appender.append(key, |offset| match message {
+        Some(message) => Publication {
+            offset,
+            accepted_at: message.received_at,
+            body: Body::Message(Content::new(message.event, message.payload)),
+        },
+        // Gateways notice a new epoch by its first publication.
+        None => Publication::of_owner(offset, Body::Blank),
+    });
+    // A full shard refuses only channels that no gateway follows.
+    if let Ok(appended) = appended {
+        appender.replication.log(|| appended.into_record());
     }
 }

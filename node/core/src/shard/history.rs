@@ -73,6 +73,13 @@ impl History {
         publication: Arc<Publication>,
         limits: &HistoryLimits,
     ) {
+        if let Some((_, last)) = self.ring.back() {
+            assert_eq!(
+                last.offset.next(),
+                publication.offset,
+                "offsets are contiguous"
+            );
+        }
         self.memory += memory(&publication);
         self.held_memory += memory(&publication);
         self.bytes += publication.bytes();
@@ -247,7 +254,7 @@ impl History {
         self.first(head, Audience::Client)
     }
 
-    /// The same for an audience.
+    /// The offset of the earliest publication that an audience can get.
     pub fn first(&self, head: Offset, audience: Audience) -> Offset {
         self.ring
             .get(self.begin(audience))
@@ -290,6 +297,11 @@ impl History {
         }
         // A quiet channel does not keep the memory of its ring.
         if self.ring.is_empty() {
+            assert_eq!(
+                [self.bytes, self.memory, self.held_memory],
+                [0; 3],
+                "an empty history counts no bytes"
+            );
             self.ring = VecDeque::new();
         } else if self.ring.len() * 8 < self.ring.capacity() {
             self.ring.shrink_to(self.ring.len() * 2);

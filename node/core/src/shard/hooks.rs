@@ -1,6 +1,6 @@
-//! Decides the events of webhooks.
+//! Turns the [changes of channels](super::change) into the events of webhooks.
 //!
-//! The owner compares each channel with what receivers have been told. A channel is vacated
+//! The owner compares each channel with what it has reported to receivers. A channel is vacated
 //! when its last gateway has left. If subscribers may only be out of sight, because the owner is
 //! new or a gateway has died, the channel is *in doubt*: it is vacated only when the owner has
 //! listened for [`DOUBT`] without finding any.
@@ -16,23 +16,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::presence::Change;
 use proto::time::Timestamp;
 use proto::webhook::Kind;
 
+use super::change::{ChangeKind, ChannelChange};
+use super::channels::Channels;
 use super::effect::Decision;
+use super::gateways::Gateways;
+use super::presence::Presence;
 use super::record::Record;
+use super::replication::Replication;
+use super::roster::Roster;
 use super::{Shard, Tenure};
 use crate::webhooks::endpoints::Endpoints;
 use crate::webhooks::{ChannelEvent, Event, Offer, Settlement};
 use outbox::{HookRecord, Outbox};
 
-/// Longer than the 16 s after which pusher-js makes its second attempt to reconnect.
+/// Longer than the 16 s after which common client libraries make their second attempt to reconnect.
 pub const DOUBT: Duration = Duration::from_secs(20);
+
 /// The time in which gateways join their channels at a new owner. A shard that has started empty
 /// has no channel in doubt, but lacks subscribers for that long.
 const RESTATING: Duration = Duration::from_secs(4);
-/// The events for which the owner remembers what it has told.
+
+/// The events for which the owner remembers what it has reported.
 const OF_STATE: [Kind; 4] = [
     Kind::ChannelOccupied,
     Kind::ChannelVacated,
@@ -40,7 +47,7 @@ const OF_STATE: [Kind; 4] = [
     Kind::MemberRemoved,
 ];
 
-/// See the [module](self).
+/// The webhook jobs of a shard, and the events that wait for certainty.
 #[derive(Debug, Default)]
 pub(super) struct Hooks {
     pub(super) outbox: Outbox,
@@ -54,284 +61,224 @@ pub(super) struct Hooks {
     missed: BTreeSet<ChannelKey>,
 }
 
-impl Shard {
-    /// The owner has begun, or apps have other endpoints.
-    pub(super) fn set_endpoints(
-        &mut self,
+/// Decides the events of webhooks. It reads channels and gateways, and changes neither.
+pub(super) struct Webhooks<'a> {
+    now: Timestamp,
+    tenure: &'a Tenure,
+    channels: &'a Channels,
+    gateways: &'a Gateways,
+    presence: &'a Presence,
+    hooks: &'a mut Hooks,
+    replication: &'a mut Replication,
+    decisions: &'a mut Vec<Decision>,
+}
+
+impl<'a> Webhooks<'a> {
+    pub(super) fn new(
+        shard: &'a mut Shard,
         now: Timestamp,
-        endpoints: Arc<Endpoints>,
-        decisions: &mut Vec<Decision>,
-    ) {
+        decisions: &'a mut Vec<Decision>,
+    ) -> Self {
+        debug_assert!(
+            shard.channel_changes.is_empty(),
+            "webhooks receive changes in order"
+        );
+        Self {
+            now,
+            tenure: &shard.tenure,
+            channels: &shard.channels,
+            gateways: &shard.gateways,
+            presence: &shard.presence,
+            hooks: &mut shard.hooks,
+            replication: &mut shard.replication,
+            decisions,
+        }
+    }
+
+    /// Records the events for a change that the channel already shows.
+    pub(super) fn consume(&mut self, ChannelChange { key, kind }: ChannelChange) {
+        match kind {
+            ChangeKind::Followed => drop(self.occupy(&key)),
+            ChangeKind::Unfollowed => self.vacate_if_empty(&key),
+            ChangeKind::FollowerLost => self.doubt(&key),
+            ChangeKind::MemberJoined(user) => {
+                if self.occupy(&key) {
+                    self.add_user(&key, user);
+                }
+            }
+            ChangeKind::UserLeft(user)
+                if self.is_reported(&key) && self.presence.may_lack_members(self.gateways) =>
+            {
+                self.hooks.deferred.entry(key).or_default().insert(user);
+            }
+            ChangeKind::UserLeft(user) => {
+                self.remove_user(&key, user);
+                self.vacate_if_empty(&key);
+            }
+            ChangeKind::ClientPublished(publication) => {
+                self.emit_webhook(&key, ChannelEvent::Client(publication));
+            }
+            ChangeKind::CacheMissed => {
+                if self.channels.caches.get(self.now, &key).is_none()
+                    && self.hooks.missed.insert(key.clone())
+                {
+                    self.emit_webhook(&key, ChannelEvent::CacheMiss);
+                }
+            }
+            ChangeKind::Counted(_) if self.channels.namespaces.rules(&key).presence.is_some() => {}
+            ChangeKind::Counted(count) => self.emit_webhook(&key, ChannelEvent::Count(count)),
+        }
+    }
+
+    /// The owner has begun, or apps have other endpoints.
+    pub(super) fn set_endpoints(&mut self, endpoints: Arc<Endpoints>) {
         let is_empty = endpoints.is_empty();
         if self.hooks.endpoints.replace(endpoints).is_none() {
-            self.hooks.doubted = self
-                .hooks
-                .outbox
-                .told
-                .keys()
-                .map(|key| (key.clone(), now))
-                .collect();
-            self.offer(0, true, decisions);
+            let reported = self.hooks.outbox.reported.keys();
+            self.hooks.doubted = reported.map(|key| (key.clone(), self.now)).collect();
+            self.offer_jobs(0, true);
         }
         if is_empty {
             return;
         }
-        let occupied: BTreeSet<ChannelKey> = self
-            .channels
-            .keys()
-            .filter(|key| self.is_occupied(key))
-            .cloned()
-            .collect();
-        for key in occupied {
-            if self.occupy(now, &key, decisions) {
-                let users = self
-                    .rosters
-                    .get(&key)
-                    .into_iter()
-                    .flat_map(|roster| roster.user_ids());
-                for user in users.cloned().collect::<Vec<_>>() {
-                    self.tell_member(now, &key, user, true, decisions);
+        let channels = self.channels;
+        for key in channels.occupied().collect::<BTreeSet<_>>() {
+            if self.occupy(key) {
+                let roster = channels.rosters.get(key).into_iter();
+                for user in roster.flat_map(Roster::user_ids) {
+                    self.add_user(key, Arc::clone(user));
                 }
             }
         }
     }
 
+    /// Ends the deferrals and doubts that have lasted long enough.
+    pub(super) fn tick(&mut self) {
+        self.hooks.missed.clear();
+        let now = self.now;
+        let has_listened = self.gateways.census.has_listened(now, DOUBT);
+        if has_listened || self.presence.has_converged() {
+            for (key, users) in std::mem::take(&mut self.hooks.deferred) {
+                self.remove_absent(&key, users);
+            }
+        }
+        if self.hooks.doubted.is_empty() || !has_listened || self.gateways.is_any_restating() {
+            return;
+        }
+        let doubted = &mut self.hooks.doubted;
+        let ended = doubted.extract_if(.., |_, since| now.since(*since) >= DOUBT);
+        for (key, _) in ended.collect::<Vec<_>>() {
+            // The roster may have been lost, while the outbox was not.
+            let reported = self.hooks.outbox.reported.get(&key).cloned();
+            self.remove_absent(&key, reported.unwrap_or_default());
+        }
+    }
+
+    /// Nothing waits for this record: without it, a job is only delivered again.
+    pub(super) fn settle(&mut self, settlement: Settlement) {
+        if settlement.fence == self.tenure.fence {
+            let record = HookRecord::Settled(settlement.number, settlement.fate);
+            self.hooks.outbox.apply(self.now, &record);
+            self.replication.mention(|| Record::Hook(record));
+        }
+    }
+
     /// A channel has a subscriber. Returns whether any endpoint follows its state.
-    pub(super) fn occupy(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        decisions: &mut Vec<Decision>,
-    ) -> bool {
-        let is_wanted = self.wants(key, &OF_STATE);
-        if is_wanted && !self.hooks.outbox.told.contains_key(key) {
-            self.happen(now, key, ChannelEvent::Occupied, decisions);
+    fn occupy(&mut self, key: &ChannelKey) -> bool {
+        let is_wanted = self.is_wanted(key, &OF_STATE);
+        if is_wanted && !self.is_reported(key) {
+            self.record_event(key, ChannelEvent::Occupied);
         }
         is_wanted
     }
 
     /// A channel has lost a gateway or a member.
-    pub(super) fn vacate_if_empty(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        decisions: &mut Vec<Decision>,
-    ) {
-        if self.hooks.outbox.told.contains_key(key)
-            && !self.hooks.doubted.contains_key(key)
-            && !self.hooks.deferred.contains_key(key)
-            && !self.is_occupied(key)
-        {
-            if self
-                .listens_since()
-                .is_some_and(|since| now.since(since) >= RESTATING)
-            {
-                self.happen(now, key, ChannelEvent::Vacated, decisions);
-            } else {
-                self.doubt(now, key);
-            }
-        }
-    }
-
-    /// A channel has lost a gateway whose clients may return.
-    pub(super) fn doubt(&mut self, now: Timestamp, key: &ChannelKey) {
-        if self.hooks.outbox.told.contains_key(key) {
-            self.hooks.doubted.insert(key.clone(), now);
-        }
-    }
-
-    /// The roster of a channel has changed.
-    pub(super) fn tell_change(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        change: &Change,
-        decisions: &mut Vec<Decision>,
-    ) {
-        match change {
-            Change::Came { member, .. } if self.occupy(now, key, decisions) => {
-                self.tell_member(now, key, Arc::clone(&member.user.id), true, decisions);
-            }
-            Change::Went {
-                user,
-                is_last: true,
-                ..
-            } if self.may_lack_members() && self.hooks.outbox.told.contains_key(key) => {
-                let users = self.hooks.deferred.entry(key.clone()).or_default();
-                users.insert(Arc::clone(user));
-            }
-            Change::Went {
-                user,
-                is_last: true,
-                ..
-            } => {
-                self.tell_member(now, key, Arc::clone(user), false, decisions);
-                self.vacate_if_empty(now, key, decisions);
-            }
-            _ => {}
-        }
-    }
-
-    /// A client has subscribed to a cache channel and has received nothing.
-    pub(super) fn tell_miss(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        decisions: &mut Vec<Decision>,
-    ) {
-        if self.caches.get(now, key).is_none() && self.hooks.missed.insert(key.clone()) {
-            self.tell(now, key, ChannelEvent::CacheMiss, decisions);
-        }
-    }
-
-    /// An event that changes no state.
-    pub(super) fn tell(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        what: ChannelEvent,
-        decisions: &mut Vec<Decision>,
-    ) {
-        if self.wants(key, &[what.kind()]) {
-            self.happen(now, key, what, decisions);
-        }
-    }
-
-    /// Ends the doubts that have lasted long enough.
-    pub(super) fn tick_hooks(&mut self, now: Timestamp, decisions: &mut Vec<Decision>) {
-        self.hooks.missed.clear();
-        let is_over = |since: Timestamp| now.since(since) >= DOUBT;
-        if self.has_converged() || self.listens_since().is_some_and(is_over) {
-            for (key, users) in std::mem::take(&mut self.hooks.deferred) {
-                self.remove_absent(now, &key, users, decisions);
-            }
-        }
-        if self.hooks.doubted.is_empty()
-            || !self.listens_since().is_some_and(is_over)
-            || self
-                .gateways
-                .values()
-                .any(|gateway| gateway.check.is_restating())
+    fn vacate_if_empty(&mut self, key: &ChannelKey) {
+        if !self.is_reported(key)
+            || self.hooks.doubted.contains_key(key)
+            || self.hooks.deferred.contains_key(key)
+            || self.channels.is_occupied(key)
         {
             return;
         }
-        let over: Vec<_> = self
-            .hooks
-            .doubted
-            .extract_if(.., |_, since| is_over(*since))
-            .collect();
-        for (key, _) in over {
-            // The roster may have been lost, while the outbox was not.
-            let told = self.hooks.outbox.told.get(&key).cloned();
-            self.remove_absent(now, &key, told.unwrap_or_default(), decisions);
+        if self.gateways.census.has_listened(self.now, RESTATING) {
+            self.record_event(key, ChannelEvent::Vacated);
+        } else {
+            self.doubt(key);
         }
     }
 
-    /// Tells the removal of those users that are not in the roster.
-    fn remove_absent(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        mut users: BTreeSet<Arc<str>>,
-        decisions: &mut Vec<Decision>,
-    ) {
-        let roster = self.rosters.get(key).into_iter();
-        for user in roster.flat_map(|roster| roster.user_ids()) {
-            users.remove(user);
+    fn doubt(&mut self, key: &ChannelKey) {
+        if self.is_reported(key) {
+            self.hooks.doubted.insert(key.clone(), self.now);
+        }
+    }
+
+    fn add_user(&mut self, key: &ChannelKey, user: Arc<str>) {
+        let reported = self.hooks.outbox.reported.get(key);
+        if reported.is_some_and(|users| !users.contains(&user)) {
+            self.record_event(key, ChannelEvent::Added(user));
+        }
+    }
+
+    fn remove_user(&mut self, key: &ChannelKey, user: Arc<str>) {
+        let reported = self.hooks.outbox.reported.get(key);
+        if reported.is_some_and(|users| users.contains(&user)) {
+            self.record_event(key, ChannelEvent::Removed(user));
+        }
+    }
+
+    /// Reports the removal of those users that are not in the roster.
+    fn remove_absent(&mut self, key: &ChannelKey, mut users: BTreeSet<Arc<str>>) {
+        let roster = self.channels.rosters.get(key).into_iter();
+        for present in roster.flat_map(Roster::user_ids) {
+            users.remove(present);
         }
         for user in users {
-            self.tell_member(now, key, user, false, decisions);
+            self.remove_user(key, user);
         }
-        self.vacate_if_empty(now, key, decisions);
+        self.vacate_if_empty(key);
     }
 
-    /// Nothing waits for this record: without it, a job is only delivered again.
-    pub(super) fn settle(&mut self, now: Timestamp, settlement: Settlement) {
-        if settlement.fence == self.tenure.fence {
-            let record = HookRecord::Settled(settlement.number, settlement.fate);
-            self.hooks.outbox.apply(now, &record);
-            self.replication.mention(|| Record::Hook(record));
+    /// Records an event that changes no state, if any endpoint wants it.
+    fn emit_webhook(&mut self, key: &ChannelKey, event: ChannelEvent) {
+        if self.is_wanted(key, &[event.kind()]) {
+            self.record_event(key, event);
         }
     }
 
-    fn tell_member(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        user: Arc<str>,
-        is_present: bool,
-        decisions: &mut Vec<Decision>,
-    ) {
-        if self
-            .hooks
-            .outbox
-            .told
-            .get(key)
-            .is_some_and(|users| users.contains(&user) != is_present)
-        {
-            let what = if is_present {
-                ChannelEvent::Added(user)
-            } else {
-                ChannelEvent::Removed(user)
-            };
-            self.happen(now, key, what, decisions);
-        }
-    }
-
-    fn happen(
-        &mut self,
-        now: Timestamp,
-        key: &ChannelKey,
-        what: ChannelEvent,
-        decisions: &mut Vec<Decision>,
-    ) {
-        let kinds = [what.kind()];
-        let endpoints = self
-            .hooks
-            .endpoints
-            .iter()
-            .flat_map(|all| all.wanting(key, &kinds))
-            .collect();
-        let first = self.hooks.outbox.next;
-        let record = HookRecord::Event(
-            Arc::new(Event {
-                key: key.clone(),
-                what,
-            }),
-            first,
-            endpoints,
-        );
-        self.hooks.outbox.apply(now, &record);
+    /// Adds an event to the outbox, with a job for each endpoint that wants it.
+    fn record_event(&mut self, key: &ChannelKey, what: ChannelEvent) {
+        let (kinds, endpoints) = ([what.kind()], self.hooks.endpoints.iter());
+        let endpoints = endpoints.flat_map(|all| all.wanting(key, &kinds)).collect();
+        let (key, first) = (key.clone(), self.hooks.outbox.next);
+        let record = HookRecord::Event(Arc::new(Event { key, what }), first, endpoints);
+        self.hooks.outbox.apply(self.now, &record);
         self.replication.log(|| Record::Hook(record));
-        self.offer(first, false, decisions);
+        self.offer_jobs(first, false);
     }
 
-    fn offer(&self, first: u64, is_inherited: bool, decisions: &mut Vec<Decision>) {
-        let Tenure { shard, fence, .. } = self.tenure;
-        let jobs = self
-            .hooks
-            .outbox
-            .jobs
-            .range(first..)
-            .map(|(_, job)| job.clone());
-        decisions.extend(jobs.map(|job| {
-            Decision::Offer(Offer {
-                shard,
-                fence,
-                job,
+    /// Passes the jobs from the number `first` on to the dispatcher.
+    fn offer_jobs(&mut self, first: u64, is_inherited: bool) {
+        for (_, job) in self.hooks.outbox.jobs.range(first..) {
+            self.decisions.push(Decision::Offer(Offer {
+                shard: self.tenure.shard,
+                fence: self.tenure.fence,
+                job: job.clone(),
                 is_inherited,
-            })
-        }));
+            }));
+        }
     }
 
-    fn wants(&self, key: &ChannelKey, kinds: &[Kind]) -> bool {
-        self.hooks
-            .endpoints
-            .as_ref()
-            .is_some_and(|all| all.wanting(key, kinds).next().is_some())
+    /// Whether receivers know the channel as occupied.
+    fn is_reported(&self, key: &ChannelKey) -> bool {
+        self.hooks.outbox.reported.contains_key(key)
     }
 
-    fn is_occupied(&self, key: &ChannelKey) -> bool {
-        self.followers(key).next().is_some() || self.rosters.contains_key(key)
+    /// The channels of single users have no webhooks.
+    fn is_wanted(&self, key: &ChannelKey, kinds: &[Kind]) -> bool {
+        let endpoints = self.hooks.endpoints.as_ref();
+        endpoints.is_some_and(|all| all.wanting(key, kinds).next().is_some())
+            && !self.channels.namespaces.rules(key).is_of_user()
     }
 }

@@ -30,7 +30,7 @@ const ENTRY_BYTES: usize = 256;
 /// Most keys of one shard: 1,092 per second.
 pub const KEYS_MAX: usize = BYTES_MAX / ENTRY_BYTES;
 
-/// See the [module](self).
+/// The idempotency keys of one shard.
 #[derive(Debug)]
 pub struct Keys {
     known: HashMap<Digest, KeyEntry>,
@@ -66,7 +66,7 @@ pub struct FirstResult {
     /// The position of the publication.
     pub position: Position,
     /// Whether its channel is not replicated.
-    pub is_alone: bool,
+    pub is_unreplicated: bool,
 }
 
 /// What to do with a publish.
@@ -165,10 +165,10 @@ impl Keys {
     }
 
     /// The positions of publications in channels that are not replicated.
-    pub fn alone(&self) -> impl Iterator<Item = &Position> {
+    pub fn unreplicated(&self) -> impl Iterator<Item = &Position> {
         let known = self.known.values().map(|known| &known.first);
         known
-            .filter(|first| first.is_alone)
+            .filter(|first| first.is_unreplicated)
             .map(|first| &first.position)
     }
 
@@ -195,7 +195,7 @@ impl Keys {
                 key: *key,
                 body: known.body,
                 position: known.first.position,
-                copies: if known.first.is_alone { 1 } else { 2 },
+                copies: if known.first.is_unreplicated { 1 } else { 2 },
             })
         })
     }
@@ -207,7 +207,7 @@ impl Keys {
                 body: piece.body,
                 first: FirstResult {
                     position: piece.position,
-                    is_alone: piece.copies < 2,
+                    is_unreplicated: piece.copies < 2,
                 },
                 app: None,
             })
@@ -225,6 +225,16 @@ impl Keys {
                 known.uncount(&mut self.usage);
             }
         }
+        assert_eq!(
+            self.known.len(),
+            self.order.len(),
+            "each key has one place in the order"
+        );
+        assert_eq!(
+            self.usage.total(),
+            self.known.len() * ENTRY_BYTES,
+            "each key is counted once"
+        );
         // Returns the memory after a burst.
         if self.known.len() * 4 < self.known.capacity() {
             self.known.shrink_to(self.known.len() * 2);
@@ -262,7 +272,7 @@ mod tests {
                 epoch: Epoch(1),
                 offset: Offset(offset),
             },
-            is_alone: false,
+            is_unreplicated: false,
         }
     }
 

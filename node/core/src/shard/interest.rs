@@ -174,7 +174,7 @@ impl Interest {
         Recipients(Arc::clone(&self.rows))
     }
 
-    /// The same gateways, with the number of subscribers that each last reported.
+    /// The recipients, with the number of subscribers that each last reported.
     pub fn followers(&self) -> impl Iterator<Item = (&GatewayRef, u32)> {
         let rows = self.rows.iter();
         rows.filter_map(|row| Some((&row.gateway, row.subscribers()?)))

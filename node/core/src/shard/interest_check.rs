@@ -15,7 +15,11 @@
 //! passes through such a moment.
 
 use proto::channel::ChannelKey;
-use proto::message::InterestDigest;
+use proto::id::GatewayRef;
+use proto::message::{InterestDigest, Reply};
+
+use super::Tenure;
+use super::effect::{Count, Decision};
 
 /// Compares what the owner knows with what the gateway reports.
 #[derive(Debug, Default)]
@@ -47,6 +51,20 @@ pub enum Verdict {
     Healed,
 }
 
+impl Verdict {
+    pub(super) fn decision(self, tenure: &Tenure, gateway: &GatewayRef) -> Option<Decision> {
+        let Tenure { shard, fence, .. } = *tenure;
+        match self {
+            Self::Nothing => None,
+            Self::Healed => Some(Decision::Count(Count::InterestHealed)),
+            Self::Restate => Some(Decision::Reply {
+                to: gateway.clone(),
+                reply: Reply::Restate { shard, fence },
+            }),
+        }
+    }
+}
+
 impl InterestCheck {
     /// The gateway follows another channel.
     pub fn insert(&mut self, key: &ChannelKey) -> Verdict {
@@ -69,12 +87,12 @@ impl InterestCheck {
         })
     }
 
-    /// Ends a difference if the owner now knows what the last beat reported.
     /// Whether the owner knows that it lacks joins or leaves of the gateway.
     pub fn is_restating(&self) -> bool {
         matches!(self.stage, Stage::Restating(_))
     }
 
+    /// Ends a difference if the owner now knows what the last beat reported.
     fn compare(&mut self) -> Verdict {
         match self.stage {
             Stage::Doubted(reported) | Stage::Restating(reported) if reported == self.known => {

@@ -84,6 +84,10 @@ impl PublishTable {
 
     /// Stores the result of the next sequence number.
     pub fn record(&mut self, result: PublishResult) {
+        debug_assert!(
+            self.results.len() < RESULTS_MAX,
+            "a full table admits no publish"
+        );
         self.next += 1;
         self.results.push_back(result);
     }

@@ -100,7 +100,7 @@ pub enum Record {
         /// The channel.
         key: ChannelKey,
     },
-    /// The owner itself has added a publication to a channel: a message from Redis, or the
+    /// The owner itself has added a publication to a channel: a message of a feed, or the
     /// removal of a member whose gateway is dead.
     Append {
         /// The channel.
@@ -256,6 +256,14 @@ pub struct UserPiece {
 }
 
 impl ChannelPiece {
+    /// Whether the publications have contiguous offsets that end at the position of the channel.
+    pub(super) fn is_contiguous(&self) -> bool {
+        let mut latest_first = (0..).zip(self.past.iter().rev());
+        latest_first.all(|(back, (_, publication))| {
+            self.position.offset.0.checked_sub(back) == Some(publication.offset.0)
+        })
+    }
+
     /// The approximate size on the wire, in bytes.
     fn bytes(&self) -> usize {
         let past = self.past.iter().map(|(_, publication)| publication);

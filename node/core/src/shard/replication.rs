@@ -26,11 +26,12 @@
 mod describing;
 mod disk;
 mod gate;
+mod leases;
 mod standby;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,11 +40,11 @@ use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
-use super::effect::{Decision, Effect, ToReplicator};
+use super::effect::{Effect, Proposal, ToReplicator};
 use super::record::{Changes, Held, Record};
 use crate::cluster::STANDBYS_MAX;
 use crate::cluster::agreed::Standbys;
-use crate::cluster::lease::PairLease;
+pub use leases::Leases;
 pub use standby::Peer;
 use standby::Stage;
 
@@ -51,48 +52,7 @@ use standby::Stage;
 /// are filled at a time, and the records of other shards wait behind all of them.
 const FILL_BYTES: usize = 16 * 1_024;
 
-/// Until when this node may act as an owner.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leases {
-    /// The lease of the cluster's leader.
-    pub node: Timestamp,
-    /// The lease of each standby.
-    pub pairs: BTreeMap<NodeRef, PairLease>,
-}
-
-impl Leases {
-    /// For a node without a cluster, which needs no leases.
-    pub fn unlimited() -> Self {
-        Self {
-            node: Timestamp(u64::MAX),
-            pairs: BTreeMap::new(),
-        }
-    }
-
-    /// Whether this node may act as the owner of a shard with these standbys.
-    pub fn hold<'a>(
-        &self,
-        now: Timestamp,
-        standbys: impl IntoIterator<Item = &'a NodeRef>,
-    ) -> bool {
-        let holds = |node| self.pairs.get(node).is_some_and(|pair| pair.holds(now));
-        now < self.node && standbys.into_iter().all(holds)
-    }
-
-    /// Whether a standby has been silent for so long that owners continue without
-    /// it.
-    fn is_silent(&self, now: Timestamp, node: &NodeRef) -> bool {
-        let pair = self.pairs.get(node);
-        pair.is_some_and(|pair| pair.is_lost(now))
-    }
-
-    /// Whether any standby has been silent for so long.
-    pub fn is_any_silent(&self, now: Timestamp) -> bool {
-        self.pairs.values().any(|pair| pair.is_lost(now))
-    }
-}
-
-/// See the [module](self).
+/// The standbys of a shard, and the decisions that wait for them.
 #[derive(Debug, Default)]
 pub struct Replication {
     /// How many changes the shard has had.
@@ -100,9 +60,8 @@ pub struct Replication {
     /// How many of them must be confirmed before a new decision is performed.
     required: u64,
     peers: Vec<Peer>,
-    /// Decisions that wait, each with its value of `required` and the number of the last
-    /// entry for the disk.
-    held: VecDeque<((u64, u64), Decision)>,
+    /// Decisions that wait, in order.
+    held: VecDeque<gate::HeldDecision>,
     /// `None`: the node writes no log.
     disk: Option<disk::Disk>,
     /// When decisions were last released, or began to wait.
@@ -114,8 +73,8 @@ pub struct Replication {
     /// The shard has just begun here and `row` is not known yet, so neither are the
     /// standbys that may be made the owner.
     awaits_row: bool,
-    /// The last proposal: the version of the row, the standbys, and the time.
-    proposed: Option<(u64, Vec<NodeRef>, Timestamp)>,
+    /// The last proposal, and when it was made.
+    proposed: Option<(Proposal, Timestamp)>,
     /// How many standbys were recruited.
     recruited: u64,
     /// The standbys on whose leases the egress currently depends.
@@ -235,6 +194,10 @@ impl Replication {
         peer.unconfirmed.drain(..known.min(new as usize));
         peer.outgoing = peer.outgoing.min(peer.unconfirmed.len());
         peer.confirmed += new;
+        assert!(
+            peer.confirmed <= peer.sent,
+            "a standby confirms only what it was sent"
+        );
         if let Stage::Filling {
             whole: Some(whole), ..
         } = peer.stage

@@ -25,7 +25,7 @@ const MEMBER_BYTES: usize = USER_BYTES + 24;
 const MEMBER_MEMORY: usize = 192;
 const USER_MEMORY: usize = 160;
 
-/// See the [module](self).
+/// The members by connection, and an index of their users.
 #[derive(Debug, Default)]
 pub struct Roster {
     members: BTreeMap<ConnectionId, MemberEntry>,
@@ -69,6 +69,16 @@ pub enum Admission {
 }
 
 impl Roster {
+    /// The roster of a channel without members.
+    pub(super) fn empty() -> &'static Self {
+        static EMPTY: Roster = Roster {
+            members: BTreeMap::new(),
+            users: BTreeMap::new(),
+            texts: 0,
+        };
+        &EMPTY
+    }
+
     /// The ids of the users, in order.
     pub fn user_ids(&self) -> impl Iterator<Item = &Arc<str>> {
         self.users.keys()
@@ -164,17 +174,27 @@ impl Roster {
         let Some(entry) = self.members.remove(&connection) else {
             return;
         };
-        if let Some(here) = self.users.get_mut(&entry.user) {
-            here.connections -= 1;
-            if here.connections == 0 {
-                self.texts -= here.texts(&entry.user);
-                self.users.remove(&entry.user);
-            }
+        let user = self
+            .users
+            .get_mut(&entry.user)
+            .expect("each member has a user in the index");
+        user.connections -= 1;
+        if user.connections == 0 {
+            self.texts -= user.texts(&entry.user);
+            self.users.remove(&entry.user);
         }
+        assert!(
+            self.users.len() <= self.members.len(),
+            "each user has a member"
+        );
+        assert!(
+            !self.users.is_empty() || self.texts == 0,
+            "only the texts of users are counted"
+        );
     }
 
     /// The shard has a new owner, to which no gateway has stated members yet.
-    pub fn begin(&mut self) {
+    pub fn unconfirm(&mut self) {
         for entry in self.members.values_mut() {
             entry.is_confirmed = false;
         }
@@ -186,7 +206,7 @@ impl Roster {
     }
 
     /// The members for which `is_selected` accepts the gateway and whether they are confirmed.
-    pub fn of(&self, is_selected: impl Fn(&GatewayRef, bool) -> bool) -> Vec<ConnectionId> {
+    pub fn select(&self, is_selected: impl Fn(&GatewayRef, bool) -> bool) -> Vec<ConnectionId> {
         let members = self.members.iter();
         let going = members.filter(|(_, entry)| is_selected(&entry.gateway, entry.is_confirmed));
         going.map(|(connection, _)| *connection).collect()
@@ -266,6 +286,14 @@ impl Roster {
         if self.members.is_empty() {
             return None;
         }
+        debug_assert_eq!(
+            self.users
+                .values()
+                .map(|user| user.connections as usize)
+                .sum::<usize>(),
+            self.members.len(),
+            "the index of users counts each member once"
+        );
         let mut gateways: Vec<GatewayRef> = self.gateways().cloned().collect();
         gateways.sort_unstable();
         gateways.dedup();
@@ -364,11 +392,11 @@ mod tests {
             roster.admit(&gateway(1), &member(2, "a"), None),
             Admission::New
         );
-        roster.begin();
+        roster.unconfirm();
         assert!(!roster.is_confirmed());
         roster.confirm(&gateway(2), connection(1));
         assert!(roster.is_confirmed());
-        assert_eq!(roster.of(|of, _| *of == gateway(2)), [connection(1)]);
+        assert_eq!(roster.select(|of, _| *of == gateway(2)), [connection(1)]);
     }
 
     #[test]

@@ -3,9 +3,16 @@ mod feeding;
 mod memory;
 mod probing;
 
-use super::effect::Count;
+use std::time::Duration;
+
+use proto::channel::ChannelKey;
+use proto::message::{Missed, Published, Reply, Since};
+use proto::position::Epoch;
+
+use super::channels::{CHANNELS_MAX, REPAIR_BYTES_MAX};
 use super::idempotency;
 use super::*;
+use crate::budget::Usage;
 use proto::content::Content;
 use proto::content::Publisher;
 use proto::id::Incarnation;
@@ -344,7 +351,7 @@ fn a_full_repair_log_covers_less_time() {
         }
         ask(&mut shard, 0, gateway(1), request);
     }
-    assert!(shard.repair.bytes() <= REPAIR_BYTES_MAX);
+    assert!(shard.channels.repair_log().bytes() <= REPAIR_BYTES_MAX);
     let last = |behind| Position {
         offset: Offset(published as u64 - behind),
         ..start
@@ -687,7 +694,7 @@ fn a_gateway_that_follows_nothing_here_is_not_recorded() {
     let mut shard = shard();
     shard.handle(Timestamp(0), Input::Met(gateway(1)), &mut Vec::new());
     beat(&mut shard, 1, &[]);
-    assert!(shard.gateways.is_empty());
+    assert_eq!(shard.gateways.sizes().0, 0);
 }
 
 #[test]
@@ -794,12 +801,16 @@ fn a_resend_needs_no_key() {
 fn a_refused_publish_may_be_repeated_with_its_key() {
     let mut shard = shard();
     for number in 0..CHANNELS_MAX {
-        shard.channel(&key(&format!("c{number}"))).unwrap();
+        let key = key(&format!("c{number}"));
+        shard
+            .channels
+            .open(&key, &shard.tenure, &mut shard.replication)
+            .unwrap();
     }
     let refused = keyed(&mut shard, 0, 1, 1, 7, 1);
     assert_eq!(*refusal(&refused), Refusal::Overloaded);
-    let freed = shard.channels.remove(&key("c0"));
-    assert!(freed.is_some());
+    shard.channels.discard(&[key("c0")]);
+    assert_eq!(shard.channels(), CHANNELS_MAX - 1);
     assert_eq!(
         accepted(&keyed(&mut shard, 0, 1, 2, 7, 1)).offset,
         Offset(1)
@@ -820,7 +831,7 @@ fn a_full_table_refuses_only_publishes_with_keys() {
         };
         let first = idempotency::FirstResult {
             position,
-            is_alone: false,
+            is_unreplicated: false,
         };
         shard.keys.remember(Timestamp(0), &known, first, None);
     }
@@ -967,7 +978,7 @@ fn occupied_channels_are_listed_by_name_in_pages() {
     for (version, name) in (1..).zip(["b-2", "a-1", "b-1"]) {
         ask(&mut owner, 0, gateway(1), join(name, version, None));
     }
-    let told = |names: &[&str], more| (names.iter().map(|it| (*it).into()).collect(), more);
+    let told = |names: &[&str], more| (names.iter().map(|name| (*name).into()).collect(), more);
     assert_eq!(
         names(&mut owner, "", None),
         told(&["a-1", "b-1", "b-2"], false)

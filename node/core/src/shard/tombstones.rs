@@ -20,7 +20,7 @@ const COUNT_MAX: usize = 65_536;
 /// The memory of a tombstone, in tables that grow by doubling.
 const MEMORY: usize = 144;
 
-/// See the [module](self). Channels are stored by fingerprint. If two have the same one,
+/// The last positions of channels, by fingerprint. If two have the same one,
 /// the second continues after the position of the first, which does no harm.
 #[derive(Debug, Default)]
 pub struct Tombstones {
@@ -42,7 +42,7 @@ pub struct LastPosition {
     /// The last position.
     pub position: Position,
     /// Whether the channel was not replicated.
-    pub is_alone: bool,
+    pub is_unreplicated: bool,
 }
 
 impl Tombstones {
@@ -117,12 +117,15 @@ impl Tombstones {
         order
             .filter(|entry| is_current(&self.stones, **entry))
             .filter_map(move |(at, name)| {
-                let LastPosition { position, is_alone } = self.stones.get(name)?.last;
+                let LastPosition {
+                    position,
+                    is_unreplicated,
+                } = self.stones.get(name)?.last;
                 Some(TombstonePiece {
                     age_ms: now.since(*at).as_millis() as u64,
                     name: *name,
                     position,
-                    is_alone,
+                    is_alone: is_unreplicated,
                 })
             })
     }
@@ -132,7 +135,7 @@ impl Tombstones {
         let inserted_at = Timestamp(now.0.saturating_sub(piece.age_ms));
         let last = LastPosition {
             position: piece.position,
-            is_alone: piece.is_alone,
+            is_unreplicated: piece.is_alone,
         };
         self.stones
             .insert(piece.name, Tombstone { last, inserted_at });
@@ -188,8 +191,11 @@ mod tests {
             epoch: Epoch(1),
             offset: Offset(offset),
         };
-        let is_alone = false;
-        LastPosition { position, is_alone }
+        let is_unreplicated = false;
+        LastPosition {
+            position,
+            is_unreplicated,
+        }
     }
 
     #[test]

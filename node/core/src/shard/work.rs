@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::message::{CommandKind, Request};
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
@@ -29,6 +30,16 @@ pub struct Work {
 }
 
 impl Work {
+    /// Counts a request of any kind. A probe counts as no work.
+    pub fn count(&mut self, request: &Request) {
+        match request {
+            Request::Publish(publish) => self.publish(publish.content.data.as_bytes().len()),
+            Request::Command(command) if matches!(command.kind, CommandKind::Probe(_)) => {}
+            Request::Command(_) => self.publish(0),
+            _ => self.request(),
+        }
+    }
+
     /// Counts a publish request with this many bytes of event data.
     pub fn publish(&mut self, bytes: usize) {
         self.units += PUBLISH;

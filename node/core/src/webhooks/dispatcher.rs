@@ -86,7 +86,7 @@ pub struct Request {
     pub since: Timestamp,
 }
 
-/// See the [module](self).
+/// Decides which requests are sent to endpoints, and when.
 #[derive(Debug, Default)]
 pub struct Dispatcher {
     endpoints: Arc<Endpoints>,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::catalog::Catalog;
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::ChannelKey;
 use proto::id::AppId;
 use proto::webhook::{Endpoint, Hidden, Kind, masking};
 use regex::Regex;
@@ -26,7 +26,7 @@ pub struct Target {
     pattern: Option<Regex>,
 }
 
-/// See the [module](self).
+/// The endpoints by app.
 #[derive(Debug, Default)]
 pub struct Endpoints(BTreeMap<AppId, Vec<Arc<Target>>>);
 
@@ -101,10 +101,7 @@ impl Endpoints {
         key: &'a ChannelKey,
         kinds: &'a [Kind],
     ) -> impl Iterator<Item = EndpointId> {
-        let of_app = self
-            .0
-            .get(&key.app)
-            .filter(|_| key.channel.kind() != ChannelKind::User);
+        let of_app = self.0.get(&key.app);
         let wants = |target: &&Arc<Target>| {
             let (endpoint, name) = (&target.endpoint, key.channel.as_str());
             kinds.iter().any(|kind| endpoint.events.contains(kind))

@@ -1,4 +1,4 @@
-//! The body and the signature of a webhook, as Pusher defines them.
+//! The body and the signature of a request in Dunlin's webhook format.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub fn event(event: &Event) -> String {
     serde_json::to_string(&Json(event)).expect("our types always encode into memory")
 }
 
-/// The body of a request. Each attempt has a new time, because Pusher's SDK for Python refuses
+/// The body of a request. Each attempt has a new time, because libraries for receivers may refuse
 /// one that is older than five minutes.
 pub fn body(now: UnixTime, events: &[Arc<Event>]) -> String {
     let events: Vec<Json<'_>> = events.iter().map(|event| Json(event)).collect();
@@ -58,7 +58,7 @@ pub fn body(now: UnixTime, events: &[Arc<Event>]) -> String {
     format!(r#"{{"time_ms":{},"events":{events}}}"#, now.0 / 1_000)
 }
 
-/// The value of `X-Pusher-Signature`.
+/// The signature of a body: its HMAC-SHA256 in hex.
 pub fn signature(secret: &Secret, body: &str) -> String {
     let mac = Hmac::<Sha256>::new_from_slice(secret.expose().as_bytes());
     let mac = mac

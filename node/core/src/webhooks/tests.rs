@@ -196,12 +196,16 @@ fn records_and_the_catalog_have_these_bytes() {
             text: "t".into(),
         },
     });
+    let content = Content::new("e", "d").excluding("123.456".parse().ok());
     let whats = [
         ChannelEvent::Occupied,
         ChannelEvent::Vacated,
         ChannelEvent::Added("u".into()),
         ChannelEvent::Removed("u".into()),
-        client("e", "d", None),
+        ChannelEvent::Client(Arc::new(Publication::of_owner(
+            Offset(1),
+            Body::Message(content),
+        ))),
         ChannelEvent::CacheMiss,
     ];
     let events = whats.map(|what| HookRecord::Event(event("c", what), 1, vec![2]));
@@ -222,11 +226,13 @@ fn records_and_the_catalog_have_these_bytes() {
         .into_iter()
         .chain(fates)
         .chain([job])
-        .map(|it| crate::wire::encode(&Record::Hook(it)));
+        .map(|record| crate::wire::encode(&Record::Hook(record)));
     let catalog = catalog(&["e"]);
     let change = crate::cluster::Command::App(Box::new(
         catalog
-            .edit(&"b".parse().unwrap(), |it| it.settings = Some("{}".into()))
+            .edit(&"b".parse().unwrap(), |entry| {
+                entry.settings = Some("{}".into())
+            })
             .unwrap(),
     ));
     let id = Endpoints::of(&catalog).all().next().unwrap().id;
@@ -269,7 +275,10 @@ fn jobs_beyond_their_share_of_the_memory_budget_are_dropped_and_counted() {
         let mut rig = rig.with(&["e"]);
         (0..2_000).for_each(|number| rig.offer(number % 10, number));
         rig.run(1, |_, _| None);
-        rig.lost.iter().filter(|it| **it == Loss::Overflow).count()
+        rig.lost
+            .iter()
+            .filter(|loss| **loss == Loss::Overflow)
+            .count()
     };
     assert_eq!(dropped(None), 0);
     assert!((1..2_000).contains(&dropped(Some(160_000))));

@@ -1,8 +1,6 @@
-use proto::mastodon::BEGINS_WITHIN;
-
 use super::*;
 
-/// Redis performs the next work. Returns what is published then.
+/// The source performs the next work. Returns what is published then.
 fn work(feed: &mut Feed, now: Timestamp) -> String {
     let mut fed = Vec::new();
     feed.work(now);
@@ -11,7 +9,7 @@ fn work(feed: &mut Feed, now: Timestamp) -> String {
 }
 
 fn listening() -> Feed {
-    let mut feed = Feed::new(1);
+    let mut feed = Feed::new(1, SOURCE);
     run(&mut feed, [demand("1"), Input::Connected]);
     assert_eq!(work(&mut feed, NOW), "");
     feed
@@ -37,7 +35,7 @@ fn a_new_connection_is_one_gap_when_the_node_listens_again() {
 fn a_late_subscription_is_a_gap() {
     let mut feed = listening();
     run(&mut feed, [demand("2")]);
-    assert_eq!(work(&mut feed, NOW + BEGINS_WITHIN), "_");
+    assert_eq!(work(&mut feed, NOW + SOURCE.begins_within), "_");
     assert_eq!(feed.take_gaps(), [(Cause::Late, 1)].into());
 }
 

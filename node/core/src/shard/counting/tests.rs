@@ -4,7 +4,7 @@ use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{Join, Leave, Request, Since};
 use proto::shard::{Fence, ShardId};
 
-use super::super::{Input, Tenure};
+use super::super::{Input, Shard};
 use super::*;
 use crate::cluster::gateways::LiveGateways;
 

@@ -1,4 +1,4 @@
-//! The replicated part of webhooks: the jobs of a shard, and what receivers have been told
+//! The replicated part of webhooks: the jobs of a shard, and what was reported to receivers
 //! about its channels. Owner and standbys change it by the same records.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -28,11 +28,11 @@ pub enum HookRecord {
     },
 }
 
-/// See the [module](self).
+/// The jobs of a shard, and the state of its channels as receivers know it.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Outbox {
     /// The channels that receivers know as occupied, with their members.
-    pub(super) told: HashMap<ChannelKey, BTreeSet<Arc<str>>>,
+    pub(super) reported: HashMap<ChannelKey, BTreeSet<Arc<str>>>,
     pub(super) jobs: BTreeMap<u64, Job>,
     /// The number of the next job.
     pub(super) next: u64,
@@ -55,7 +55,7 @@ impl Outbox {
     pub(in crate::shard) fn apply(&mut self, now: Timestamp, record: &HookRecord) {
         match record {
             HookRecord::Event(event, first, endpoints) => {
-                self.tell(event);
+                self.track(event);
                 for (number, &endpoint) in (*first..u64::MAX).zip(endpoints) {
                     self.add(Job {
                         number,
@@ -91,8 +91,8 @@ impl Outbox {
 
     /// The whole state.
     pub(in crate::shard) fn pieces(&self, now: Timestamp) -> impl Iterator<Item = HookRecord> {
-        let told: BTreeMap<_, _> = self.told.iter().collect();
-        let told = told.into_iter().flat_map(|(key, users)| {
+        let reported: BTreeMap<_, _> = self.reported.iter().collect();
+        let reported = reported.into_iter().flat_map(|(key, users)| {
             let all = [ChannelEvent::Occupied]
                 .into_iter()
                 .chain(users.iter().cloned().map(ChannelEvent::Added));
@@ -107,7 +107,7 @@ impl Outbox {
                 )
             })
         });
-        told.chain(self.jobs.values().cloned().map(
+        reported.chain(self.jobs.values().cloned().map(
             move |Job {
                       number,
                       endpoint,
@@ -131,10 +131,12 @@ impl Outbox {
         self.jobs.insert(job.number, job);
     }
 
-    fn tell(&mut self, Event { key, what }: &Event) {
-        match (what, self.told.get_mut(key)) {
-            (ChannelEvent::Occupied, None) => drop(self.told.insert(key.clone(), BTreeSet::new())),
-            (ChannelEvent::Vacated, _) => drop(self.told.remove(key)),
+    fn track(&mut self, Event { key, what }: &Event) {
+        match (what, self.reported.get_mut(key)) {
+            (ChannelEvent::Occupied, None) => {
+                drop(self.reported.insert(key.clone(), BTreeSet::new()))
+            }
+            (ChannelEvent::Vacated, _) => drop(self.reported.remove(key)),
             (ChannelEvent::Added(user), Some(users)) => drop(users.insert(Arc::clone(user))),
             (ChannelEvent::Removed(user), Some(users)) => drop(users.remove(user)),
             _ => {}

@@ -1,14 +1,23 @@
+use std::sync::Arc;
+
 use proto::catalog::{Catalog, Entry};
-use proto::id::{ClusterUuid, Incarnation, NodeRef};
-use proto::message::{Request, Sequenced};
+use proto::channel::ChannelKey;
+use proto::id::{ClusterUuid, ConnectionId, Incarnation, NodeRef};
+use proto::message::{
+    Enter, Exit, MembersComplete, PublishResult, Published, Refusal, Reply, Request, Sequenced,
+};
 use proto::namespace::Namespaces;
 use proto::position::Offset;
-use proto::presence::{Member, User};
+use proto::presence::{Change, Member, RosterPage, User};
 use proto::shard::{Fence, ShardId};
 use proto::webhook::{Endpoint, Kind, Webhooks};
 
-use super::super::{Input, Tenure};
+use super::super::effect::Decision;
+use super::super::queries::Queries;
+use super::super::{Input, Shard, Tenure};
 use super::*;
+use crate::cluster::gateways::LiveGateways;
+use crate::cluster::gone::Gone;
 use crate::webhooks::ChannelEvent;
 use crate::webhooks::endpoints::Endpoints;
 
@@ -189,7 +198,7 @@ impl World {
     }
 
     fn page(&self) -> RosterPage {
-        self.shard.page(self.now, &key(), None)
+        Queries::new(&self.shard, self.now).users(&key(), None)
     }
 
     fn users(&self) -> Vec<String> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
@@ -25,6 +26,7 @@ use crate::cluster::lease::{PAIR_LEASE_AT_STANDBY, may_serve_from};
 use crate::serving::checkpoint::ShardCheckpoint;
 use crate::serving::pairs::{self, Pairs};
 use crate::serving::replicas::{self, Replicas};
+use crate::shard::channel::Channel;
 use crate::shard::record::Changes;
 use crate::shard::replication::Leases;
 
@@ -652,7 +654,11 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
 /// are not replicated.
 fn is_same(next: &Shard, owner: &Shard, alone_too: bool) -> Result<(), TestCaseError> {
     let goes_on = |key: &ChannelKey| alone_too || *key != self::key(ALONE);
-    let channels = owner.channels.keys().filter(|key| goes_on(key));
+    let channels = owner
+        .channels
+        .iter()
+        .map(|(key, _)| key)
+        .filter(|key| goes_on(key));
     prop_assert_eq!(next.channels(), channels.count());
     for channel in 0..8 {
         let key = key(channel);
@@ -675,13 +681,10 @@ fn is_same(next: &Shard, owner: &Shard, alone_too: bool) -> Result<(), TestCaseE
         prop_assert_eq!(past(next), past(owner));
     }
     let tables = |shard: &Shard| {
-        let known = shard.gateways.get(&gateway().id);
-        let known = known.and_then(|known| known.publishes.as_ref());
-        let mut silent = shard.silent.iter();
-        let silent = || silent.find_map(|(life, table)| (*life == gateway()).then_some(table));
-        known.or_else(silent).map(PublishTable::piece)
+        let mut tables = shard.gateways.pieces().into_iter();
+        tables.find_map(|(of, next, _)| (of == gateway()).then_some(next))
     };
-    prop_assert_eq!(tables(next).map(|t| t.0), tables(owner).map(|t| t.0));
+    prop_assert_eq!(tables(next), tables(owner));
     let keys = |shard: &Shard| {
         let known = shard.keys.pieces(Timestamp(0));
         known.filter(|piece| alone_too || piece.copies > 1).count()
@@ -758,7 +761,12 @@ fn a_channel_that_is_created_again_during_the_filling_is_not_sent_twice() {
     let mut two = Two::new();
     let mut standby = Shard::new(two.owner.tenure.clone(), Arc::new(Namespaces::default()));
     two.publish(1, None);
-    let piece = two.owner.channels[&key(1)].piece(two.now, key(1));
+    let piece = two
+        .owner
+        .channels
+        .get(&key(1))
+        .unwrap()
+        .piece(two.now, key(1));
     let position = piece.position;
     let create = Record::Create {
         key: key(1),
@@ -769,7 +777,38 @@ fn a_channel_that_is_created_again_during_the_filling_is_not_sent_twice() {
     standby.replay(two.now, Record::Channel(Box::new(piece)));
     // Only one of the channels has history.
     assert_eq!(standby.describe(&key(1)).unwrap().kept, 0);
-    assert_eq!(standby.repair.bytes(), 0);
+    assert_eq!(standby.channels.repair_log().bytes(), 0);
+}
+
+#[test]
+fn a_history_that_does_not_end_at_its_position_is_not_restored() {
+    let mut two = Two::new();
+    let mut standby = Shard::new(two.owner.tenure.clone(), Arc::new(Namespaces::default()));
+    two.publish(1, None);
+    let mut piece = two
+        .owner
+        .channels
+        .get(&key(1))
+        .unwrap()
+        .piece(two.now, key(1));
+    piece.position.offset = Offset(5);
+    let (epoch, mut next) = (piece.position.epoch, piece.past[0].1.blank());
+    standby.replay(two.now, Record::Channel(Box::new(piece)));
+    assert_eq!(standby.describe(&key(1)).unwrap().kept, 0);
+
+    next.offset = Offset(6);
+    standby.replay(
+        two.now,
+        Record::Append {
+            key: key(1),
+            epoch,
+            publication: Arc::new(next),
+        },
+    );
+    assert_eq!(
+        standby.describe(&key(1)).unwrap().position.offset,
+        Offset(6)
+    );
 }
 
 #[test]

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
-use proto::time::Timestamp;
 
+use super::Replication;
 use crate::disk::{Entry, Receipt, durable_part};
-use crate::shard::Shard;
 use crate::shard::effect::{Effect, ToWorker};
 use crate::shard::record::Record;
 
@@ -58,16 +57,14 @@ impl Disk {
     }
 }
 
-impl Shard {
-    /// The owner writes to the log from now on. `is_on_disk`: the log has the present state.
-    pub fn use_disk(&mut self, now: Timestamp, is_on_disk: bool) {
-        let unwritten = if is_on_disk {
-            Vec::new()
-        } else {
-            self.durable_state(now).records
-        };
-        let namespaces = Arc::clone(&self.namespaces);
-        self.replication.disk = Some(Disk {
+impl Replication {
+    /// The owner writes to the log from now on, beginning with these records.
+    pub(in crate::shard) fn use_disk(
+        &mut self,
+        namespaces: Arc<Namespaces>,
+        unwritten: Vec<Arc<Record>>,
+    ) {
+        self.disk = Some(Disk {
             namespaces,
             unwritten,
             written: 0,
@@ -75,24 +72,10 @@ impl Shard {
         });
     }
 
-    /// An entry that replaces all earlier ones of this shard.
-    pub fn durable_state(&self, now: Timestamp) -> Entry {
-        let all = self.checkpoint(now).into_iter().map(Arc::new);
-        Entry {
-            shard: self.tenure.shard,
-            fence: self.tenure.fence,
-            records: all
-                .filter_map(|it| durable_part(&it, &self.namespaces))
-                .collect(),
-        }
-    }
-
-    /// An entry and all earlier ones are on disk.
-    pub(in crate::shard) fn synced(&mut self, receipt: Receipt) {
-        if let Some(disk) = &mut self.replication.disk
-            && receipt.fence == self.tenure.fence
-        {
-            disk.synced = receipt.number;
+    /// The entry with this number and all earlier ones are on disk.
+    pub(in crate::shard) fn set_synced(&mut self, number: u64) {
+        if let Some(disk) = &mut self.disk {
+            disk.synced = number;
         }
     }
 }

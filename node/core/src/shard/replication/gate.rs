@@ -19,6 +19,16 @@ const USUAL_WAIT: Duration = Duration::from_millis(300);
 /// How long to wait for the result of a proposal before it is repeated.
 const PROPOSE_AGAIN: Duration = Duration::from_millis(300);
 
+/// A decision with what has to be safe before its release.
+#[derive(Debug)]
+pub(super) struct HeldDecision {
+    /// How many changes the standbys must have confirmed.
+    changes: u64,
+    /// How many entries must be on disk.
+    entries: u64,
+    decision: Decision,
+}
+
 impl Replication {
     /// See [`Shard::gate`](crate::shard::Shard::gate).
     pub(in crate::shard) fn gate(
@@ -38,12 +48,21 @@ impl Replication {
         if let Some(disk) = &mut self.disk {
             disk.write((shard, fence), effects);
         }
-        let required = (self.required, self.disk.as_ref().map_or(0, Disk::required));
-        if self.held.is_empty() {
-            self.moved_at = Some(now);
+        let (changes, entries) = (self.required, self.disk.as_ref().map_or(0, Disk::required));
+        match self.held.back() {
+            None => self.moved_at = Some(now),
+            // `release` takes a prefix, so no decision may be due before an earlier one.
+            Some(last) => assert!(
+                last.changes <= changes && last.entries <= entries,
+                "the gate releases in order"
+            ),
         }
         self.held
-            .extend(decisions.drain(..).map(|decision| (required, decision)));
+            .extend(decisions.drain(..).map(|decision| HeldDecision {
+                changes,
+                entries,
+                decision,
+            }));
         self.replicate((shard, fence), effects);
         // After a proposal, only the present fence can be claimed, so the log must have it.
         if now < leases.node && self.synced() > 0 {
@@ -84,9 +103,9 @@ impl Replication {
     /// Releases the decisions whose changes are confirmed.
     fn release(&mut self, now: Timestamp, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
         let confirmed = self.changes - self.lag();
-        let due = self.held.partition_point(|((change, entry), _)| {
-            *change <= confirmed && *entry <= self.synced()
-        });
+        let is_due =
+            |held: &HeldDecision| held.changes <= confirmed && held.entries <= self.synced();
+        let due = self.held.partition_point(is_due);
         // When the standbys have changed, the egress has to know it even if nothing is
         // due: what it received before may wait for the lease of a standby that has
         // gone.
@@ -100,7 +119,7 @@ impl Replication {
         self.leased_by = Some(Arc::clone(&standbys));
         let copies = 1 + standbys.len() as u8;
         let mut released = Vec::with_capacity(due);
-        for (_, decision) in self.held.drain(..due) {
+        for HeldDecision { decision, .. } in self.held.drain(..due) {
             match decision.confirmed_by(copies) {
                 Effect::Egress(effect) => released.push(effect),
                 effect => effects.push(effect),
@@ -185,20 +204,17 @@ impl Replication {
         if !self.wants_agreement() || self.peers.iter().any(is_behind) {
             return None;
         }
-        let in_sync: Vec<NodeRef> = self.wanted().cloned().collect();
-        let version = self.row.version;
-        let is_open = self.proposed.as_ref().is_some_and(|(on, what, at)| {
-            *on == version && *what == in_sync && now.since(*at) < PROPOSE_AGAIN
-        });
-        if is_open {
-            return None;
-        }
-        self.proposed = Some((version, in_sync.clone(), now));
-        Some(Proposal {
+        let proposal = Proposal {
             shard,
             fence,
-            version,
-            in_sync,
-        })
+            version: self.row.version,
+            in_sync: self.wanted().cloned().collect(),
+        };
+        let last = self.proposed.as_ref();
+        if last.is_some_and(|(last, at)| *last == proposal && now.since(*at) < PROPOSE_AGAIN) {
+            return None;
+        }
+        self.proposed = Some((proposal.clone(), now));
+        Some(proposal)
     }
 }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proto::id::Incarnation;
 
 use super::*;
-use crate::shard::effect::{Count, ToEgress};
+use crate::shard::effect::{Count, Decision, ToEgress};
 
 fn node(number: u8) -> NodeRef {
     NodeRef {

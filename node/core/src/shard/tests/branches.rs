@@ -5,7 +5,7 @@ use super::*;
 /// A shard that has read two publications from disk, and the position of the last one.
 fn restarted(format: Format) -> (Shard, Position) {
     let mut shard = shard();
-    shard.namespaces = Arc::new(Namespaces::default().durable_by_default(true));
+    shard.channels.namespaces = Arc::new(Namespaces::default().durable_by_default(true));
     ask(&mut shard, 0, gateway(1), publish("c", 1));
     let last = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 2)));
     shard.close_epochs(format);

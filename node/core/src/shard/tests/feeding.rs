@@ -1,12 +1,10 @@
-use proto::mastodon;
-
 use super::*;
-use crate::feed::envelope::Message;
+use crate::feed::Message;
 
 fn timeline() -> ChannelKey {
     ChannelKey {
-        app: mastodon::app(),
-        channel: mastodon::channel("1").unwrap(),
+        app: proto::mastodon::app(),
+        channel: "private-1".parse().unwrap(),
     }
 }
 
@@ -52,7 +50,11 @@ fn feed(shard: &mut Shard, message: Option<Message>) -> (Position, bool) {
 #[test]
 fn a_gap_of_the_feed_is_a_new_epoch_with_the_same_followers() {
     let mut shard = shard();
-    let message = Message::parse(br#"{"event":"e","payload":1}"#, UnixTime(0)).ok();
+    let message = Some(Message {
+        event: "e".into(),
+        payload: "1".into(),
+        received_at: UnixTime(0),
+    });
     follow(&mut shard, 1, Since::Now);
     let (before, _) = feed(&mut shard, message.clone());
     let (first, is_blank) = feed(&mut shard, None);
@@ -89,7 +91,13 @@ fn a_gap_of_the_feed_is_a_new_epoch_with_the_same_followers() {
 
 #[test]
 fn only_a_gateway_that_begins_to_follow_resumes() {
-    let resumed = |shard: &mut Shard| shard.demands.drain(..).find_map(|demand| demand.resumes);
+    let resumed = |shard: &mut Shard| {
+        shard
+            .feeding
+            .demands
+            .drain(..)
+            .find_map(|demand| demand.resumes)
+    };
     let mut shard = shard();
     let position = follow(&mut shard, 1, Since::Now).position;
     follow(&mut shard, 2, Since::Delivered(position));

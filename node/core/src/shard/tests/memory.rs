@@ -73,7 +73,10 @@ fn the_repair_log_is_evicted_only_where_no_gateway_follows() {
             .1
     };
     assert!(matches!(missed(&shard), Missed::Publications(all) if all.len() == 1));
-    assert_eq!((shard.channels(), shard.repair.count()), (1, 1));
+    assert_eq!(
+        (shard.channels(), shard.channels.repair_log().count()),
+        (1, 1)
+    );
 
     tick(&mut shard, 11_000);
     evict_all(&mut shard, 11_000);

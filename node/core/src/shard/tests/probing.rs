@@ -1,3 +1,4 @@
+use proto::message::{Command, CommandKind};
 use proto::probe::{self, Echo, Rank};
 
 use super::*;
@@ -87,7 +88,11 @@ fn a_full_disk_refuses_probes() {
     gated(&mut shard, Input::DiskFull(true));
     assert_eq!(
         only_reply(ask(&mut shard, 0, gateway(1), probe(1))),
-        published(place(1), Err(Refusal::DiskFull))
+        Reply::Published {
+            shard: SHARD,
+            sequence: 1,
+            result: Err(Refusal::DiskFull)
+        }
     );
 }
 
@@ -96,7 +101,7 @@ fn a_probe_drops_the_stored_tables_of_earlier_incarnations() {
     let mut shard = shard();
     ask(&mut shard, 0, gateway(1), probe(1));
     shard.end_recovery();
-    assert_eq!(shard.silent.len(), 1);
+    assert_eq!(shard.gateways.sizes().1, 1);
     ask(&mut shard, 0, gateway(2), probe(1));
-    assert_eq!(shard.silent.len(), 0);
+    assert_eq!(shard.gateways.sizes().1, 0);
 }

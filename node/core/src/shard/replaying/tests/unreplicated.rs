@@ -171,7 +171,7 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
         next.succeed(two.now, tenure, Some(stays));
         for (sequence, channel, known) in [(3, 1, 0), (4, ALONE, 1)] {
             publish_at(&mut next, &two, (sequence, channel), None);
-            let now = next.channels[&key(channel)].position();
+            let now = next.channels.get(&key(channel)).unwrap().position();
             assert_ne!(now.epoch, position(&before[known]).epoch);
             assert_eq!(now.offset, Offset(1));
         }
@@ -186,9 +186,9 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
             }
         }
         assert_eq!(standby.describe(&key(1)), None);
-        assert_eq!(standby.tombstones.take(&key(1)), None);
-        let now = next.channels[&key(ALONE)].position();
-        let known = standby.channels[&key(ALONE)].position();
+        assert_eq!(standby.channels.tombstones.take(&key(1)), None);
+        let now = next.channels.get(&key(ALONE)).unwrap().position();
+        let known = standby.channels.get(&key(ALONE)).unwrap().position();
         assert_eq!(known, now);
     }
 }
@@ -204,7 +204,7 @@ fn a_planned_move_keeps_positions_and_the_repair_log() {
     let before = two.owner.describe(&key(ALONE)).unwrap();
     assert_eq!((before.position.offset, before.kept), (Offset(2), 2));
     let (now, tenure) = (two.now, two.owner.tenure.clone());
-    let alone = two.owner.alone(now);
+    let (_, alone) = two.owner.stop(now);
     let [Record::Channel(piece)] = &alone[..] else {
         panic!("{alone:?}");
     };

@@ -1,0 +1,36 @@
+//! Whether the memory and the disk have room for more.
+
+use std::sync::Arc;
+
+use proto::id::AppId;
+use proto::message::Refusal;
+
+use super::effect::{Count, Decision};
+use super::replication::Replication;
+use crate::budget::Refusals;
+
+/// What this node and the standbys have reported about their room.
+#[derive(Debug, Default)]
+pub(super) struct Capacity {
+    pub(super) refusals: Arc<Refusals>,
+    pub(super) is_disk_full: bool,
+}
+
+impl Capacity {
+    /// Refuses to keep more for an app, if this node or a standby has no memory for it.
+    pub(super) fn check_memory(
+        &self,
+        app: &AppId,
+        replication: &Replication,
+        decisions: &mut Vec<Decision>,
+    ) -> Result<(), Refusal> {
+        let Refusals { own, by_standby } = &*self.refusals;
+        let standbys = replication.standbys();
+        let mut of_standbys = standbys.filter_map(|(node, _)| by_standby.get(node));
+        if own.contains(app) || of_standbys.any(|refused| refused.contains(app)) {
+            decisions.push(Decision::Count(Count::MemoryRefused(app.clone())));
+            return Err(Refusal::Overloaded);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! Members that join and leave. Each change of a roster is a publication in its channel.
+
+use proto::channel::ChannelKey;
+use proto::id::{ConnectionId, GatewayRef};
+use proto::message::{Enter, Exit, Refusal};
+use proto::presence::Change;
+use proto::publication::{Body, Publication};
+use proto::time::Timestamp;
+
+use crate::shard::Shard;
+use crate::shard::appending::{Appended, Appender};
+use crate::shard::capacity::Capacity;
+use crate::shard::change::{ChangeKind, ChannelChange};
+use crate::shard::effect::Decision;
+use crate::shard::gateways::Gateways;
+use crate::shard::outcome::Outcome;
+use crate::shard::record::Record;
+use crate::shard::roster::{Admission, Roster};
+
+/// Changes the rosters at the owner.
+pub(crate) struct Members<'a> {
+    appender: Appender<'a>,
+    gateways: &'a Gateways,
+    capacity: &'a Capacity,
+    channel_changes: &'a mut Vec<ChannelChange>,
+}
+
+impl<'a> Members<'a> {
+    pub(crate) fn new(
+        shard: &'a mut Shard,
+        now: Timestamp,
+        decisions: &'a mut Vec<Decision>,
+    ) -> Self {
+        Self {
+            appender: Appender {
+                now,
+                tenure: &shard.tenure,
+                census: &shard.gateways.census,
+                channels: &mut shard.channels,
+                replication: &mut shard.replication,
+                work: &mut shard.work,
+                decisions,
+            },
+            gateways: &shard.gateways,
+            capacity: &shard.capacity,
+            channel_changes: &mut shard.channel_changes,
+        }
+    }
+
+    /// A gateway reports that a member has joined, or states it again.
+    pub(crate) fn enter(&mut self, from: &GatewayRef, enter: Enter) -> Result<Outcome, Refusal> {
+        let Enter {
+            key,
+            member,
+            users_max,
+            ..
+        } = enter;
+        let Appender {
+            channels,
+            replication,
+            decisions,
+            ..
+        } = &mut self.appender;
+        let roster = channels.rosters.get(&key).unwrap_or(Roster::empty());
+        match roster.admit(from, &member, users_max) {
+            Admission::Full => Err(Refusal::RosterFull),
+            Admission::New => {
+                // Until then, the gateway states the members that it had before this owner began.
+                if self.gateways.has_stated(from) {
+                    self.capacity
+                        .check_memory(&key.app, replication, decisions)?;
+                }
+                let change = roster.with(member);
+                Ok(Outcome::Appended(
+                    self.append(key, change, Some(from))?,
+                    None,
+                ))
+            }
+            admission @ (Admission::Present | Admission::Moved) => {
+                let connection = member.connection;
+                channels.rosters.confirm(&key, from, connection);
+                let channel = channels.get(&key).ok_or(Refusal::Overloaded)?;
+                if admission == Admission::Moved && !channel.is_unreplicated {
+                    let gateway = from.clone();
+                    replication.log(|| Record::Confirm {
+                        key,
+                        connection,
+                        gateway,
+                    });
+                }
+                Ok(Outcome::Accepted(channel.position()))
+            }
+        }
+    }
+
+    /// A gateway reports that a member has left.
+    pub(crate) fn exit(&mut self, exit: Exit) -> Result<Outcome, Refusal> {
+        let appended = self.remove(exit.key, exit.connection)?;
+        Ok(appended.map_or(Outcome::Skipped, |appended| {
+            Outcome::Appended(appended, None)
+        }))
+    }
+
+    /// Removes a member. `None`: there is no such member.
+    pub(crate) fn remove(
+        &mut self,
+        key: ChannelKey,
+        connection: ConnectionId,
+    ) -> Result<Option<Appended>, Refusal> {
+        let roster = self.appender.channels.rosters.get(&key);
+        let change = roster.and_then(|roster| roster.without(connection));
+        change
+            .map(|change| self.append(key, change, None))
+            .transpose()
+    }
+
+    /// Adds a change to its channel and its roster. `from` is the gateway of a member
+    /// that has joined.
+    fn append(
+        &mut self,
+        key: ChannelKey,
+        change: Change,
+        from: Option<&GatewayRef>,
+    ) -> Result<Appended, Refusal> {
+        let make = |offset| Publication::of_owner(offset, Body::Member(change.clone()));
+        let appended = self.appender.append(key, make)?;
+        self.appender
+            .channels
+            .rosters
+            .apply(&appended.key, &change, from);
+        let kind = match change {
+            Change::Came { member, .. } => Some(ChangeKind::MemberJoined(member.user.id)),
+            Change::Went { user, is_last, .. } => is_last.then_some(ChangeKind::UserLeft(user)),
+        };
+        self.channel_changes
+            .extend(kind.map(|kind| kind.of(&appended.key)));
+        Ok(appended)
+    }
+}

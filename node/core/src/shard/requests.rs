@@ -1,0 +1,204 @@
+//! Routes the requests of gateways to the parts of a shard. A request with a sequence number takes
+//! effect once, in the order of its gateway's sequence.
+
+use proto::id::GatewayRef;
+use proto::message::{
+    Command, CommandKind, Join, Joined, Published, Refusal, Reply, Request, Sequenced, Since,
+};
+use proto::namespace::Standby;
+use proto::time::Timestamp;
+
+use super::Shard;
+use super::change::ChangeKind;
+use super::effect::Decision;
+use super::following::Following;
+use super::outcome::{Outcome, commit};
+use super::presence::Members;
+use super::probing::Probing;
+use super::publish_table::Admission;
+use super::publishing::Publishing;
+use super::queries::Queries;
+
+impl Shard {
+    pub(super) fn answer(
+        &mut self,
+        now: Timestamp,
+        from: &GatewayRef,
+        request: Request,
+        decisions: &mut Vec<Decision>,
+    ) {
+        if let Err(newer) = Following::new(self, now).meet(from) {
+            let (to, reply) = (from.clone(), Reply::Gone { newer });
+            return decisions.push(Decision::Reply { to, reply });
+        }
+        self.work.count(&request);
+        // A skip does not name its channel, so the default applies to it.
+        let mut standby = Standby::Prefer;
+        let reply = match request {
+            Request::Publish(publish) => {
+                standby = self.channels.namespaces.rules(&publish.key).standby;
+                self.in_sequence(now, from, publish.place, decisions, |shard, decisions| {
+                    Publishing::new(shard, now, decisions).publish(publish, standby)
+                })
+            }
+            Request::Command(Command {
+                place,
+                key,
+                kind,
+                accepted_at,
+            }) => {
+                if matches!(kind, CommandKind::Probe(_)) {
+                    // Otherwise each restart of a single server would add a table to its stored state.
+                    self.gateways.drop_earlier_tables(from);
+                } else {
+                    standby = self.channels.namespaces.rules(&key).standby;
+                }
+                self.in_sequence(now, from, place, decisions, |shard, decisions| match kind {
+                    CommandKind::Probe(number) => Probing::new(shard).echo(from, number, decisions),
+                    CommandKind::Disconnect => {
+                        Publishing::new(shard, now, decisions).disconnect(key, accepted_at, standby)
+                    }
+                    CommandKind::CacheMiss => {
+                        shard.channel_changes.push(ChangeKind::CacheMissed.of(&key));
+                        Ok(Outcome::Skipped)
+                    }
+                })
+            }
+            Request::Skip(place) => {
+                self.in_sequence(now, from, place, decisions, |_, _| Ok(Outcome::Skipped))
+            }
+            Request::Enter(enter) => {
+                self.in_sequence(now, from, enter.place, decisions, |shard, decisions| {
+                    Members::new(shard, now, decisions).enter(from, enter)
+                })
+            }
+            Request::Exit(exit) => {
+                self.in_sequence(now, from, exit.place, decisions, |shard, decisions| {
+                    Members::new(shard, now, decisions).exit(exit)
+                })
+            }
+            Request::MembersComplete(stated) => {
+                self.in_sequence(now, from, stated.place, decisions, |shard, decisions| {
+                    // The members may have been stated to another owner.
+                    if stated.to == shard.tenure.fence {
+                        shard.gateways.met(from).has_stated_members = true;
+                        shard.remove_members(
+                            now,
+                            shard.channels.rosters.unstated_by(from),
+                            decisions,
+                        );
+                    }
+                    Ok(Outcome::Skipped)
+                })
+            }
+            Request::Query(query) => Queries::new(self, now).answer(&query),
+            Request::Join(join) => {
+                let Some(result) = self.join(now, from, &join, decisions).transpose() else {
+                    return;
+                };
+                Reply::Joined {
+                    version: join.version,
+                    result,
+                }
+            }
+            Request::Leave(leave) => {
+                let result = Following::new(self, now)
+                    .leave(from, &leave)
+                    .map(|verdict| {
+                        self.emit_webhooks(now, decisions);
+                        decisions.extend(verdict.decision(&self.tenure, from));
+                    });
+                if leave.is_unanswered {
+                    return;
+                }
+                Reply::Left {
+                    version: leave.version,
+                    result,
+                }
+            }
+            Request::RestateEnd(end) => {
+                return Following::new(self, now).end_restatement(from, end, decisions);
+            }
+            // The node answers these requests, not a shard.
+            Request::Map { .. }
+            | Request::Inspect { .. }
+            | Request::Repair(_)
+            | Request::NoMembersExcept(_)
+            | Request::ReadShared(_) => return,
+        };
+        decisions.push(Decision::answer(from.clone(), reply, standby));
+    }
+
+    /// Performs a request if its turn has come, or repeats its first result.
+    fn in_sequence(
+        &mut self,
+        now: Timestamp,
+        from: &GatewayRef,
+        mut place: Sequenced,
+        decisions: &mut Vec<Decision>,
+        perform: impl FnOnce(&mut Self, &mut Vec<Decision>) -> Result<Outcome, Refusal>,
+    ) -> Reply {
+        place.low_mark = place.low_mark.min(place.sequence);
+        let Sequenced {
+            shard,
+            sequence,
+            low_mark,
+            ..
+        } = place;
+        let result = self.tenure.check_fence(place.fence).and_then(|()| {
+            match self
+                .gateways
+                .table(from, low_mark)
+                .admit(sequence, low_mark)
+            {
+                Admission::Next => {
+                    let outcome = perform(self, decisions);
+                    self.emit_webhooks(now, decisions);
+                    let result = commit(outcome, from, place, self.format, &mut self.replication);
+                    self.gateways.table(from, low_mark).record(result.clone());
+                    result
+                }
+                // A repeated request is answered under the present fence.
+                Admission::Repeat(mut result) => {
+                    if let Ok(Published::Accepted { fence, .. }) = &mut result {
+                        *fence = self.tenure.fence;
+                    }
+                    result
+                }
+                Admission::OutOfSequence { expected } => Err(Refusal::OutOfSequence { expected }),
+                Admission::Forgotten => Err(Refusal::Forgotten),
+            }
+        });
+        Reply::Published {
+            shard,
+            sequence,
+            result,
+        }
+    }
+
+    /// `None`: the join is out of date, and is not answered.
+    fn join(
+        &mut self,
+        now: Timestamp,
+        from: &GatewayRef,
+        join: &Join,
+        decisions: &mut Vec<Decision>,
+    ) -> Result<Option<Joined>, Refusal> {
+        let key = &join.key;
+        self.tenure.check_fence(join.fence)?;
+        // A gateway that has delivered something has clients that are subscribed already.
+        if !matches!(join.since, Since::Delivered(_)) && self.channels.get(key).is_none() {
+            self.capacity
+                .check_memory(&key.app, &self.replication, decisions)?;
+        }
+        let Some(verdict) = Following::new(self, now).join(from, join)? else {
+            return Ok(None);
+        };
+        self.emit_webhooks(now, decisions);
+        decisions.extend(verdict.decision(&self.tenure, from));
+        if join.is_counted {
+            self.send_counts(now, decisions);
+        }
+        Ok(Queries::new(self, now).joined(key, join.since))
+    }
+}

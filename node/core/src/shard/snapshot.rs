@@ -1,0 +1,164 @@
+//! The state of a shard as records: for a new standby, for the next owner, and for the disk.
+
+use std::iter;
+use std::sync::Arc;
+
+use proto::channel::ChannelKey;
+use proto::id::NodeRef;
+use proto::time::Timestamp;
+
+use super::Shard;
+use super::channels::Channels;
+use super::record::{Begin, ChannelPiece, PresencePiece, Record, TombstonePiece};
+use super::replication::Replication;
+use super::roster::Roster;
+use crate::disk::{Entry, durable_part};
+
+/// Most keys, tombstones or epochs in one record.
+const PIECES: usize = 1_024;
+
+impl Shard {
+    /// The whole state, as the records that a standby would receive.
+    pub fn checkpoint(&self, now: Timestamp) -> Vec<Record> {
+        let mut records = head(self, now, |_| true);
+        let mut channels: Vec<_> = self.channels.iter().collect();
+        channels.sort_unstable_by_key(|(key, _)| *key);
+        let clock = self.replication.clock(now);
+        for (key, channel) in channels {
+            records.extend(complete(
+                now,
+                channel.piece(clock, key.clone()),
+                &self.channels,
+            ));
+        }
+        records.push(Record::Whole);
+        records
+    }
+
+    /// An entry for the disk that replaces all earlier ones of this shard.
+    pub fn durable_state(&self, now: Timestamp) -> Entry {
+        let all = self.checkpoint(now).into_iter().map(Arc::new);
+        let durable = all.filter_map(|record| durable_part(&record, &self.channels.namespaces));
+        Entry {
+            shard: self.tenure.shard,
+            fence: self.tenure.fence,
+            records: durable.collect(),
+        }
+    }
+
+    /// The owner writes to the log from now on. `is_on_disk`: the log has the present state.
+    pub fn use_disk(&mut self, now: Timestamp, is_on_disk: bool) {
+        let unwritten = match is_on_disk {
+            true => Vec::new(),
+            false => self.durable_state(now).records,
+        };
+        self.replication
+            .use_disk(Arc::clone(&self.channels.namespaces), unwritten);
+    }
+
+    /// Ends the shard at this owner. Returns the standbys, and the state that the
+    /// next owner needs and no standby has.
+    pub fn stop(self, now: Timestamp) -> (Replication, Vec<Record>) {
+        let (channels, clock) = (&self.channels, self.replication.clock(now));
+        let mut records = tombstones(now, channels, |tombstone| tombstone.is_alone);
+        let unreplicated = channels
+            .iter()
+            .filter(|(_, channel)| channel.is_unreplicated);
+        let mut unreplicated: Vec<_> = unreplicated.collect();
+        unreplicated.sort_unstable_by_key(|(key, _)| *key);
+        for (key, channel) in unreplicated {
+            records.extend(complete(
+                now,
+                channel.repairable_piece(clock, key.clone()),
+                channels,
+            ));
+        }
+        (self.replication, records)
+    }
+
+    /// Sets the wanted standbys. A new one receives the state of the shard, and all changes from
+    /// now on.
+    pub(super) fn recruit(&mut self, now: Timestamp, wanted: &[NodeRef]) {
+        let wanted: Vec<&NodeRef> = wanted.iter().collect();
+        for node in self.replication.want(&wanted) {
+            let mut keys = self.channels.keys(|_, channel| !channel.is_unreplicated);
+            // The last one in the list is sent first.
+            keys.reverse();
+            let head = head(self, now, |tombstone| !tombstone.is_alone);
+            if let Some(peer) = self.replication.recruit(node.clone(), keys) {
+                head.into_iter().for_each(|record| peer.push(record));
+                fill(now, &self.channels, &mut self.replication);
+            }
+        }
+    }
+}
+
+/// Sends the next channels to new standbys, as far as they have confirmed earlier ones.
+pub(super) fn fill(now: Timestamp, channels: &Channels, replication: &mut Replication) {
+    let clock = replication.clock(now);
+    replication.fill(|key: &ChannelKey| {
+        let piece = channels.get(key)?.piece(clock, key.clone());
+        Some(complete(now, piece, channels))
+    });
+}
+
+/// The state without the channels. `is_included` selects the tombstones.
+fn head(
+    shard: &Shard,
+    now: Timestamp,
+    is_included: impl Fn(&TombstonePiece) -> bool,
+) -> Vec<Record> {
+    let Shard {
+        channels,
+        gateways,
+        keys,
+        hooks,
+        ..
+    } = shard;
+    let mut head = vec![Record::Begin(Begin {
+        forgetful: channels.tombstones.is_forgetful(),
+        tables: gateways.pieces(),
+    })];
+    head.extend(chunks(&keys.pieces(now).collect::<Vec<_>>(), Record::Keys));
+    head.extend(tombstones(now, channels, is_included));
+    head.extend(chunks(&channels.epochs.closed(), Record::Closed));
+    head.extend(hooks.outbox.pieces(now).map(Record::Hook));
+    head
+}
+
+fn tombstones(
+    now: Timestamp,
+    channels: &Channels,
+    is_included: impl Fn(&TombstonePiece) -> bool,
+) -> Vec<Record> {
+    let pieces: Vec<_> = channels
+        .tombstones
+        .pieces(now)
+        .filter(is_included)
+        .collect();
+    chunks(&pieces, Record::Tombstones).collect()
+}
+
+fn chunks<T: Clone>(pieces: &[T], record: fn(Vec<T>) -> Record) -> impl Iterator<Item = Record> {
+    pieces
+        .chunks(PIECES)
+        .map(move |chunk| record(chunk.to_vec()))
+}
+
+/// The records for a channel: its state with its members, then its cached event.
+fn complete(
+    now: Timestamp,
+    channel: ChannelPiece,
+    channels: &Channels,
+) -> impl Iterator<Item = Record> + use<> {
+    let key = &channel.key;
+    let cached = channels.caches.get(now, key).map(|cached| Record::Cached {
+        key: key.clone(),
+        cached,
+    });
+    let state = match channels.rosters.get(key).and_then(Roster::piece) {
+        Some(roster) => Record::Presence(Box::new(PresencePiece { channel, roster })),
+        None => Record::Channel(Box::new(channel)),
+    };
+    iter::once(state).chain(cached)
+}
