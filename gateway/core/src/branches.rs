@@ -10,7 +10,8 @@
 
 use std::sync::Arc;
 
-use proto::position::{Epoch, Position};
+use proto::message::Since;
+use proto::position::{Epoch, Gap, GapReason, Position};
 use proto::publication::Publication;
 
 /// Publications without holes that the owner has sent.
@@ -24,14 +25,30 @@ pub(crate) struct Excerpt<'a> {
 }
 
 impl<'a> Excerpt<'a> {
+    /// The publications in the answer to a join from `since`.
+    pub(crate) fn new(since: Since, latest: Epoch, publications: &'a [Arc<Publication>]) -> Self {
+        let asked = match since {
+            Since::Delivered(asked) | Since::Cursor(asked) => asked.epoch,
+            Since::Now => latest,
+        };
+        Self {
+            asked,
+            latest,
+            publications,
+        }
+    }
+
     /// The publications after a cursor. Empty if they do not continue it.
     pub(crate) fn after(&self, cursor: Position) -> &'a [Arc<Publication>] {
         let all = self.publications;
-        let rest = &all[all.partition_point(|it| it.offset <= cursor.offset)..];
+        let rest = &all[all.partition_point(|entry| entry.offset <= cursor.offset)..];
         let is_next = rest
             .first()
             .is_some_and(|first| first.offset == cursor.offset.next());
-        let is_valid = || match all.iter().find(|it| it.branch() == Some(cursor.epoch)) {
+        let is_valid = || match all
+            .iter()
+            .find(|entry| entry.branch() == Some(cursor.epoch))
+        {
             Some(branch) => cursor.offset < branch.offset,
             // The owner has accepted this epoch, so its end comes later.
             None => cursor.epoch == self.asked,
@@ -55,10 +72,35 @@ pub(crate) fn positions(
     let all = publications.iter().enumerate();
     all.map(move |(at, publication)| {
         if publication.branch() == Some(epoch) {
-            let later = publications[at + 1..].iter().find_map(|it| it.branch());
+            let later = publications[at + 1..]
+                .iter()
+                .find_map(|entry| entry.branch());
             epoch = later.unwrap_or(latest);
         }
         let offset = publication.offset;
         Position { epoch, offset }
     })
+}
+
+/// Whether a gap that answers the cursor `asked` also answers the cursor `other`.
+pub(crate) fn concerns(gap: &Gap, asked: Position, other: Position) -> bool {
+    other.epoch == asked.epoch
+        && match gap.reason {
+            GapReason::Expired => other.offset.next() < gap.earliest,
+            // A lower cursor may be before a branch.
+            GapReason::Ahead | GapReason::NewEpoch | GapReason::Forgotten => {
+                other.offset >= asked.offset
+            }
+        }
+}
+
+/// Whether a publication is a branch that directly follows this position.
+pub(crate) fn is_branch_after(publication: &Publication, position: Position) -> bool {
+    publication.branch() == Some(position.epoch) && publication.offset == position.offset.next()
+}
+
+/// Whether each offset follows the one before it.
+pub(crate) fn is_contiguous(publications: &[Arc<Publication>]) -> bool {
+    let mut pairs = publications.windows(2);
+    pairs.all(|pair| pair[0].offset.0.checked_add(1) == Some(pair[1].offset.0))
 }

@@ -13,9 +13,9 @@ use proto::shard::{Fence, ShardId};
 use proto::surrogates;
 use proto::time::Timestamp;
 
-use crate::attachment::Kept;
 use crate::protocol::mastodon::message::Message;
 use crate::protocol::{Frame, Protocol, pusher, sse};
+use crate::retained::Kept;
 use crate::watchlist::News;
 use crate::websocket;
 

@@ -2,7 +2,7 @@
 //! connections with the most waiting bytes are closed. The [outbox](super::outbox) limits each
 //! connection alone.
 
-/// See the [module](self).
+/// The waiting bytes of all connections of a worker, and their limit.
 #[derive(Debug)]
 pub struct Budget {
     max: usize,

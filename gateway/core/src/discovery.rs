@@ -106,7 +106,7 @@ pub struct Found {
     pub namespaces: Namespaces,
 }
 
-/// See the [module](self).
+/// The search of a starting gateway for its first map.
 #[derive(Debug)]
 pub struct Discovery {
     me: GatewayRef,

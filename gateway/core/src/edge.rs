@@ -1,469 +1,151 @@
 //! The state that a gateway has once: the owners of all shards, the unanswered requests to
 //! them, and the position of each followed channel.
+//!
+//! [`Edge`] only dispatches inputs and checks messages of nodes against the fences. Each part
+//! owns its state, and borrows what it needs for one call:
+//!
+//! | part | state |
+//! |---|---|
+//! | `cluster`, `owners` | format, namespaces and map; the route and fences of each shard |
+//! | `nodes`, `incoming`, `shared` | the links of each node, their holes, and silence |
+//! | `uplinks`, `presence` | numbered publishes, and the members of this gateway |
+//! | `channels` | an attachment for each followed channel, and the digests |
+//! | `joins`, `restating`, `querying` | unanswered requests about channels; `following` connects them |
+//! | `beats`, `probing`, `asking` | reports to nodes, probes, and questions of operators |
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
+use std::sync::Arc;
 
 use proto::channel::ChannelKey;
-use proto::deliveries::GatewayDeliveries;
 use proto::error::ErrorCode;
 use proto::format::Format;
-use proto::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeId, NodeRef};
-use proto::inspection;
-use proto::inspection::Question;
-use proto::message::{
-    GatewayBeat, InterestDigest, LinkKind, Message, QueryAnswer, QueryKind, Request,
-};
+use proto::id::{ClusterUuid, ConnectionId, GatewayRef, NodeId};
+use proto::message::{LinkKind, Message};
 use proto::namespace::Namespaces;
-use proto::position::Position;
 use proto::presence::Member;
-use proto::recent::Recent;
-use proto::shard::{Fence, MapUpdate, ShardId, Sharding};
+use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::{Timers, Timestamp};
 
-use super::attachment::{Attachment, FollowId, Place, Step};
-use super::deliveries::{Deliveries, Totals};
-use super::uplink::{Answer, Order, Ticket, Uplink};
-use super::workers::WorkerId;
 use crate::memory::Shares;
-use crate::prober;
+use crate::prober::{Prober, Record};
+use crate::step::Step;
+use crate::uplink::{Order, Ticket};
+use asking::Inspections;
+use beats::Beats;
+use channels::Channels;
+use cluster::Cluster;
+use context::{ChannelAddress, Context, Timer, Versions};
+use deferred::{DeferredFollow, DeferredFollows};
+use following::Following;
+use joins::{Joins, RefreshQueue};
+use nodes::Nodes;
+use owners::Owners;
+use presence::Membership;
+use probing::Probing;
+use querying::Queries;
+use restating::Restatements;
+use uplinks::Uplinks;
 
 mod asking;
 mod beats;
+mod channels;
+mod cluster;
+mod context;
+mod deferred;
+mod effect;
 mod following;
 mod incoming;
+mod input;
+mod joins;
 mod links;
-mod living;
 mod nodes;
 mod owners;
 mod presence;
 mod probing;
-mod publishing;
 mod querying;
+mod replies;
 mod restating;
 mod shared;
+mod uplinks;
 
 pub use asking::PATIENCE as ASK_PATIENCE;
-use nodes::Nodes;
-use restating::Restating;
+pub use effect::Effect;
+pub use input::Input;
 
-/// How long a channel without subscribers stays joined. A page that is reloaded leaves and
-/// returns within this time.
-const LINGER: Duration = Duration::from_secs(5);
-/// After how long without an answer a join is sent again.
-const RETRY: Duration = Duration::from_secs(1);
-/// After how long a node is asked again that does not know yet that it owns a shard.
-const SOON: Duration = Duration::from_millis(100);
-/// After how long without an answer a newer map is requested again.
-const MAP_RETRY: Duration = Duration::from_secs(1);
-/// How often a node with other namespaces is asked for them.
-const NAMESPACES_RETRY: Duration = Duration::from_secs(10);
-/// How long delivered publications are kept for clients that resume. Clients of a gateway
-/// that has died take as long to connect to another one.
-const WINDOW_AGE: Duration = Duration::from_secs(30);
-/// Channels that are asked about in one tick after a loss on a link that cannot be
-/// repaired. An owner of 100,000 channels does not receive all questions at once.
-const REFRESH_PER_TICK: usize = 512;
-
-/// What the edge receives.
-#[derive(Debug)]
-pub enum Input {
-    /// A publish of a backend or a client.
-    Publish {
-        /// Identifies the answer.
-        ticket: Ticket,
-        /// What to publish.
-        order: Order,
-    },
-    /// A worker has its first subscriber of a channel.
-    Follow {
-        /// The worker.
-        worker: WorkerId,
-        /// Identifies this follow.
-        follow: FollowId,
-        /// The channel.
-        key: ChannelKey,
-        /// The lowest cursor, if subscribers resume.
-        cursor: Option<Position>,
-    },
-    /// Clients resume a channel that their worker follows.
-    Resume {
-        /// The worker.
-        worker: WorkerId,
-        /// The channel.
-        key: ChannelKey,
-        /// The lowest of their cursors.
-        cursor: Position,
-    },
-    /// A channel of Mastodon that a worker follows has one more subscriber.
-    Renew {
-        /// The channel.
-        key: ChannelKey,
-    },
-    /// A worker has lost its last subscriber of a channel.
-    Unfollow {
-        /// The worker.
-        worker: WorkerId,
-        /// The channel.
-        key: ChannelKey,
-    },
-    /// A client wants to become a member of a channel that its worker follows.
-    Enter {
-        /// Its place.
-        place: Place,
-        /// The channel.
-        key: ChannelKey,
-        /// The connection and its user.
-        member: Member,
-        /// The limit of users in the channel, if the app has a lower one than the server.
-        users_max: Option<u32>,
-        /// The position from which it resumes.
-        cursor: Option<Position>,
-    },
-    /// The same in a channel whose members are only counted.
-    Attend {
-        /// Its place.
-        place: Place,
-        /// The channel.
-        key: ChannelKey,
-        /// The connection and its user.
-        member: Member,
-        /// The position from which it resumes.
-        cursor: Option<Position>,
-    },
-    /// A client wants to know the members of a channel without being one.
-    Watch {
-        /// Its place.
-        place: Place,
-        /// The channel.
-        key: ChannelKey,
-        /// Its connection.
-        connection: ConnectionId,
-    },
-    /// A client is no longer a member of a channel.
-    Exit {
-        /// The channel.
-        key: ChannelKey,
-        /// Its connection.
-        connection: ConnectionId,
-        /// It has lost its connection, and may reconnect within this time.
-        grace: Option<Duration>,
-    },
-    /// The numbers of subscribers that a worker has in some channels.
-    Counts {
-        /// The worker.
-        worker: WorkerId,
-        /// The numbers, by channel.
-        counts: Vec<(ChannelKey, u32)>,
-    },
-    /// Deliveries of a worker: by shard, and by the fence under which the publications
-    /// arrived.
-    Delivered {
-        /// The worker.
-        worker: WorkerId,
-        /// The deliveries of publications under these fences.
-        shards: Vec<(ShardId, Fence, Deliveries)>,
-    },
-    /// A backend queries the owner of a shard.
-    Query {
-        /// Identifies the answer.
-        ticket: Ticket,
-        /// The shard; `None`: that of the channel in the query.
-        shard: Option<ShardId>,
-        /// The query.
-        what: QueryKind,
-    },
-    /// An operator asks for internal state.
-    Ask {
-        /// Identifies the answer.
-        ticket: Ticket,
-        /// The question.
-        question: Question,
-    },
-    /// Begin or end to send probes. A new edge sends none.
-    Probe(bool),
-    /// A message from the bus.
-    Message(Message),
-    /// Time has passed. Sent about every 20 ms.
-    Tick,
-}
-
-/// What the driver does, in this order.
-#[derive(Debug, PartialEq)]
-pub enum Effect {
-    /// Send a request to a node.
-    Request {
-        /// The node.
-        node: NodeId,
-        /// The request.
-        request: Request,
-    },
-    /// Answer a publisher.
-    PublishReply(Answer),
-    /// Answer a query of a backend.
-    QueryReply {
-        /// Identifies the query.
-        ticket: Ticket,
-        /// The answer of the owner.
-        result: Result<QueryAnswer, ErrorCode>,
-    },
-    /// Answer an operator's question.
-    InspectReply {
-        /// Identifies the question.
-        ticket: Ticket,
-        /// The answer.
-        answer: inspection::Answer,
-    },
-    /// Announce this gateway to all nodes. The driver fills in the number of connections.
-    Beat(GatewayBeat),
-    /// Report the deliveries to all nodes.
-    Counts(GatewayDeliveries),
-    /// Send a step to its workers.
-    Step {
-        /// The channel.
-        key: ChannelKey,
-        /// The step.
-        step: Step,
-    },
-    /// Count: a link has lost this many entries. They are requested again.
-    LinkGap {
-        /// The node.
-        node: NodeId,
-        /// The link.
-        link: LinkKind,
-        /// The number of entries.
-        missed: u64,
-    },
-    /// Count: the link has repaired this many entries.
-    LinkRepaired {
-        /// The link.
-        link: LinkKind,
-        /// The number of entries.
-        entries: u64,
-    },
-    /// Count and log: this many entries cannot be repaired. The channels of that node are
-    /// asked for by position.
-    LinkFallback {
-        /// The node.
-        node: NodeId,
-        /// The link.
-        link: LinkKind,
-        /// The number of entries.
-        lost: u64,
-    },
-    /// Count: entries of a shared link.
-    SharedEntries {
-        /// Those of channels that this gateway follows.
-        followed: u64,
-        /// The others.
-        other: u64,
-    },
-    /// Log: a node has sent neither batches nor beats for a while, or sends again.
-    Silence {
-        /// The node.
-        node: NodeId,
-        /// Whether it is silent now.
-        silent: bool,
-    },
-    /// Count: ignored a beat or map of another cluster, or of one with other shards.
-    Stranger {
-        /// The sender, if it is known.
-        from: Option<NodeId>,
-        /// The cluster in the message.
-        cluster: ClusterUuid,
-        /// Whether to log it: at most once per 10 s.
-        log: bool,
-    },
-    /// Count: a probe has ended.
-    Probed(prober::Outcome),
-    /// Show what the probes have found.
-    Probes(prober::Record),
-    /// Count and log: a message is invalid.
-    Malformed,
-    /// Log and count: this gateway was declared dead, and continues under a new
-    /// incarnation. Requests that have not been sent yet must be dropped.
-    Reborn {
-        /// The new incarnation.
-        incarnation: Incarnation,
-    },
-    /// End: another process has this gateway's id and a higher incarnation.
-    Superseded {
-        /// The incarnation of the other process.
-        newer: Incarnation,
-    },
-}
-
-/// See the [module](self).
+/// The side of a gateway that talks to nodes.
 #[derive(Debug)]
 pub struct Edge {
     me: GatewayRef,
-    cluster: ClusterUuid,
-    sharding: Sharding,
-    map_version: u64,
-    map_asked_at: Option<Timestamp>,
-    namespaces: Namespaces,
-    /// The [`Namespaces::digest`] of `namespaces`.
-    namespaces_digest: u64,
-    shards: Vec<Shard>,
-    /// Shards whose uplink has unanswered requests.
-    busy: BTreeSet<ShardId>,
+    cluster: Cluster,
+    owners: Owners,
     nodes: Nodes,
-    /// The last version of a join or leave of this incarnation.
-    version: u64,
-    joins: HashMap<u64, Joining>,
+    uplinks: Uplinks,
+    channels: Channels,
+    deferred: DeferredFollows,
+    joins: Joins,
+    refreshes: RefreshQueue,
+    restatements: Restatements,
+    queries: Queries,
+    inspections: Inspections,
+    beats: Beats,
+    probing: Probing,
+    versions: Versions,
     timers: Timers<Timer>,
-    /// The publications in the windows of all channels.
-    windows: Recent<(ShardId, ChannelKey)>,
-    /// Channels that may have missed something. The owners are asked about them in this
-    /// order.
-    refresh: VecDeque<(ShardId, ChannelKey)>,
-    /// The same channels, for lookups.
-    refreshing: HashSet<(ShardId, ChannelKey)>,
-    /// Shards whose interest is being restated.
-    restating: BTreeMap<ShardId, Restating>,
-    /// The highest format in the beats of this cluster's nodes.
-    format: Format,
-    /// The number of queries so far, and those without an answer.
-    queries: u64,
-    asking: BTreeMap<u64, querying::Asking>,
-    /// Questions of operators without an answer.
-    asked: BTreeMap<Ticket, asking::Asked>,
-    beat_at: Timestamp,
-    /// Channels whose owner receives a new number of subscribers with the next beat.
-    recount: BTreeSet<(ShardId, ChannelKey)>,
-    /// The shard with which the next beat begins.
-    beat_from: u16,
-    /// `None`: the edge sends no probes.
-    probing: Option<probing::Probing>,
-    /// Reused, so that deliveries do not allocate.
-    steps: Vec<Step>,
     /// Reused: the entries of a batch that are new.
     fresh: Vec<Range<usize>>,
-}
-
-#[derive(Debug)]
-struct Shard {
-    id: ShardId,
-    /// The receiver of requests. Only used for routing.
-    owner: NodeRef,
-    /// The fence of this owner, as far as it is known.
-    fence: Fence,
-    /// Messages with a lower fence are dropped. It rises with each message of a later
-    /// owner.
-    floor: Fence,
-    uplink: Uplink,
-    /// Channels that are followed, or were until recently. Boxed, because up to half of the
-    /// places in a map are empty.
-    channels: HashMap<ChannelKey, Box<Attachment>>,
-    /// The digest of `channels`.
-    digest: InterestDigest,
-    /// The members at this gateway.
-    members: BTreeMap<(ChannelKey, ConnectionId), presence::Present>,
-    /// The members are being restated.
-    stating: Option<presence::Stating>,
-    /// Whether this incarnation has sent anything about members.
-    has_stated: bool,
-    /// The deliveries under the highest fence so far.
-    spread: (Fence, Totals),
-    /// When all channels were last joined again because of a new owner, and the lowest
-    /// version of these joins.
-    rejoined: Option<(Timestamp, u64)>,
-}
-
-/// A join without an answer.
-#[derive(Debug)]
-struct Joining {
-    shard: ShardId,
-    key: ChannelKey,
-    /// When it is sent again. Timers that expire earlier are outdated.
-    due: Timestamp,
-}
-
-#[derive(Debug)]
-enum Timer {
-    Join(u64),
-    Linger(ShardId, ChannelKey),
-    Exit(ChannelKey, ConnectionId),
-    Query(u64),
-    Roster(ShardId, ChannelKey),
 }
 
 impl Edge {
     /// An edge that follows no channel. The map must be complete and valid.
     pub fn new(me: GatewayRef, map: &MapUpdate, namespaces: Namespaces) -> Self {
-        assert!(
-            map.since == 0 && map.is_sound(),
-            "discovery takes no other map"
-        );
-        let shards = map
-            .rows
-            .iter()
-            .map(|(id, row)| Shard {
-                id: *id,
-                owner: map
-                    .owner(row)
-                    .expect("a sound map names its owners")
-                    .clone(),
-                fence: row.fence,
-                floor: Fence(0),
-                uplink: Uplink::new(*id),
-                channels: HashMap::new(),
-                digest: InterestDigest::default(),
-                members: BTreeMap::new(),
-                stating: None,
-                has_stated: false,
-                spread: (Fence(0), Totals::default()),
-                rejoined: None,
-            })
-            .collect();
+        let shards = map.sharding.count;
         Self {
             me,
-            cluster: map.cluster,
-            sharding: map.sharding,
-            map_version: map.version,
-            map_asked_at: None,
-            namespaces_digest: namespaces.digest(),
-            namespaces,
-            shards,
-            busy: BTreeSet::new(),
+            cluster: Cluster::new(map, namespaces),
+            owners: Owners::new(map),
             nodes: Nodes::default(),
-            version: 0,
-            joins: HashMap::new(),
+            uplinks: Uplinks::new(shards),
+            channels: Channels::new(shards, Shares::of(None).window_bytes),
+            deferred: DeferredFollows::new(),
+            joins: Joins::default(),
+            refreshes: RefreshQueue::default(),
+            restatements: Restatements::default(),
+            queries: Queries::default(),
+            inspections: Inspections::default(),
+            beats: Beats::new(shards),
+            probing: Probing::default(),
+            versions: Versions::default(),
             timers: Timers::default(),
-            windows: Recent::new(Shares::of(None).window_bytes, WINDOW_AGE),
-            refresh: VecDeque::new(),
-            refreshing: HashSet::new(),
-            restating: BTreeMap::new(),
-            format: Format::One,
-            queries: 0,
-            asking: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            beat_at: Timestamp(0),
-            recount: BTreeSet::new(),
-            beat_from: 0,
-            probing: None,
-            steps: Vec::new(),
             fresh: Vec::new(),
         }
     }
 
-    /// The same edge, in a cluster that is known to have this format.
+    /// Sets the format that the cluster is known to have.
     #[must_use]
-    pub fn with_format(self, format: Format) -> Self {
-        Self { format, ..self }
+    pub fn with_format(mut self, format: Format) -> Self {
+        self.cluster.format = format;
+        self
     }
 
     /// Sets the bytes of the windows of all channels, beyond which they reach back less far. Call
     /// it before the first input.
     #[must_use]
     pub fn with_window_bytes(mut self, bytes_max: usize) -> Self {
-        self.windows = Recent::new(bytes_max, WINDOW_AGE);
+        assert_eq!(
+            self.channels(),
+            0,
+            "the limit is set before the first follow"
+        );
+        self.channels = Channels::new(self.shards(), bytes_max);
         self
     }
 
     /// Applies one input. Nothing else changes an edge.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
+        let Some(input) = self.check_format(input, effects) else {
+            return;
+        };
         match input {
             Input::Publish { ticket, order } => self.publish(now, ticket, order, effects),
             Input::Follow {
@@ -471,77 +153,99 @@ impl Edge {
                 follow,
                 key,
                 cursor,
-            } => self.follow(now, worker, follow, &key, cursor, effects),
+            } => self
+                .following(now, effects)
+                .follow(worker, follow, key, cursor),
             Input::Resume {
                 worker,
                 key,
                 cursor,
-            } => self.resume(now, worker, &key, cursor, effects),
-            Input::Renew { key } => self.renew(now, &key, effects),
-            Input::Unfollow { worker, key } => self.unfollow(now, worker, &key),
+            } => self.following(now, effects).resume(worker, key, cursor),
+            Input::Renew { key } => self.following(now, effects).renew(key),
+            Input::Unfollow { worker, key } => self.following(now, effects).unfollow(worker, key),
             Input::Enter {
                 place,
                 key,
                 member,
                 users_max,
                 cursor,
-            } => self.enter(now, &key, (member, users_max), (place, cursor), effects),
+            } => {
+                let Member { connection, user } = member;
+                self.following(now, effects)
+                    .update(key.clone(), |attachment, _| {
+                        attachment.enter(connection, place, Arc::clone(&user.id), cursor);
+                    });
+                let membership = Membership::new(place, user, users_max);
+                self.uplinks
+                    .change(now, self.owners.of(&key), effects, |uplink, members| {
+                        members.enter((key, connection), membership, uplink);
+                    });
+            }
             Input::Attend {
                 place,
                 key,
                 member,
                 cursor,
-            } => self.attend(now, &key, member, (place, cursor), effects),
+            } => self
+                .following(now, effects)
+                .update(key, |attachment, steps| {
+                    attachment.attend(member.connection, place, member.user, cursor, steps);
+                }),
             Input::Watch {
                 place,
                 key,
                 connection,
-            } => self.watch(now, &key, connection, place, effects),
+            } => self
+                .following(now, effects)
+                .update(key, |attachment, steps| {
+                    attachment.watch(connection, place, steps);
+                }),
             Input::Exit {
                 key,
                 connection,
-                grace: None,
-            } => self.exit(now, &key, connection, effects),
-            Input::Exit {
-                key,
-                connection,
-                grace: Some(grace),
-            } => self.linger(now, key, connection, grace),
+                grace,
+            } => match grace {
+                None => self.exit(now, key, connection, effects),
+                Some(grace) => self.timers.set(now + grace, Timer::Exit(key, connection)),
+            },
             Input::Counts { worker, counts } => {
                 for (key, count) in counts {
-                    self.count(worker, key, count);
+                    self.following(now, effects).set_count(worker, key, count);
                 }
             }
             Input::Delivered { worker, shards } => {
                 for (shard, fence, deliveries) in shards {
-                    self.spread(worker, shard, fence, deliveries);
+                    self.beats.count(worker, shard, fence, deliveries);
                 }
             }
             Input::Query {
                 ticket,
                 shard,
                 what,
-            } => self.query(now, ticket, shard, what, effects),
-            Input::Ask { ticket, question } => self.ask_node(now, ticket, question, effects),
-            Input::Message(Message::Batch(batch)) => self.batch(now, &batch, false, effects),
-            Input::Message(Message::Repair(batch)) => self.batch(now, &batch, true, effects),
-            Input::Message(Message::Shared(it)) => self.shared_batch(now, &it, false, effects),
-            Input::Message(Message::SharedRepair(it)) => {
-                self.shared_batch(now, &it, true, effects);
+            } => {
+                let Following {
+                    mut context,
+                    queries,
+                    channels,
+                    ..
+                } = self.following(now, effects);
+                queries.ask_for_backend(&mut context, channels, ticket, shard, what);
             }
-            Input::Message(Message::Replies(replies)) => self.replies(now, replies, effects),
-            Input::Message(Message::NodeBeat(beat)) => self.node_beat(now, &beat, effects),
-            Input::Message(Message::Map(update)) => self.map(now, None, &update, effects),
-            // These are for nodes.
-            Input::Message(
-                Message::Requests(_)
-                | Message::GatewayBeat(_)
-                | Message::GatewayDeliveries(_)
-                | Message::GatewayCounts(_),
-            ) => {
-                effects.push(Effect::Malformed);
+            Input::Ask { ticket, question } => {
+                effects.push(self.inspections.ask(
+                    now,
+                    ticket,
+                    question,
+                    &self.owners,
+                    &self.nodes,
+                ));
             }
-            Input::Probe(is_on) => self.set_probing(now, is_on, effects),
+            Input::Probe(is_on) => {
+                self.probing = Probing::new(is_on.then(|| Prober::new(now, self.map_version())));
+                effects.push(Effect::Probes(Record::default()));
+                self.tick_probes(now, effects);
+            }
+            Input::Message(message) => self.receive(now, message, effects),
             Input::Tick => self.tick(now, effects),
         }
     }
@@ -553,89 +257,252 @@ impl Edge {
 
     /// The format in which this gateway writes.
     pub fn format(&self) -> Format {
-        self.format
+        self.cluster.format
     }
 
     /// The cluster that this gateway belongs to.
     pub fn cluster(&self) -> ClusterUuid {
-        self.cluster
+        self.cluster.uuid
     }
 
     /// The namespaces, as a node last sent them.
     pub fn namespaces(&self) -> &Namespaces {
-        &self.namespaces
+        self.cluster.namespaces()
     }
 
     /// The shard of a channel, and the fence under which its publications arrive.
     pub fn place_of(&self, key: &ChannelKey) -> (ShardId, Fence) {
-        let shard = &self.shards[usize::from(self.sharding.shard_of(key).0)];
-        (shard.id, shard.floor)
+        let route = self.owners.of(key);
+        (route.shard, route.floor)
     }
 
     /// The number of shards of the cluster.
     pub fn shards(&self) -> u16 {
-        self.sharding.count
+        self.owners.sharding().count
     }
 
     /// The version of the map in use.
     pub fn map_version(&self) -> u64 {
-        self.map_version
+        self.cluster.map_version()
+    }
+
+    /// The nodes that own shards, as far as this gateway knows.
+    pub fn owners(&self) -> BTreeSet<NodeId> {
+        self.owners.nodes()
+    }
+
+    /// Nodes that have sent batches or beats before and are silent now.
+    pub fn silent_nodes(&self) -> usize {
+        self.nodes.silent()
     }
 
     /// The number of channels that are followed, or were until recently.
     pub fn channels(&self) -> usize {
-        self.shards.iter().map(|shard| shard.channels.len()).sum()
+        self.channels.count()
     }
 
     /// Whether a channel is followed, or was until recently.
     pub fn follows(&self, key: &ChannelKey) -> bool {
-        let shard = &self.shards[usize::from(self.sharding.shard_of(key).0)];
-        shard.channels.contains_key(key)
+        self.channels.get(self.owners.of(key).shard, key).is_some()
+    }
+
+    /// Refuses or defers an input that needs a later format than the cluster has. Returns all
+    /// other inputs.
+    fn check_format(&mut self, input: Input, effects: &mut Vec<Effect>) -> Option<Input> {
+        let code = ErrorCode::UpgradePending;
+        let is_wide = |key: &ChannelKey| self.cluster.is_older_than(|| key.channel.format());
+        match input {
+            Input::Publish { ticket, order } if self.cluster.is_older_than(|| order.format()) => {
+                effects.push(Effect::PublishReply((ticket, Err(code))));
+            }
+            Input::Query { ticket, what, .. } if self.cluster.is_older_than(|| what.format()) => {
+                effects.push(querying::refusal(ticket, code));
+            }
+            Input::Enter {
+                place,
+                key,
+                member: Member { connection, .. },
+                ..
+            }
+            | Input::Attend {
+                place,
+                key,
+                member: Member { connection, .. },
+                ..
+            }
+            | Input::Watch {
+                place,
+                key,
+                connection,
+            } if is_wide(&key) => {
+                let step = Step::Refused {
+                    place,
+                    connection,
+                    code,
+                };
+                effects.push(Effect::Step { key, step });
+            }
+            Input::Follow {
+                worker,
+                follow,
+                key,
+                cursor,
+            } if is_wide(&key) => {
+                self.deferred.insert(
+                    (key, worker),
+                    DeferredFollow {
+                        follow,
+                        cursor,
+                        count: None,
+                    },
+                );
+            }
+            Input::Resume {
+                worker,
+                key,
+                cursor,
+            } if is_wide(&key) => {
+                self.deferred.get_mut(&(key, worker))?.cursor = Some(cursor);
+            }
+            Input::Unfollow { worker, key } if is_wide(&key) => {
+                self.deferred.remove(&(key, worker));
+            }
+            Input::Counts { worker, counts } if !self.deferred.is_empty() => {
+                for (key, count) in &counts {
+                    if let Some(deferred) = self.deferred.get_mut(&(key.clone(), worker)) {
+                        deferred.count = Some(*count);
+                    }
+                }
+                return Some(Input::Counts { worker, counts });
+            }
+            input => return Some(input),
+        }
+        None
+    }
+
+    fn publish(&mut self, now: Timestamp, ticket: Ticket, order: Order, effects: &mut Vec<Effect>) {
+        let route = self.owners.of(&order.key);
+        let queued = self.uplinks.change(now, route, effects, |uplink, _| {
+            uplink.push(now, ticket, order)
+        });
+        if let Err(code) = queued {
+            effects.push(Effect::PublishReply((ticket, Err(code))));
+        }
+    }
+
+    /// A client is no longer a member.
+    fn exit(
+        &mut self,
+        now: Timestamp,
+        key: ChannelKey,
+        connection: ConnectionId,
+        effects: &mut Vec<Effect>,
+    ) {
+        let route = self.owners.of(&key);
+        let channel = ChannelAddress {
+            shard: route.shard,
+            key,
+        };
+        if let Some(attachment) = self.channels.get_mut(&channel) {
+            attachment.exit(connection);
+        }
+        self.uplinks.change(now, route, effects, |uplink, members| {
+            members.exit((channel.key, connection), uplink)
+        });
+    }
+
+    fn receive(&mut self, now: Timestamp, message: Message, effects: &mut Vec<Effect>) {
+        let is_repair = matches!(message, Message::Repair(_) | Message::SharedRepair(_));
+        match message {
+            Message::Batch(batch) | Message::Repair(batch) => {
+                if batch.to == self.me.incarnation {
+                    self.receive_batch(now, LinkKind::Direct, &batch, is_repair, effects);
+                }
+            }
+            Message::Shared(shared) | Message::SharedRepair(shared) => {
+                if shared.cluster == self.cluster.uuid {
+                    self.receive_batch(now, LinkKind::Shared, &shared.batch, is_repair, effects);
+                }
+            }
+            Message::Replies(replies) => self.replies(now, replies, effects),
+            Message::NodeBeat(beat) => self.node_beat(now, &beat, effects),
+            Message::Map(update) => self.map(now, None, &update, effects),
+            // These are for nodes.
+            Message::Requests(_)
+            | Message::GatewayBeat(_)
+            | Message::GatewayDeliveries(_)
+            | Message::GatewayCounts(_) => {
+                effects.push(Effect::Malformed);
+            }
+        }
     }
 
     fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         while let Some(timer) = self.timers.pop_due(now) {
+            let mut following = self.following(now, effects);
+            let Following {
+                context,
+                channels,
+                joins,
+                queries,
+                ..
+            } = &mut following;
             match timer {
-                Timer::Join(version) => self.join_again(now, version, effects),
-                Timer::Linger(id, key) => self.leave_if_unfollowed(now, id, key, effects),
-                Timer::Exit(key, connection) => self.exit(now, &key, connection, effects),
-                Timer::Query(query) => self.query_again(now, query, effects),
-                Timer::Roster(id, key) => self.ask_roster(now, id, &key, effects),
+                Timer::Join(version) => joins.repeat(context, version, channels),
+                Timer::Query(id) => queries.repeat(context, channels, id),
+                Timer::Roster(channel) => queries.ask_for_members(context, channels, &channel),
+                Timer::Linger(channel) => following.leave_if_unfollowed(&channel),
+                Timer::Exit(key, connection) => self.exit(now, key, connection, effects),
             }
         }
-        self.tick_greetings(now, effects);
-        self.release_windows(now);
-        self.tick_uplinks(now, effects);
+        for node in self.nodes.greet(now) {
+            let request = self.uplinks.greeting();
+            effects.push(Effect::Request { node, request });
+        }
+        self.channels.release_windows(now);
+        for answer in self.uplinks.tick(now, &self.owners, effects) {
+            self.probing.answer(now, answer, false, effects);
+        }
         self.tick_links(now, effects);
-        self.tick_refresh(now, effects);
-        self.tick_asked(now, effects);
-        self.tick_beat(now, effects);
+        self.following(now, effects).tick_refreshes();
+        self.inspections.tick(now, effects);
+        if self.beats.is_due(now) {
+            self.following(now, effects).state_counts();
+            self.beats
+                .send(now, &self.me, &self.cluster, &self.channels, effects);
+        }
         self.tick_probes(now, effects);
     }
 
-    fn shard(&mut self, id: ShardId) -> &mut Shard {
-        &mut self.shards[usize::from(id.0)]
+    fn tick_probes(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        let map_version = self.map_version();
+        self.probing.tick(
+            now,
+            map_version,
+            &self.owners,
+            &self.nodes,
+            &mut self.uplinks,
+            effects,
+        );
     }
 
-    fn shard_of(&mut self, key: &ChannelKey) -> &mut Shard {
-        let id = self.sharding.shard_of(key);
-        self.shard(id)
-    }
-}
-
-impl Shard {
-    fn send(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        self.uplink
-            .send(now, self.fence, to(&self.owner.id, effects));
-    }
-}
-
-fn to<'a>(node: &'a NodeId, effects: &'a mut Vec<Effect>) -> impl FnMut(Request) + 'a {
-    |request| {
-        effects.push(Effect::Request {
-            node: node.clone(),
-            request,
-        })
+    fn following<'a>(&'a mut self, now: Timestamp, effects: &'a mut Vec<Effect>) -> Following<'a> {
+        Following {
+            context: Context {
+                now,
+                me: &self.me,
+                owners: &self.owners,
+                versions: &mut self.versions,
+                timers: &mut self.timers,
+                effects,
+            },
+            namespaces: self.cluster.namespaces(),
+            channels: &mut self.channels,
+            joins: &mut self.joins,
+            refreshes: &mut self.refreshes,
+            restatements: &mut self.restatements,
+            queries: &mut self.queries,
+        }
     }
 }
 

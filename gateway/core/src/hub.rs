@@ -23,22 +23,19 @@ use proto::position::{Epoch, Offset, Position};
 use proto::time::Timestamp;
 use slab::Slab;
 
-use super::attachment::FollowId;
 use crate::broadcast::{Broadcast, Keeps};
+use crate::step::FollowId;
 
 mod resuming;
 
+pub use crate::workers::ConnectionIndex;
 pub use resuming::{Given, Return, Welcomed};
-
-/// A connection of this worker. The index is reused after the connection has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ConnectionIndex(pub u32);
 
 /// A channel of this worker. The index is reused after the last subscriber has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelIndex(pub u32);
 
-/// See the [module](self).
+/// The subscriptions of one worker, by channel and by connection.
 #[derive(Debug, Default)]
 pub struct Hub {
     indices: HashMap<ChannelKey, ChannelIndex>,
@@ -452,6 +449,10 @@ impl Hub {
     /// [`Hub::subscriber`]. [`Hub::end_sweep`] ends it.
     pub fn begin_sweep(&mut self, channel: ChannelIndex) -> usize {
         let channel = &mut self.channels[channel.0 as usize];
+        debug_assert!(
+            channel.sweeping || channel.holes == 0,
+            "the end of a sweep closes its holes"
+        );
         channel.sweeping = true;
         channel.subscribers.len()
     }
@@ -545,10 +546,15 @@ impl Hub {
             };
             subscriber.back = at as u32;
         }
-        match list {
+        let taken = match list {
             List::Resuming => self.take_resuming(index, slot),
             List::Subscribers => self.take_subscriber(index, slot),
         };
+        assert_eq!(
+            (taken.connection, taken.back),
+            (connection, at as u32),
+            "both sides of a subscription point to each other"
+        );
         self.forget_if_empty(index)
     }
 
@@ -576,7 +582,8 @@ impl Hub {
             return None;
         }
         let channel = self.channels.remove(index.0 as usize);
-        self.indices.remove(&channel.key);
+        let indexed = self.indices.remove(&channel.key);
+        assert_eq!(indexed, Some(index), "a key leads to its channel");
         Some(Unfollowed {
             channel: index,
             key: channel.key,

@@ -21,14 +21,13 @@ pub fn batches(requests: impl IntoIterator<Item = Request>) -> Vec<Vec<Request>>
     let mut room = 0;
     for request in requests {
         let bytes = estimate(&request);
-        // A node that does not know this request rejects the whole message.
+        // A node of the previous release does not know this request, and rejects the whole message.
         let is_alone = matches!(
             request,
-            Request::NoMembersExcept(_)
-                | Request::Inspect {
-                    question: Question::Busiest { .. } | Question::Latest { .. },
-                    ..
-                }
+            Request::Inspect {
+                question: Question::Latest { .. },
+                ..
+            }
         );
         match batches.last_mut() {
             Some(batch) if bytes <= room && !is_alone => batch.push(request),
@@ -114,10 +113,13 @@ mod tests {
     #[test]
     fn what_earlier_nodes_reject_has_a_message_of_its_own() {
         let ask = |question| Request::Inspect { id: 1, question };
-        let node = "n".parse().unwrap();
+        let key = ChannelKey {
+            app: "a".parse().unwrap(),
+            channel: "c".parse().unwrap(),
+        };
         let all = [
             ask(Question::Nodes),
-            ask(Question::Busiest { node }),
+            ask(Question::Latest { key }),
             ask(Question::Nodes),
             ask(Question::Nodes),
         ];

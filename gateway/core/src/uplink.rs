@@ -41,7 +41,7 @@ use proto::time::{Timestamp, UnixTime};
 pub const DEADLINE: Duration = Duration::from_secs(5);
 /// After this time without an answer, everything unanswered is sent again.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
-/// The same after [`DEAD_AFTER`] rounds without an answer: message loss does not
+/// The time after [`DEAD_AFTER`] rounds without an answer: message loss does not
 /// explain such a silence.
 const RESEND_AFTER_MAX: Duration = Duration::from_secs(2);
 const DEAD_AFTER: u32 = 10;
@@ -281,6 +281,12 @@ impl Uplink {
                 sent_at: now,
                 stage: Stage::Open(item),
             };
+            assert!(
+                self.sent
+                    .back()
+                    .is_none_or(|last| last.sequence < self.next),
+                "sequence numbers only rise"
+            );
             self.next += 1;
             self.sent.push_back(sent);
             let low_mark = self.low_mark();
@@ -404,6 +410,10 @@ impl Uplink {
             Item::Publish { ticket, .. } => Settled::Publish((ticket, result)),
             Item::Statement(statement) => {
                 self.statements -= 1;
+                assert!(
+                    self.statements <= self.sent.len() + self.waiting.len(),
+                    "only unanswered statements are counted"
+                );
                 match statement {
                     Statement::Enter(key, member, _) => {
                         let position = result.map(|accepted| accepted.position);
@@ -466,6 +476,10 @@ impl Sent {
     }
 
     fn request(&self, shard: ShardId, fence: Fence, low_mark: u64) -> Request {
+        assert!(
+            (low_mark..low_mark + WINDOW).contains(&self.sequence),
+            "a request is within the window above the low mark"
+        );
         let place = Sequenced {
             shard,
             fence,

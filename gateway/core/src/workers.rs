@@ -1,4 +1,4 @@
-//! Sets of workers.
+//! The numbers of workers and of their connections, and sets of workers.
 
 use std::fmt;
 
@@ -8,6 +8,10 @@ pub const WORKERS_MAX: usize = 64;
 /// The number of a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub u8);
+
+/// A connection of one worker. The index is reused after the connection has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ConnectionIndex(pub u32);
 
 /// A set of workers.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]

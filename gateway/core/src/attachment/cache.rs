@@ -11,50 +11,54 @@ use proto::position::{Epoch, Position};
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
-use super::Attachment;
+use crate::retained::Kept;
 
-/// A retained publication.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
-    /// When it was published, by the clock of this gateway.
-    pub since: Timestamp,
-    /// Its epoch.
-    pub epoch: Epoch,
-    /// The publication.
-    pub publication: Arc<Publication>,
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    /// Whether the channel retains publications.
+    is_on: bool,
+    kept: Option<Kept>,
 }
 
-impl Kept {
-    /// A retained publication from the owner.
-    pub(super) fn of(now: Timestamp, epoch: Epoch, cached: Cached) -> Self {
-        Self {
-            since: Timestamp(now.0.saturating_sub(cached.age_ms)),
-            epoch,
-            publication: cached.publication,
-        }
+impl Cache {
+    pub(super) fn new(is_on: bool) -> Self {
+        Self { is_on, kept: None }
     }
 
-    /// Whether it is not newer than this position.
-    pub(super) fn is_of(&self, position: Position) -> bool {
-        self.epoch == position.epoch && self.publication.offset <= position.offset
+    pub(super) fn get(&self) -> Option<&Kept> {
+        self.kept.as_ref()
     }
-}
 
-impl Attachment {
-    /// A publication is delivered. Retains it if it is for new subscribers.
-    pub(super) fn keep_for_newcomers(
-        &mut self,
-        now: Timestamp,
-        epoch: Epoch,
-        publication: &Arc<Publication>,
-    ) {
-        if self.is_cache && publication.is_cached() {
+    pub(super) fn set(&mut self, kept: Option<Kept>) {
+        self.kept = kept;
+    }
+
+    /// Takes the publication of the owner unless it is after this position. A later one is
+    /// retained when it is delivered.
+    pub(super) fn set_up_to(&mut self, position: Position, kept: Option<Kept>) {
+        self.kept = kept.filter(|kept| {
+            kept.epoch == position.epoch && kept.publication.offset <= position.offset
+        });
+    }
+
+    /// Retains a delivered publication if it is for new subscribers.
+    pub(super) fn offer(&mut self, now: Timestamp, epoch: Epoch, publication: &Arc<Publication>) {
+        if self.is_on && publication.is_cached() {
             self.kept = Some(Kept {
                 since: now,
                 epoch,
                 publication: Arc::clone(publication),
             });
         }
+    }
+}
+
+/// Converts the age that the owner has sent to a time of this gateway.
+pub(super) fn from_owner(now: Timestamp, epoch: Epoch, cached: Cached) -> Kept {
+    Kept {
+        since: Timestamp(now.0.saturating_sub(cached.age_ms)),
+        epoch,
+        publication: cached.publication,
     }
 }
 
@@ -69,6 +73,7 @@ mod tests {
     use proto::time::UnixTime;
 
     use super::*;
+    use crate::attachment::Attachment;
     use crate::attachment::{FollowId, Step};
     use crate::workers::WorkerId;
 
@@ -104,7 +109,7 @@ mod tests {
 
     /// A channel followed by one worker, and the offset of its retained publication.
     fn attached(cached: Option<u64>) -> (Attachment, Option<u64>) {
-        let mut attachment = Attachment::new(&"cache-x".parse().unwrap());
+        let mut attachment = Attachment::new(true);
         let mut steps = Vec::new();
         let _ = attachment.follow(WorkerId(0), FollowId(1), None, &mut steps);
         attachment.set_asked(1);

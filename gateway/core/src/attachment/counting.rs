@@ -1,95 +1,50 @@
 //! Numbers of subscribers of a channel: that of this gateway, for the owner, and that of
 //! all gateways, from the owner.
 
-use super::{Attachment, Step};
-use crate::workers::{WorkerId, Workers};
+use crate::workers::WorkerId;
 
 /// The numbers of a channel whose subscribers are counted.
 #[derive(Debug, Default)]
-pub(super) struct Counting {
-    /// Subscribers at this gateway, by worker.
-    here: Vec<(WorkerId, u32)>,
-    /// The last number that the owner received; `None`: it has received none.
+pub(crate) struct Counting {
+    by_worker: Vec<(WorkerId, u32)>,
+    /// The number of this gateway that the owner has; `None`: it is unknown.
     stated: Option<u32>,
     /// Subscribers at all gateways, by the last answer of the owner.
-    all: Option<u32>,
+    total: Option<u32>,
 }
 
-impl Attachment {
-    /// Sets the number of subscribers of a worker. Returns whether the owner must be
-    /// informed.
-    pub fn set_count(&mut self, worker: WorkerId, count: u32) -> bool {
-        let counting = self.counting.get_or_insert_default();
-        match counting.here.iter_mut().find(|(of, _)| *of == worker) {
-            Some((_, known)) => *known = count,
-            None => counting.here.push((worker, count)),
-        }
-        self.owes_count()
+impl Counting {
+    /// Subscribers at this gateway.
+    pub(super) fn local(&self) -> u32 {
+        self.by_worker.iter().map(|(_, count)| count).sum()
     }
 
-    /// Whether the owner has an outdated number.
-    pub fn owes_count(&self) -> bool {
-        let counting = self.counting.as_ref();
-        counting.is_some_and(|counting| counting.stated != Some(self.subscribers()))
+    pub(super) fn total(&self) -> Option<u32> {
+        self.total
     }
 
-    /// The number for a join: subscribers, if they are counted, otherwise workers that
-    /// follow.
-    pub fn subscribers(&self) -> u32 {
-        match &self.counting {
-            Some(counting) => counting.here.iter().map(|(_, count)| count).sum(),
-            None => self.told.len() + self.waiting.len() as u32,
-        }
+    /// Whether the owner may have another number than this gateway.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.stated != Some(self.local())
     }
 
-    /// Whether subscribers are counted.
-    pub fn is_counted(&self) -> bool {
-        self.counting.is_some()
+    pub(super) fn set(&mut self, worker: WorkerId, count: u32) {
+        self.remove(worker);
+        self.by_worker.push((worker, count));
     }
 
-    /// A join is being sent, with the number of subscribers. If it `is_repeated` with another number,
-    /// the answer does not show which of the two the owner has.
-    pub fn state_count(&mut self, is_repeated: bool) {
-        let count = self.subscribers();
-        if let Some(counting) = &mut self.counting {
-            counting.stated = (!is_repeated || counting.stated == Some(count)).then_some(count);
-        }
+    pub(super) fn remove(&mut self, worker: WorkerId) {
+        self.by_worker.retain(|(known, _)| *known != worker);
     }
 
-    /// The owner has sent the number of subscribers at all gateways.
-    pub fn count(&mut self, count: u32, steps: &mut Vec<Step>) {
-        let Some(counting) = &mut self.counting else {
-            return;
-        };
-        if counting.all.replace(count) != Some(count) {
-            let told = self.told;
-            self.tell_count(told, steps);
-        }
-        self.set_total(count, steps);
+    /// A join is being sent, with the number of subscribers. If it `is_repeated` with another
+    /// number, the answer does not show which of the two the owner has.
+    pub(crate) fn state(&mut self, is_repeated: bool) {
+        self.stated = (!is_repeated || !self.is_outdated()).then(|| self.local());
     }
 
-    pub(super) fn tell_count_to(&self, worker: WorkerId, steps: &mut Vec<Step>) {
-        self.tell_count(Workers::only(worker), steps);
-    }
-
-    pub(super) fn forget_count(&mut self, worker: WorkerId) {
-        if let Some(counting) = &mut self.counting {
-            counting.here.retain(|(of, _)| *of != worker);
-        }
-    }
-
-    /// Members with a list do not need the number.
-    fn tell_count(&self, workers: Workers, steps: &mut Vec<Step>) {
-        let count = self.counting.as_ref().and_then(|counting| counting.all);
-        if let (Some(count), Some(position)) = (count, self.position)
-            && !workers.is_empty()
-            && !self.has_list()
-        {
-            steps.push(Step::Count {
-                workers,
-                position,
-                count,
-            });
-        }
+    /// Returns whether the number has changed.
+    pub(super) fn set_total(&mut self, count: u32) -> bool {
+        self.total.replace(count) != Some(count)
     }
 }

@@ -257,7 +257,7 @@ fn what_found_no_room_to_wait_is_asked_for_again() {
     let mut attachment = attached(5);
     let large = |offset| {
         let mut publication = (*publication(offset)).clone();
-        publication.body = Body::Message(Content::new("e", "x".repeat(HELD_BYTES_MAX / 4)));
+        publication.body = Body::Message(Content::new("e", "x".repeat(reorder::BYTES_MAX / 4)));
         Arc::new(publication)
     };
     let mut steps = Vec::new();
@@ -745,5 +745,23 @@ proptest! {
             let announced = steps.iter().any(|step| matches!(step, Step::Gap { .. }));
             prop_assert!(!announced, "history reaches far enough");
         }
+    }
+}
+
+#[test]
+fn an_early_offset_that_is_repeated_with_another_size_is_delivered_once() {
+    let mut attachment = attached(5);
+    assert_eq!(receive(&mut attachment, 7), (vec![], Ask::Join));
+    let blank = Arc::new(publication(7).blank());
+    assert_ne!(blank.bytes(), publication(7).bytes());
+    let _ = attachment.receive(NOW, EPOCH, blank, &mut Vec::new());
+    assert_eq!(receive(&mut attachment, 6), (vec![6, 7], Ask::No));
+}
+
+impl Attachment {
+    /// Begins a query for a page, if one is needed. Returns the user after which the page begins.
+    pub(super) fn ask_roster(&mut self, query: u64) -> Option<Option<Arc<str>>> {
+        let roster = &mut self.presence()?.roster;
+        roster.ask(query).then(|| roster.last_fetched())
     }
 }

@@ -24,6 +24,12 @@ pub(super) struct Window {
 impl Window {
     /// Adds the next publication.
     pub(super) fn push(&mut self, publication: Arc<Publication>) {
+        assert!(
+            self.ring
+                .back()
+                .is_none_or(|last| last.offset.next() == publication.offset),
+            "the window has no holes"
+        );
         if self.ring.len() == COUNT_MAX {
             self.ring.pop_front();
         }

@@ -6,137 +6,149 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::deliveries::{DeliveryDetails, GatewayDeliveries};
-use proto::message::{Fanout, GatewayBeat, ShardCounts, ShardInterest, Subscribers};
+use proto::id::GatewayRef;
+use proto::message::{Fanout, GatewayBeat, ShardCounts, ShardInterest};
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
-use super::{Edge, Effect, Shard};
-use crate::attachment::Ask;
+use super::channels::Channels;
+use super::cluster::Cluster;
+use super::effect::Effect;
+use crate::attachment::Attachment;
 use crate::deliveries::{Deliveries, Totals};
 use crate::workers::{WorkerId, Workers};
 
 /// How often the gateway sends a beat.
 const BEAT: Duration = Duration::from_millis(500);
 /// Beats until every shard was included.
-const ROTATION: u16 = 8;
+const ROTATION: usize = 8;
 
-impl Edge {
-    pub(super) fn tick_beat(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        if now < self.beat_at {
-            return;
+#[derive(Debug)]
+pub(super) struct Beats {
+    due: Timestamp,
+    /// The shard with which the next beat begins.
+    next_shard: usize,
+    /// By shard.
+    deliveries: Vec<ShardDeliveries>,
+}
+
+/// The deliveries in a shard under the highest fence so far.
+#[derive(Debug)]
+struct ShardDeliveries {
+    shard: ShardId,
+    fence: Fence,
+    totals: Totals,
+}
+
+impl Beats {
+    pub(super) fn new(shards: u16) -> Self {
+        let deliveries = (0..shards).map(|shard| ShardDeliveries {
+            shard: ShardId(shard),
+            fence: Fence(0),
+            totals: Totals::default(),
+        });
+        Self {
+            due: Timestamp(0),
+            next_shard: 0,
+            deliveries: deliveries.collect(),
         }
-        self.beat_at = now + BEAT;
-        self.state_counts();
-        let count = self.shards.len();
-        let share = self.sharding.count.div_ceil(ROTATION);
-        let first = usize::from(self.beat_from);
-        let in_turn = (0..usize::from(share)).map(|step| &self.shards[(first + step) % count]);
+    }
+
+    pub(super) fn is_due(&self, now: Timestamp) -> bool {
+        now >= self.due
+    }
+
+    pub(super) fn send(
+        &mut self,
+        now: Timestamp,
+        me: &GatewayRef,
+        cluster: &Cluster,
+        channels: &Channels,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (first, count) = (self.next_shard, self.deliveries.len());
+        let end = first + count.div_ceil(ROTATION);
+        (self.due, self.next_shard) = (now + BEAT, end % count);
+        let in_turn = (first..end).map(|at| &self.deliveries[at % count]);
         // Shards without channels are included, because an owner may still have interest of
         // this gateway.
-        let interest = in_turn.clone().map(|shard| ShardInterest {
-            shard: shard.id,
-            digest: shard.digest,
-        });
+        let interest = in_turn
+            .clone()
+            .map(|&ShardDeliveries { shard, .. }| ShardInterest {
+                shard,
+                digest: channels.digest(shard),
+            });
         effects.push(Effect::Beat(GatewayBeat {
-            from: self.me.clone(),
-            cluster: self.cluster,
-            map_version: self.map_version,
-            namespaces: self.namespaces_digest,
+            from: me.clone(),
+            cluster: cluster.uuid,
+            map_version: cluster.map_version(),
+            namespaces: cluster.namespaces_digest(),
             connections: 0,
             interest: interest.collect(),
         }));
-        let counted = in_turn.filter(|shard| shard.spread.1.fanout != Fanout::default());
-        let (counts, details): (Vec<_>, Vec<_>) = counted.map(Shard::deliveries).unzip();
+        let counted = in_turn.filter(|shard| shard.totals.fanout != Fanout::default());
+        let (counts, details): (Vec<_>, Vec<_>) =
+            counted.map(|shard| shard.report(channels)).unzip();
         if !counts.is_empty() {
             effects.push(Effect::Counts(GatewayDeliveries {
-                from: self.me.clone(),
-                cluster: self.cluster,
+                from: me.clone(),
+                cluster: cluster.uuid,
                 counts,
                 details,
             }));
         }
-        self.beat_from = ((first + usize::from(share)) % count) as u16;
     }
 
-    /// Sets the number of subscribers of a worker. The owner receives it with the next
-    /// beat.
-    pub(super) fn count(&mut self, worker: WorkerId, key: ChannelKey, count: u32) {
-        let shard = self.shard_of(&key);
-        let id = shard.id;
-        let attachment = shard.channels.get_mut(&key);
-        if attachment.is_some_and(|attachment| attachment.set_count(worker, count)) {
-            self.recount.insert((id, key));
-        }
-    }
-
-    /// Owners receive the numbers with joins, which are repeated until they are answered.
-    fn state_counts(&mut self) {
-        for (id, key) in std::mem::take(&mut self.recount) {
-            let attachment = self.shard(id).channels.get(&key);
-            if attachment.is_some_and(|it| it.owes_count()) {
-                self.refresh_later(id, key);
-            }
-        }
-    }
-
-    /// An owner has sent the number of subscribers of a channel.
-    pub(super) fn counted(
-        &mut self,
-        now: Timestamp,
-        subscribers: Subscribers,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Subscribers {
-            fence, key, count, ..
-        } = subscribers;
-        let shard = self.shard_of(&key);
-        if fence < shard.floor {
-            return;
-        }
-        let id = shard.id;
-        self.change(now, id, &key, effects, |attachment, steps| {
-            attachment.count(count, steps);
-            Ask::No
-        });
-    }
-
-    /// A new fence starts from zero: each owner counts only what it has sent.
-    pub(super) fn spread(
+    /// Adds deliveries of a worker. A new fence starts from zero: each owner counts only what it
+    /// has sent.
+    pub(super) fn count(
         &mut self,
         worker: WorkerId,
         shard: ShardId,
         fence: Fence,
         deliveries: Deliveries,
     ) {
-        let Some(shard) = self.shards.get_mut(usize::from(shard.0)) else {
+        let Some(known) = self.deliveries.get_mut(usize::from(shard.0)) else {
             return;
         };
-        let (of, totals) = &mut shard.spread;
-        if fence > *of {
-            (*of, *totals) = (fence, Totals::default());
+        if fence > known.fence {
+            (known.fence, known.totals) = (fence, Totals::default());
         }
-        if fence == *of {
-            totals.add(worker, deliveries);
+        if fence == known.fence {
+            known.totals.add(worker, deliveries);
+        }
+    }
+
+    /// Announces a new incarnation of this gateway at once. It counts from zero, because owners
+    /// add the numbers of all incarnations.
+    pub(super) fn begin_life(&mut self, now: Timestamp) {
+        self.due = now;
+        for shard in &mut self.deliveries {
+            shard.totals = Totals::default();
         }
     }
 }
 
-impl Shard {
-    /// The deliveries for the owner.
-    fn deliveries(&self) -> (ShardCounts, DeliveryDetails) {
-        let (fence, totals) = &self.spread;
-        let following = |channel: &ChannelKey| {
-            let attachment = self.channels.get(channel);
-            attachment.map_or_else(Workers::default, |it| it.workers())
+impl ShardDeliveries {
+    fn report(&self, channels: &Channels) -> (ShardCounts, DeliveryDetails) {
+        let Self {
+            shard,
+            fence,
+            ref totals,
+        } = *self;
+        let following = |key: &ChannelKey| {
+            channels
+                .get(shard, key)
+                .map_or_else(Workers::default, Attachment::workers)
         };
         let counts = ShardCounts {
-            shard: self.id,
-            fence: *fence,
+            shard,
+            fence,
             fanout: totals.fanout,
         };
         let details = DeliveryDetails {
-            shard: self.id,
-            fence: *fence,
+            shard,
+            fence,
             spreads: totals.fanout.spreads,
             latency_us: totals.latency_us,
             audience: totals.audience(following),

@@ -1,281 +1,292 @@
-//! Joins and leaves of channels.
+//! Following channels. Each change of an attachment may need a join or a query, and each
+//! answer to a join may end a restatement. [`Following`] borrows these parts for one input and
+//! connects them.
+
+use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::id::NodeRef;
-use proto::message::{Join, JoinResult, Leave, Refusal, Request};
+use proto::id::NodeId;
+use proto::message::{Joined, Leave, QueryAnswer, Request};
+use proto::namespace::Namespaces;
 use proto::position::Position;
+use proto::rules::Source;
 use proto::shard::ShardId;
-use proto::time::Timestamp;
 
-use super::owners::Refuser;
-use super::{Edge, Effect, Joining, LINGER, RETRY, SOON, Timer};
-use crate::attachment::{Ask, Attachment, FollowId, Step};
+use super::channels::Channels;
+use super::context::{ChannelAddress, Context, Timer};
+use super::effect::Effect;
+use super::joins::{Joins, RefreshQueue};
+use super::querying::{Queries, Subject};
+use super::restating::Restatements;
+use crate::attachment::{Ask, Attachment};
+use crate::step::{FollowId, Step};
 use crate::workers::WorkerId;
 
-impl Edge {
-    pub(super) fn follow(
-        &mut self,
-        now: Timestamp,
-        worker: WorkerId,
-        follow: FollowId,
-        key: &ChannelKey,
-        cursor: Option<Position>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let id = self.sharding.shard_of(key);
-        let shard = self.shard(id);
-        let is_new = !shard.channels.contains_key(key);
-        if is_new {
-            shard.digest.insert(key);
-            shard
-                .channels
-                .insert(key.clone(), Box::new(Attachment::new(&key.channel)));
-        }
-        self.change(now, id, key, effects, |attachment, steps| {
-            attachment.follow(worker, follow, cursor, steps)
-        });
-        if !is_new && proto::mastodon::needs_key(key) {
-            self.renew(now, key, effects);
-        }
-    }
+/// How long a channel without subscribers stays joined. A page that is reloaded leaves and
+/// returns within this time.
+const LINGER: Duration = Duration::from_secs(5);
+/// How soon an owner is asked again that does not know all members yet.
+const ROSTER_RETRY: Duration = Duration::from_millis(250);
+/// Channels that are refreshed in one tick. An owner of 100,000 channels does not receive all
+/// joins at once.
+pub(super) const REFRESH_PER_TICK: usize = 512;
 
-    /// Joins a channel of Mastodon again, so that its owner sets the key `subscribed:…`, which
-    /// Redis may have evicted. Deliveries go on meanwhile.
-    pub(super) fn renew(&mut self, now: Timestamp, key: &ChannelKey, effects: &mut Vec<Effect>) {
-        let id = self.sharding.shard_of(key);
-        self.change(now, id, key, effects, |attachment, _| attachment.refresh());
-    }
+pub(super) struct Following<'a> {
+    pub(super) context: Context<'a>,
+    pub(super) namespaces: &'a Namespaces,
+    pub(super) channels: &'a mut Channels,
+    pub(super) joins: &'a mut Joins,
+    pub(super) refreshes: &'a mut RefreshQueue,
+    pub(super) restatements: &'a mut Restatements,
+    pub(super) queries: &'a mut Queries,
+}
 
-    /// Clients resume a channel that their worker follows.
-    pub(super) fn resume(
-        &mut self,
-        now: Timestamp,
-        worker: WorkerId,
-        key: &ChannelKey,
-        cursor: Position,
-        effects: &mut Vec<Effect>,
-    ) {
-        let id = self.sharding.shard_of(key);
-        self.change(now, id, key, effects, |attachment, steps| {
-            attachment.resume(worker, cursor, steps)
-        });
-    }
-
-    pub(super) fn unfollow(&mut self, now: Timestamp, worker: WorkerId, key: &ChannelKey) {
-        let shard = self.shard_of(key);
-        let id = shard.id;
-        let Some(attachment) = shard.channels.get_mut(key) else {
-            return;
-        };
-        attachment.unfollow(worker);
-        if !attachment.is_followed() {
-            let leave_at = now + LINGER;
-            attachment.leave_at = Some(leave_at);
-            self.timers.set(leave_at, Timer::Linger(id, key.clone()));
-        } else if attachment.owes_count() {
-            // The worker does not report that it has no subscribers any more.
-            self.recount.insert((id, key.clone()));
-        }
-    }
-
-    pub(super) fn joined(
-        &mut self,
-        now: Timestamp,
-        from: &NodeRef,
-        version: u64,
-        result: JoinResult,
-        effects: &mut Vec<Effect>,
-    ) {
-        match result {
-            Ok(joined) => {
-                let Some(Joining { shard: id, .. }) = self.joins.get(&version) else {
-                    return;
-                };
-                let id = *id;
-                let fence = joined.fence;
-                if fence < self.shard(id).floor {
-                    return;
-                }
-                // Before the answer is applied: a new owner detaches its channels, and this
-                // join is one that it has already answered.
-                let Some(Joining { key, .. }) = self.joins.remove(&version) else {
-                    return;
-                };
-                self.heard_from_owner(now, id, from, fence, Some(&key), effects);
-                let attachment = self.shard(id).channels.get(&key);
-                if attachment.and_then(|it| it.asked()) != Some(version) {
-                    return;
-                }
-                self.change(now, id, &key, effects, |a, steps| {
-                    a.joined(now, joined, steps)
-                });
-                self.restated(id, &key, Some(version), effects);
-            }
-            Err(Refusal::NotOwner { owner, fence }) => {
-                let Some(Joining { shard, .. }) = self.joins.get(&version) else {
-                    return;
-                };
-                if self.reroute(now, *shard, owner, fence, effects) == Refuser::Behind
-                    && let Some(joining) = self.joins.get_mut(&version)
-                {
-                    joining.due = now + SOON;
-                    self.timers.set(joining.due, Timer::Join(version));
-                }
-            }
-            // The timer sends the join again. For a restatement the join counts as
-            // answered: one channel without room must not delay the others.
-            Err(_) => {
-                let Some(Joining { shard, key, .. }) = self.joins.get(&version) else {
-                    return;
-                };
-                let (id, key) = (*shard, key.clone());
-                self.restated(id, &key, Some(version), effects);
-            }
-        }
-    }
-
-    /// Asks the owner of a channel for everything after the current position.
-    pub(super) fn ask(
-        &mut self,
-        now: Timestamp,
-        id: ShardId,
-        key: &ChannelKey,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.version += 1;
-        let version = self.version;
-        if let Some(attachment) = self.shard(id).channels.get_mut(key) {
-            attachment.set_asked(version);
-            let joining = Joining {
-                shard: id,
-                key: key.clone(),
-                due: now,
-            };
-            self.joins.insert(version, joining);
-            self.send_join(now, version, false, effects);
-        }
-    }
-
-    pub(super) fn join_again(&mut self, now: Timestamp, version: u64, effects: &mut Vec<Effect>) {
-        if self.joins.get(&version).is_some_and(|j| j.due <= now) {
-            self.send_join(now, version, true, effects);
-        }
-    }
-
-    /// Sends a join, and plans to repeat it if there is no answer.
-    fn send_join(
-        &mut self,
-        now: Timestamp,
-        version: u64,
-        is_repeated: bool,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(joining) = self.joins.get_mut(&version) else {
-            return;
-        };
-        let shard = &mut self.shards[usize::from(joining.shard.0)];
-        let Some(attachment) = shard
-            .channels
-            .get_mut(&joining.key)
-            .filter(|a| a.asked() == Some(version))
-        else {
-            self.joins.remove(&version);
-            return;
-        };
-        let join = Join {
-            shard: joining.shard,
-            fence: shard.fence,
-            key: joining.key.clone(),
-            count: attachment.subscribers(),
-            since: attachment.asked_since(),
-            version,
-            is_counted: attachment.is_counted(),
-        };
-        attachment.state_count(is_repeated);
-        if attachment.owes_count() {
-            self.recount.insert((joining.shard, joining.key.clone()));
-        }
-        effects.push(Effect::Request {
-            node: shard.owner.id.clone(),
-            request: Request::Join(join),
-        });
-        joining.due = now + RETRY;
-        self.timers.set(joining.due, Timer::Join(version));
-    }
-
-    /// The channel has been without subscribers for long enough. If the leave is lost, the
-    /// digests in the beats reveal it. An owner under another fence has no interest of this
-    /// gateway.
-    pub(super) fn leave_if_unfollowed(
-        &mut self,
-        now: Timestamp,
-        id: ShardId,
-        key: ChannelKey,
-        effects: &mut Vec<Effect>,
-    ) {
-        let shard = self.shard(id);
-        let due = |a: &Attachment| !a.is_followed() && a.leave_at.is_some_and(|at| at <= now);
-        if !shard.channels.get(&key).is_some_and(|it| due(it)) {
-            return;
-        }
-        shard.channels.remove(&key);
-        // There are many shards, so unused memory adds up.
-        if shard.channels.len() * 4 < shard.channels.capacity() {
-            shard.channels.shrink_to(shard.channels.len() * 2);
-        }
-        shard.digest.remove(&key);
-        self.recount.remove(&(id, key.clone()));
-        let shard = self.shard(id);
-        let (owner, fence) = (shard.owner.id.clone(), shard.fence);
-        self.version += 1;
-        let leave = Leave {
-            shard: id,
-            fence,
-            key: key.clone(),
-            version: self.version,
-            is_unanswered: true,
-        };
-        effects.push(Effect::Request {
-            node: owner,
-            request: Request::Leave(leave),
-        });
-        self.restated(id, &key, None, effects);
+impl Following<'_> {
+    pub(super) fn address(&self, key: ChannelKey) -> ChannelAddress {
+        let shard = self.context.owners.of(&key).shard;
+        ChannelAddress { shard, key }
     }
 
     /// Changes an attachment, passes its steps on, and asks the owner if necessary. Ignores
     /// channels that are not followed.
     pub(super) fn change(
         &mut self,
-        now: Timestamp,
-        id: ShardId,
-        key: &ChannelKey,
-        effects: &mut Vec<Effect>,
+        channel: &ChannelAddress,
         change: impl FnOnce(&mut Attachment, &mut Vec<Step>) -> Ask,
     ) {
-        let Some(attachment) = self.shards[usize::from(id.0)].channels.get_mut(key) else {
+        let context = &mut self.context;
+        let Some((attachment, ask)) = self.channels.change(context, channel, change) else {
             return;
         };
-        let ask = change(attachment, &mut self.steps);
-        for step in self.steps.drain(..) {
-            let key = key.clone();
-            match step {
-                Step::Kept { offset, bytes } => self.windows.push(now, (id, key), offset, bytes),
-                step => effects.push(Effect::Step { key, step }),
-            }
+        if ask.or(attachment.ask_for_members()) == Ask::Join {
+            self.joins.begin(context, channel, attachment);
         }
-        let ask = ask.or(attachment.ask_for_members());
-        self.release_windows(now);
-        if ask == Ask::Join {
-            self.ask(now, id, key, effects);
+        if attachment.presence().is_some() {
+            self.queries
+                .ask_for_members(context, self.channels, channel);
         }
-        self.ask_roster(now, id, key, effects);
+        self.channels.release_windows(context.now);
     }
 
-    /// Removes publications from the windows that are too old or exceed the limit.
-    pub(super) fn release_windows(&mut self, now: Timestamp) {
-        while let Some(((id, key), offset)) = self.windows.pop_due(now) {
-            if let Some(attachment) = self.shard(id).channels.get_mut(&key) {
-                attachment.release(offset);
+    /// A [`Self::change`] that needs no join by itself.
+    pub(super) fn update(
+        &mut self,
+        key: ChannelKey,
+        update: impl FnOnce(&mut Attachment, &mut Vec<Step>),
+    ) {
+        self.change(&self.address(key), |attachment, steps| {
+            update(attachment, steps);
+            Ask::No
+        });
+    }
+
+    pub(super) fn follow(
+        &mut self,
+        worker: WorkerId,
+        follow: FollowId,
+        key: ChannelKey,
+        cursor: Option<Position>,
+    ) {
+        let rules = self.namespaces.rules(&key);
+        let channel = self.address(key);
+        let is_new = self.channels.get(channel.shard, &channel.key).is_none();
+        if is_new {
+            self.channels
+                .insert(&channel, Attachment::new(rules.is_cache));
+        }
+        self.change(&channel, |attachment, steps| {
+            attachment.follow(worker, follow, cursor, steps)
+        });
+        if !is_new && rules.source == (Source::Feed { is_on_demand: true }) {
+            self.renew(channel.key);
+        }
+    }
+
+    /// Joins a channel again, so that its owner reports a new subscriber to the server that
+    /// feeds the channel on demand. Deliveries go on meanwhile.
+    pub(super) fn renew(&mut self, key: ChannelKey) {
+        self.change(&self.address(key), |attachment, _| attachment.refresh());
+    }
+
+    pub(super) fn resume(&mut self, worker: WorkerId, key: ChannelKey, cursor: Position) {
+        self.change(&self.address(key), |attachment, steps| {
+            attachment.resume(worker, cursor, steps)
+        });
+    }
+
+    pub(super) fn unfollow(&mut self, worker: WorkerId, key: ChannelKey) {
+        let channel = self.address(key);
+        let Some(attachment) = self.channels.get_mut(&channel) else {
+            return;
+        };
+        attachment.unfollow(worker);
+        if attachment.is_followed() {
+            // The worker does not report that it has no subscribers any more.
+            self.joins.check_count(&channel, attachment);
+        } else {
+            let leave_at = self.context.now + LINGER;
+            attachment.leave_at = Some(leave_at);
+            self.context.timers.set(leave_at, Timer::Linger(channel));
+        }
+    }
+
+    /// Leaves a channel that has been without subscribers for long enough. If the leave is lost,
+    /// the digests in the beats reveal it.
+    pub(super) fn leave_if_unfollowed(&mut self, channel: &ChannelAddress) {
+        let ChannelAddress { shard, ref key } = *channel;
+        let Some(attachment) = self.channels.get(shard, key) else {
+            return;
+        };
+        if attachment.leave_at.is_none_or(|at| at > self.context.now) {
+            return;
+        }
+        assert!(!attachment.is_followed(), "a follow cancels the leave");
+        self.channels.remove(channel);
+        self.joins.recounts.remove(channel);
+        let leave = Leave {
+            shard,
+            fence: self.context.owners[shard].fence,
+            key: key.clone(),
+            version: self.context.versions.take(),
+            is_unanswered: true,
+        };
+        self.context.send(shard, Request::Leave(leave));
+        self.restatements.settle(&mut self.context, channel, None);
+    }
+
+    /// Sets the number of subscribers of a worker. The owner receives it after the next beat.
+    pub(super) fn set_count(&mut self, worker: WorkerId, key: ChannelKey, count: u32) {
+        let channel = self.address(key);
+        if let Some(attachment) = self.channels.get_mut(&channel) {
+            attachment.set_count(worker, count);
+            self.joins.check_count(&channel, attachment);
+        }
+    }
+
+    /// Owners receive changed numbers with joins, which are repeated until they are answered.
+    pub(super) fn state_counts(&mut self) {
+        for channel in std::mem::take(&mut self.joins.recounts) {
+            let attachment = self.channels.get(channel.shard, &channel.key);
+            if attachment.is_some_and(Attachment::owes_count) {
+                self.refreshes.push(channel);
+            }
+        }
+    }
+
+    /// Applies the answer to a join, unless a later join has replaced it.
+    pub(super) fn joined(&mut self, channel: &ChannelAddress, version: u64, joined: Joined) {
+        let attachment = self.channels.get(channel.shard, &channel.key);
+        if attachment.and_then(Attachment::asked) == Some(version) {
+            let now = self.context.now;
+            self.change(channel, |attachment, steps| {
+                attachment.joined(now, joined, steps)
+            });
+            self.restatements
+                .settle(&mut self.context, channel, Some(version));
+        }
+    }
+
+    /// Applies the answer to a query.
+    pub(super) fn queried(&mut self, id: u64, subject: Subject, answer: QueryAnswer) {
+        match (subject, answer) {
+            (Subject::Backend { ticket, .. }, answer) => {
+                let result = Ok(answer);
+                self.context
+                    .effects
+                    .push(Effect::QueryReply { ticket, result });
+            }
+            (Subject::Roster(channel), QueryAnswer::Roster(page)) => {
+                let presence = self
+                    .channels
+                    .get_mut(&channel)
+                    .and_then(Attachment::presence);
+                if presence.is_some_and(|presence| presence.roster.take_page(id, page)) {
+                    let due = self.context.now + ROSTER_RETRY;
+                    self.context.timers.set(due, Timer::Roster(channel));
+                } else {
+                    self.update(channel.key, Attachment::update_members);
+                }
+            }
+            (Subject::Total(channel), QueryAnswer::Channel(counts)) => {
+                self.update(channel.key, |attachment, steps| {
+                    attachment.set_total(counts.subscribers, steps)
+                });
+            }
+            (Subject::Roster(_) | Subject::Total(_), _) => {
+                self.context.effects.push(Effect::Malformed)
+            }
+        }
+    }
+
+    /// Joins the channels of a shard at its new owner, except the one that it has just answered.
+    pub(super) fn rejoin(&mut self, shard: ShardId, except: Option<&ChannelKey>) {
+        self.restatements
+            .change_owner(&self.context, shard, except.is_none());
+        for channel in self.channels.of_shard(shard) {
+            if Some(&channel.key) != except {
+                self.change(&channel, |attachment, _| attachment.detach());
+                self.refreshes.remove(&channel);
+            }
+        }
+    }
+
+    /// The owner asks for a restatement. Recent joins at a new owner count as one.
+    pub(super) fn restate(&mut self, shard: ShardId) {
+        let Some(since) = self.restatements.take_rejoin(self.context.now, shard) else {
+            return self.restate_all(shard);
+        };
+        let mut channels = self.channels.of_shard(shard);
+        channels.retain(|channel| {
+            self.channels
+                .get(shard, &channel.key)
+                .and_then(Attachment::asked)
+                .is_some()
+        });
+        self.restatements
+            .begin(&mut self.context, shard, since, channels);
+    }
+
+    /// Joins all channels of a shard again, as a restatement.
+    pub(super) fn restate_all(&mut self, shard: ShardId) {
+        let channels = self.channels.of_shard(shard);
+        for channel in &channels {
+            self.refreshes.push(channel.clone());
+        }
+        let since = self.context.versions.peek();
+        self.restatements
+            .begin(&mut self.context, shard, since, channels);
+    }
+
+    /// A link has lost entries. Any channel of that node may have missed something.
+    pub(super) fn refresh_node(&mut self, node: &NodeId) {
+        let routes = self
+            .context
+            .owners
+            .iter()
+            .filter(|route| route.owner.id == *node);
+        for channel in routes.flat_map(|route| self.channels.of_shard(route.shard)) {
+            self.refreshes.push(channel);
+        }
+    }
+
+    /// Plans a join, unless the channel has reached this position or has another epoch.
+    pub(super) fn refresh_if_behind(&mut self, channel: ChannelAddress, expected: Position) {
+        let attachment = self.channels.get(channel.shard, &channel.key);
+        if let Some(position) = attachment.and_then(Attachment::position)
+            && position.epoch == expected.epoch
+            && position.offset < expected.offset
+        {
+            self.refreshes.push(channel);
+        }
+    }
+
+    /// Sends the joins of the next channels that wait for one.
+    pub(super) fn tick_refreshes(&mut self) {
+        for channel in self.refreshes.take(REFRESH_PER_TICK) {
+            if self.restatements.awaits(&channel) {
+                self.change(&channel, |attachment, _| attachment.restate());
+            } else {
+                self.change(&channel, |attachment, _| attachment.refresh());
             }
         }
     }

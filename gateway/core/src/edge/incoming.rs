@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
 use proto::link::Receiver;
 use proto::message::LinkKind;
 use proto::position::Position;
-use proto::shard::ShardId;
 use proto::time::Timestamp;
 
+use super::context::ChannelAddress;
 use super::shared::SharedLink;
 
 /// Channels that may wait at a time. Others ask by position.
@@ -20,13 +19,20 @@ const WAIT: Duration = Duration::from_secs(5);
 /// How long a channel waits for the other link, if nothing is known to be missing.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// See the [module](self).
+/// The place of an entry on a link.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EntryNumber {
+    pub(super) link: LinkKind,
+    pub(super) number: u64,
+}
+
+/// Both links of one incarnation of a node.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
     pub(super) direct: Receiver,
     pub(super) shared: SharedLink,
     /// Channels in which a publication arrived too early.
-    waiting: BTreeMap<(ShardId, ChannelKey), Waiting>,
+    waiting: BTreeMap<ChannelAddress, Waiting>,
 }
 
 /// What a channel waits for.
@@ -63,8 +69,8 @@ impl Incoming {
     pub(super) fn wait(
         &mut self,
         now: Timestamp,
-        (link, number): (LinkKind, u64),
-        channel: (ShardId, ChannelKey),
+        EntryNumber { link, number }: EntryNumber,
+        channel: ChannelAddress,
         position: Position,
     ) -> bool {
         let room = self.waiting.len() < WAITING_MAX;
@@ -76,7 +82,10 @@ impl Incoming {
             LinkKind::Direct => direct = number,
             LinkKind::Shared => shared = number,
         }
-        let since = self.waiting.get(&channel).map_or(now, |it| it.since);
+        let since = self
+            .waiting
+            .get(&channel)
+            .map_or(now, |waiting| waiting.since);
         let waiting = Waiting {
             since,
             direct,
@@ -88,10 +97,7 @@ impl Incoming {
     }
 
     /// Channels whose wait is over, with the position that they should have reached.
-    pub(super) fn done_waiting(
-        &mut self,
-        now: Timestamp,
-    ) -> Vec<((ShardId, ChannelKey), Position)> {
+    pub(super) fn done_waiting(&mut self, now: Timestamp) -> Vec<(ChannelAddress, Position)> {
         if self.waiting.is_empty() {
             return Vec::new();
         }
@@ -102,9 +108,9 @@ impl Incoming {
         } else {
             Duration::ZERO
         };
-        let is_over = |it: &mut Waiting| {
-            let waited = now.since(it.since);
-            let is_repaired = it.direct <= direct && it.shared <= shared;
+        let is_over = |waiting: &mut Waiting| {
+            let waited = now.since(waiting.since);
+            let is_repaired = waiting.direct <= direct && waiting.shared <= shared;
             (is_repaired && waited >= patience) || waited >= WAIT
         };
         self.waiting
@@ -122,7 +128,7 @@ impl Incoming {
     }
 
     /// The channels that waited, when the node is gone.
-    pub(super) fn into_waiting(self) -> impl Iterator<Item = (ShardId, ChannelKey)> {
+    pub(super) fn into_waiting(self) -> impl Iterator<Item = ChannelAddress> {
         self.waiting.into_keys()
     }
 }

@@ -4,15 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
-
 use proto::id::{Incarnation, NodeId, NodeRef};
-use proto::message::{LinkKind, ReadShared};
+use proto::link::Receiver;
+use proto::message::{LinkKind, Repair, Request, Span};
 use proto::position::Position;
-use proto::shard::ShardId;
 use proto::time::Timestamp;
 
+use super::context::{ChannelAddress, Versions};
+use super::effect::Effect;
 use super::incoming::Incoming;
+use super::owners::Owners;
 
 /// Silence after which a node is no longer asked, and is reported.
 const SILENT: Duration = Duration::from_secs(2);
@@ -27,27 +28,27 @@ const GREET: Duration = Duration::from_millis(250);
 /// How often the presence of another cluster is logged.
 const COMPLAIN: Duration = Duration::from_secs(10);
 
-/// See the [module](self).
+/// The nodes from which messages have arrived.
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, Node>,
     /// Nodes whose beats name another cluster. Replies do not name the cluster of their
     /// sender.
     strangers: BTreeMap<NodeRef, Timestamp>,
     complained_at: Option<Timestamp>,
     /// Channels that waited for a link that no longer exists.
-    adrift: Vec<(ShardId, ChannelKey)>,
+    adrift: Vec<ChannelAddress>,
 }
 
 #[derive(Debug)]
-struct Heard {
+struct Node {
     incarnation: Incarnation,
     /// A beat has named this cluster.
-    ours: bool,
+    is_ours: bool,
     at: Timestamp,
     /// When its last batch or beat arrived.
     signed_at: Timestamp,
-    silent: bool,
+    is_silent: bool,
     /// When it is dropped if it stays silent.
     forget_at: Timestamp,
     /// The version of the map with which it was last greeted.
@@ -59,23 +60,14 @@ struct Heard {
     incoming: Incoming,
 }
 
-/// A change in the state of a node.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Change {
-    /// It has become silent.
-    Silent(NodeId),
-    /// It has been silent for a long time.
-    Old(NodeId),
-}
-
-impl Heard {
+impl Node {
     fn new(now: Timestamp, incarnation: Incarnation) -> Self {
         Self {
             incarnation,
-            ours: false,
+            is_ours: false,
             at: now,
             signed_at: now,
-            silent: false,
+            is_silent: false,
             forget_at: now,
             greeted: None,
             owed: 0,
@@ -96,15 +88,15 @@ impl Nodes {
         if !self.heard.contains_key(&from.id) {
             self.make_room();
         }
-        let fresh = || Heard::new(now, from.incarnation);
+        let fresh = || Node::new(now, from.incarnation);
         let node = self.heard.entry(from.id.clone()).or_insert_with(fresh);
         if from.incarnation < node.incarnation {
             return None;
         }
         if from.incarnation > node.incarnation {
-            let next = Heard {
+            let next = Node {
                 signed_at: node.signed_at,
-                silent: node.silent,
+                is_silent: node.is_silent,
                 forget_at: node.forget_at,
                 ..fresh()
             };
@@ -115,41 +107,53 @@ impl Nodes {
         Some(&mut node.incoming)
     }
 
-    /// A batch or beat of a node has arrived. Returns whether the node was silent before.
-    pub(super) fn sign(&mut self, now: Timestamp, node: &NodeId) -> bool {
-        let Some(node) = self.heard.get_mut(node) else {
-            return false;
+    /// A batch or beat of a node has arrived, so it is not silent.
+    pub(super) fn sign(&mut self, now: Timestamp, id: &NodeId, effects: &mut Vec<Effect>) {
+        let Some(node) = self.heard.get_mut(id) else {
+            return;
         };
         node.signed_at = now;
-        std::mem::take(&mut node.silent)
+        if std::mem::take(&mut node.is_silent) {
+            effects.push(Effect::Silence {
+                node: id.clone(),
+                silent: false,
+            });
+        }
     }
 
-    /// Changes caused by silence.
-    pub(super) fn tick(&mut self, now: Timestamp) -> Vec<Change> {
-        let mut changes = Vec::new();
-        for (id, node) in &mut self.heard {
-            if !node.silent && now.since(node.signed_at) >= SILENT {
-                node.silent = true;
+    /// Reports nodes that have become silent, and forgets those that have been for a long time.
+    pub(super) fn tick(&mut self, now: Timestamp, owners: &Owners, effects: &mut Vec<Effect>) {
+        self.heard.retain(|id, node| {
+            if !node.is_silent && now.since(node.signed_at) >= SILENT {
+                node.is_silent = true;
                 node.forget_at = node.signed_at + FORGET;
-                changes.push(Change::Silent(id.clone()));
-            } else if node.silent && node.forget_at <= now {
+                effects.push(Effect::Silence {
+                    node: id.clone(),
+                    silent: true,
+                });
+            } else if node.is_silent && node.forget_at <= now {
                 node.forget_at = now + FORGET;
-                changes.push(Change::Old(id.clone()));
+                // Owners stay, because the last number of their link is needed.
+                if !owners.iter().any(|route| route.owner.id == *id) {
+                    self.adrift
+                        .extend(std::mem::take(&mut node.incoming).into_waiting());
+                    return false;
+                }
             }
-        }
-        changes
+            true
+        });
     }
 
     pub(super) fn is_silent(&self, node: &NodeId) -> bool {
-        self.heard.get(node).is_some_and(|heard| heard.silent)
+        self.heard.get(node).is_some_and(|heard| heard.is_silent)
     }
 
     /// The number of silent nodes.
     pub(super) fn silent(&self) -> usize {
-        self.heard.values().filter(|node| node.silent).count()
+        self.heard.values().filter(|node| node.is_silent).count()
     }
 
-    pub(super) fn forget(&mut self, node: &NodeId) {
+    fn forget(&mut self, node: &NodeId) {
         if let Some(node) = self.heard.remove(node) {
             self.adrift.extend(node.incoming.into_waiting());
         }
@@ -171,30 +175,62 @@ impl Nodes {
         all
     }
 
-    /// The requests about shared links that are due. `version` is the last one that this
-    /// gateway has used.
-    pub(super) fn reading(
+    /// The receiver of a link; `None`: this gateway does not read it.
+    pub(super) fn receiver(&mut self, node: &NodeId, link: LinkKind) -> Option<&mut Receiver> {
+        self.incoming(node)?.receiver(link)
+    }
+
+    /// Requests the missing entries of a link when it is time. Returns those that are given up.
+    pub(super) fn repair(
         &mut self,
         now: Timestamp,
-        version: &mut u64,
-    ) -> Vec<(NodeId, ReadShared)> {
-        let nodes = self.heard.iter_mut();
-        let due = nodes.filter_map(|(id, node)| {
-            let shared = &mut node.incoming.shared;
-            let due = shared.due(now, node.incarnation, !node.silent, version)?;
-            Some((id.clone(), due))
-        });
-        due.collect()
+        node: &NodeRef,
+        link: LinkKind,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<Span> {
+        let Some(receiver) = self.receiver(&node.id, link) else {
+            return Vec::new();
+        };
+        let due = receiver.due(now);
+        if !due.ask.is_empty() {
+            let repair = Repair {
+                node: node.incarnation,
+                spans: due.ask,
+                link,
+            };
+            effects.push(Effect::Request {
+                node: node.id.clone(),
+                request: Request::Repair(repair),
+            });
+        }
+        due.lost
+    }
+
+    /// Sends the requests about shared links that are due.
+    pub(super) fn read_shared(
+        &mut self,
+        now: Timestamp,
+        versions: &mut Versions,
+        effects: &mut Vec<Effect>,
+    ) {
+        for (id, node) in &mut self.heard {
+            let due = node
+                .incoming
+                .shared
+                .due(now, node.incarnation, !node.is_silent, versions);
+            effects.extend(due.map(|request| Effect::Request {
+                node: id.clone(),
+                request: Request::ReadShared(request),
+            }));
+        }
     }
 
     /// Channels whose wait for a repair is over, with the position that they should have
     /// reached.
-    pub(super) fn done_waiting(
-        &mut self,
-        now: Timestamp,
-    ) -> Vec<((ShardId, ChannelKey), Position)> {
+    pub(super) fn done_waiting(&mut self, now: Timestamp) -> Vec<(ChannelAddress, Position)> {
         let all = self.heard.values_mut().map(|node| &mut node.incoming);
-        all.flat_map(|it| it.done_waiting(now)).collect()
+        all.flat_map(|incoming| incoming.done_waiting(now))
+            .collect()
     }
 
     pub(super) fn incoming(&mut self, node: &NodeId) -> Option<&mut Incoming> {
@@ -209,7 +245,7 @@ impl Nodes {
     }
 
     /// Channels that waited for a link that no longer exists.
-    pub(super) fn take_adrift(&mut self) -> Vec<(ShardId, ChannelKey)> {
+    pub(super) fn take_adrift(&mut self) -> Vec<ChannelAddress> {
         std::mem::take(&mut self.adrift)
     }
 
@@ -218,7 +254,7 @@ impl Nodes {
         self.strangers.remove(from);
         let counts = self.hear(now, from).is_some();
         if counts && let Some(node) = self.heard.get_mut(&from.id) {
-            node.ours = true;
+            node.is_ours = true;
         }
         counts
     }
@@ -227,9 +263,9 @@ impl Nodes {
     /// so a node that has named this cluster before is kept. Otherwise its state is
     /// dropped.
     pub(super) fn hear_stranger(&mut self, now: Timestamp, from: &NodeRef) {
-        let same = |heard: &&Heard| heard.incarnation == from.incarnation;
+        let same = |heard: &&Node| heard.incarnation == from.incarnation;
         match self.heard.get(&from.id).filter(same) {
-            Some(heard) if heard.ours => return,
+            Some(heard) if heard.is_ours => return,
             Some(_) => self.forget(&from.id),
             None => {}
         }
@@ -259,7 +295,7 @@ impl Nodes {
         for (id, node) in &mut self.heard {
             let is_due = node.greeted_at.is_none_or(|at| now.since(at) >= GREET);
             let is_owed = node.greeted.is_none_or(|greeted| greeted < node.owed);
-            if node.ours && !node.silent && is_owed && is_due {
+            if node.is_ours && !node.is_silent && is_owed && is_due {
                 node.greeted_at = Some(now);
                 all.push(id.clone());
             }

@@ -5,50 +5,71 @@ use proto::message::CommandKind;
 use proto::probe::{self, Echo};
 use proto::time::Timestamp;
 
-use super::{Edge, Effect};
-use crate::prober::{self, Prober, Record};
+use super::effect::Effect;
+use super::nodes::Nodes;
+use super::owners::Owners;
+use super::uplinks::Uplinks;
+use crate::prober::{self, Prober};
 use crate::uplink::{Answer, Order, Ticket};
 
 /// Set in the ticket of a probe, beside its number. Other tickets count from 1.
 const PROBE: u64 = 1 << 63;
 
-/// The probes of an edge.
-#[derive(Debug)]
+/// The probes of an edge. The default sends none.
+#[derive(Debug, Default)]
 pub(super) struct Probing {
-    prober: Prober,
+    prober: Option<Prober>,
     /// Whether the prober knows the present owners.
-    pub(super) knows_owners: bool,
-    effects: Vec<prober::Effect>,
+    knows_owners: bool,
+    /// What the prober has decided since the last tick.
+    decisions: Vec<prober::Effect>,
 }
 
-impl Edge {
-    pub(super) fn set_probing(&mut self, now: Timestamp, is_on: bool, effects: &mut Vec<Effect>) {
-        self.probing = is_on.then(|| Probing {
-            prober: Prober::new(now, self.map_version),
-            knows_owners: false,
-            effects: Vec::new(),
-        });
-        effects.push(Effect::Probes(Record::default()));
-        self.tick_probes(now, effects);
+impl Probing {
+    pub(super) fn new(prober: Option<Prober>) -> Self {
+        Self {
+            prober,
+            ..Self::default()
+        }
     }
 
-    pub(super) fn tick_probes(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        let Some(probing) = &mut self.probing else {
+    pub(super) fn change_owner(&mut self) {
+        self.knows_owners = false;
+    }
+
+    /// Sends the probes that are due, and reports their results.
+    pub(super) fn tick(
+        &mut self,
+        now: Timestamp,
+        map_version: u64,
+        owners: &Owners,
+        nodes: &Nodes,
+        uplinks: &mut Uplinks,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(prober) = &mut self.prober else {
             return;
         };
-        if !std::mem::replace(&mut probing.knows_owners, true) {
-            let owners = self.shards.iter().map(|shard| (shard.id, &shard.owner.id));
-            probing.prober.set_owners(owners);
+        if !std::mem::replace(&mut self.knows_owners, true) {
+            prober.set_owners(owners.iter().map(|route| (route.shard, &route.owner.id)));
         }
-        let is_silent = |node: &NodeId| self.nodes.is_silent(node);
-        probing
-            .prober
-            .tick(now, self.map_version, is_silent, &mut probing.effects);
-        for effect in std::mem::take(&mut probing.effects) {
-            match effect {
+        prober.tick(
+            now,
+            map_version,
+            |node| nodes.is_silent(node),
+            &mut self.decisions,
+        );
+        for decision in std::mem::take(&mut self.decisions) {
+            match decision {
                 prober::Effect::Send(number, shard) => {
+                    let ticket = Ticket(PROBE | number);
                     let order = Order::command(probe::key().clone(), CommandKind::Probe(number));
-                    self.publish_in(now, shard, Ticket(PROBE | number), order, effects);
+                    let queued = uplinks.change(now, &owners[shard], effects, |uplink, _| {
+                        uplink.push(now, ticket, order)
+                    });
+                    if let Err(code) = queued {
+                        self.answer(now, (ticket, Err(code)), false, effects);
+                    }
                 }
                 prober::Effect::Ended(outcome) => effects.push(Effect::Probed(outcome)),
                 prober::Effect::Record(record) => effects.push(Effect::Probes(record)),
@@ -58,7 +79,7 @@ impl Edge {
 
     /// Passes an answer to its publisher, or to the prober. `is_skipped`: the owner has closed the
     /// sequence number without a publication.
-    pub(super) fn answer_publisher(
+    pub(super) fn answer(
         &mut self,
         now: Timestamp,
         (ticket, result): Answer,
@@ -67,37 +88,20 @@ impl Edge {
     ) {
         if ticket.0 & PROBE == 0 {
             effects.push(Effect::PublishReply((ticket, result)));
-        } else if let Some(Probing {
-            prober, effects, ..
-        }) = &mut self.probing
-        {
+        } else if let Some(prober) = &mut self.prober {
             let answer = match result {
                 Ok(_) => prober::Answer::Accepted,
                 Err(_) if is_skipped => prober::Answer::Skipped,
                 Err(code) => prober::Answer::Failed(code),
             };
-            prober.answered(now, ticket.0 & !PROBE, answer, effects);
+            prober.answered(now, ticket.0 & !PROBE, answer, &mut self.decisions);
         }
     }
 
-    /// An echo  has arrived by the link.
-    pub(super) fn echoed(
-        &mut self,
-        now: Timestamp,
-        from: &NodeId,
-        echo: Echo,
-        effects: &mut Vec<Effect>,
-    ) {
-        if !echo.is_valid() {
-            effects.push(Effect::Malformed);
-            return;
+    /// A valid echo has arrived by the link.
+    pub(super) fn echo(&mut self, now: Timestamp, from: &NodeId, echo: Echo) {
+        if let Some(prober) = &mut self.prober {
+            prober.returned(now, from, echo, &mut self.decisions);
         }
-        if let Some(probing) = &mut self.probing {
-            probing
-                .prober
-                .returned(now, from, echo, &mut probing.effects);
-        }
-        // At once, so that a gateway has its evidence right after the start.
-        self.tick_probes(now, effects);
     }
 }

@@ -1,269 +1,211 @@
 //! Queries to owners: member lists of followed channels, and queries of backends. Each goes
 //! to one owner, and is repeated until it is answered or has timed out.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
-use proto::id::{ConnectionId, GatewayRef, NodeRef};
-use proto::message::{Query, QueryAnswer, QueryKind, Refusal, Request};
-use proto::presence::RosterPage;
+use proto::id::{ConnectionId, GatewayRef};
+use proto::message::{Query, QueryKind, Request};
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
-use super::{Edge, Effect, SOON, Timer};
-use crate::attachment::{Ask, Turn};
+use super::channels::Channels;
+use super::context::{ChannelAddress, Context, Timer};
+use super::effect::Effect;
+use crate::attachment::{Attachment, Turn};
 use crate::uplink::{DEADLINE, Ticket};
 
-/// How soon an owner is asked again that does not know all members yet.
-const AGAIN: Duration = Duration::from_millis(250);
 /// After how long without an answer a query is repeated. Queries change nothing, so
 /// repeating them is harmless.
 const RETRY: Duration = Duration::from_millis(500);
-/// Unanswered queries of backends at most. Beyond this, queries are refused.
-const ASKED_MAX: usize = 65_536;
+/// Unanswered queries at most. Beyond this, queries of backends are refused.
+const PENDING_MAX: usize = 65_536;
 
-/// An unanswered query.
-#[derive(Debug)]
-pub(super) struct Asking {
-    shard: ShardId,
-    wanted: Wanted,
-    due: Timestamp,
+/// The unanswered queries, by id.
+#[derive(Debug, Default)]
+pub(super) struct Queries {
+    last_id: u64,
+    pending: BTreeMap<u64, PendingQuery>,
 }
 
 #[derive(Debug)]
-enum Wanted {
+struct PendingQuery {
+    shard: ShardId,
+    subject: Subject,
+    /// When it is sent again. Timers that expire earlier are outdated.
+    due: Timestamp,
+}
+
+/// What a query is for.
+#[derive(Debug)]
+pub(super) enum Subject {
     /// The next page of the member list of a followed channel.
-    Roster(ChannelKey),
+    Roster(ChannelAddress),
     /// The number of members of a followed channel that has no list.
-    Total(ChannelKey),
+    Total(ChannelAddress),
     /// A query of a backend.
-    Told {
+    Backend {
         ticket: Ticket,
         what: QueryKind,
         deadline: Timestamp,
     },
 }
 
-impl Edge {
-    /// A backend queries the owner of a shard.
-    pub(super) fn query(
+impl Queries {
+    pub(super) fn shard(&self, id: u64) -> Option<ShardId> {
+        self.pending.get(&id).map(|query| query.shard)
+    }
+
+    /// A backend queries the owner of a shard; `None`: of the channel in the query.
+    pub(super) fn ask_for_backend(
         &mut self,
-        now: Timestamp,
+        context: &mut Context<'_>,
+        channels: &mut Channels,
         ticket: Ticket,
         shard: Option<ShardId>,
         what: QueryKind,
-        effects: &mut Vec<Effect>,
     ) {
-        let of_channel = |key| self.sharding.shard_of(key);
-        let shard = shard.or(what.key().map(of_channel));
-        let refused = |code| Effect::QueryReply {
-            ticket,
-            result: Err(code),
+        let route = match shard {
+            Some(shard) => context.owners.get(shard),
+            None => what.key().map(|key| context.owners.of(key)),
         };
-        let is_there = |shard: &ShardId| usize::from(shard.0) < self.shards.len();
-        let Some(shard) = shard.filter(is_there) else {
-            return effects.push(refused(ErrorCode::Unavailable));
+        let Some(route) = route else {
+            return context
+                .effects
+                .push(refusal(ticket, ErrorCode::Unavailable));
         };
-        if self.asking.len() >= ASKED_MAX {
-            return effects.push(refused(ErrorCode::Overloaded));
+        if self.pending.len() >= PENDING_MAX {
+            return context.effects.push(refusal(ticket, ErrorCode::Overloaded));
         }
-        let deadline = now + DEADLINE;
-        let wanted = Wanted::Told {
-            ticket,
-            what,
-            deadline,
-        };
-        self.open_query(now, shard, wanted, effects);
+        let deadline = context.now + DEADLINE;
+        self.begin(
+            context,
+            channels,
+            route.shard,
+            Subject::Backend {
+                ticket,
+                what,
+                deadline,
+            },
+        );
     }
 
     /// Asks the owner for a page of a member list or for the number of members, if one of
     /// them is needed.
-    pub(super) fn ask_roster(
+    pub(super) fn ask_for_members(
         &mut self,
-        now: Timestamp,
-        id: ShardId,
-        key: &ChannelKey,
-        effects: &mut Vec<Effect>,
+        context: &mut Context<'_>,
+        channels: &mut Channels,
+        channel: &ChannelAddress,
     ) {
-        let query = self.queries + 1;
-        let shard = &mut self.shards[usize::from(id.0)];
-        let Some(attachment) = shard.channels.get_mut(key) else {
+        let Some(presence) = channels.get_mut(channel).and_then(Attachment::presence) else {
             return;
         };
-        match attachment.turn(now, || random(&self.me, query)) {
-            Turn::Now if attachment.ask_roster(query).is_some() => {
-                self.open_query(now, id, Wanted::Roster(key.clone()), effects);
-            }
-            Turn::Now if attachment.ask_total(query) => {
-                self.open_query(now, id, Wanted::Total(key.clone()), effects);
-            }
-            Turn::At(end) => self.timers.set(end, Timer::Roster(id, key.clone())),
-            Turn::Now | Turn::Later => {}
-        }
-    }
-
-    fn open_query(
-        &mut self,
-        now: Timestamp,
-        shard: ShardId,
-        wanted: Wanted,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.queries += 1;
-        let asking = Asking {
-            shard,
-            wanted,
-            due: now,
+        let id = self.last_id + 1;
+        let subject = match presence.roster.turn(context.now, || random(context.me, id)) {
+            Turn::Now if presence.roster.ask(id) => Subject::Roster(channel.clone()),
+            Turn::Now if presence.ask_total(id) => Subject::Total(channel.clone()),
+            Turn::At(end) => return context.timers.set(end, Timer::Roster(channel.clone())),
+            Turn::Now | Turn::Later => return,
         };
-        self.asking.insert(self.queries, asking);
-        self.send_query(now, self.queries, effects);
+        self.begin(context, channels, channel.shard, subject);
     }
 
-    pub(super) fn query_again(&mut self, now: Timestamp, query: u64, effects: &mut Vec<Effect>) {
+    /// The timer of a query has expired.
+    pub(super) fn repeat(&mut self, context: &mut Context<'_>, channels: &mut Channels, id: u64) {
         if self
-            .asking
-            .get(&query)
-            .is_some_and(|asking| asking.due <= now)
+            .pending
+            .get(&id)
+            .is_some_and(|query| query.due <= context.now)
         {
-            self.send_query(now, query, effects);
+            self.send(context, channels, id);
         }
     }
 
-    fn send_query(&mut self, now: Timestamp, query: u64, effects: &mut Vec<Effect>) {
-        let Some(asking) = self.asking.get_mut(&query) else {
-            return;
-        };
-        let shard = &mut self.shards[usize::from(asking.shard.0)];
-        let what = match &asking.wanted {
-            Wanted::Roster(key) => {
-                let attachment = shard.channels.get(key);
-                let after = attachment.and_then(|it| it.asks_roster(query));
-                let key = key.clone();
-                after.map(|after| QueryKind::Roster { key, after })
-            }
-            Wanted::Total(key) => {
-                let attachment = shard.channels.get_mut(key);
-                let asks = attachment.is_some_and(|it| it.ask_total(query));
-                let key = key.clone();
-                asks.then_some(QueryKind::Channel { key })
-            }
-            Wanted::Told { what, deadline, .. } => (*deadline > now).then(|| what.clone()),
-        };
-        let Some(what) = what else {
-            if let Some(Asking {
-                wanted: Wanted::Told { ticket, .. },
-                ..
-            }) = self.asking.remove(&query)
-            {
-                let result = Err(ErrorCode::Unavailable);
-                effects.push(Effect::QueryReply { ticket, result });
-            }
-            return;
-        };
-        effects.push(Effect::Request {
-            node: shard.owner.id.clone(),
-            request: Request::Query(Query {
-                id: query,
-                shard: asking.shard,
-                fence: shard.fence,
-                what,
-            }),
-        });
-        asking.due = now + RETRY;
-        self.timers.set(asking.due, Timer::Query(query));
+    /// Plans the next repetition.
+    pub(super) fn repeat_after(&mut self, context: &mut Context<'_>, id: u64, pause: Duration) {
+        if let Some(query) = self.pending.get_mut(&id) {
+            query.due = context.now + pause;
+            context.timers.set(query.due, Timer::Query(id));
+        }
     }
 
-    /// An owner has answered, or a node that is not the owner.
-    pub(super) fn queried(
+    /// Sends a query, or ends it if its answer is no longer wanted.
+    pub(super) fn send(&mut self, context: &mut Context<'_>, channels: &mut Channels, id: u64) {
+        let Some(query) = self.pending.get(&id) else {
+            return;
+        };
+        if let Some(what) = query.subject.question(context.now, channels, id) {
+            let (shard, fence) = (query.shard, context.owners[query.shard].fence);
+            context.send(
+                shard,
+                Request::Query(Query {
+                    id,
+                    shard,
+                    fence,
+                    what,
+                }),
+            );
+            self.repeat_after(context, id, RETRY);
+        } else if let Some(Subject::Backend { ticket, .. }) = self.end(id) {
+            context
+                .effects
+                .push(refusal(ticket, ErrorCode::Unavailable));
+        }
+    }
+
+    pub(super) fn end(&mut self, id: u64) -> Option<Subject> {
+        self.pending.remove(&id).map(|query| query.subject)
+    }
+
+    fn begin(
         &mut self,
-        now: Timestamp,
-        from: &NodeRef,
-        query: u64,
-        result: Result<QueryAnswer, Refusal>,
-        effects: &mut Vec<Effect>,
+        context: &mut Context<'_>,
+        channels: &mut Channels,
+        shard: ShardId,
+        subject: Subject,
     ) {
-        let Some(Asking { shard: id, .. }) = self.asking.get(&query) else {
-            return;
-        };
-        let id = *id;
-        match result {
-            Ok(told) => self.told(now, from, query, told, effects),
-            Err(Refusal::NotOwner { owner, fence }) => {
-                let before = self.shard(id).fence;
-                self.reroute(now, id, owner, fence, effects);
-                if self.shard(id).fence > before {
-                    self.send_query(now, query, effects);
-                } else if let Some(asking) = self.asking.get_mut(&query) {
-                    asking.due = now + SOON;
-                    self.timers.set(asking.due, Timer::Query(query));
-                }
+        self.last_id += 1;
+        let due = context.now;
+        self.pending.insert(
+            self.last_id,
+            PendingQuery {
+                shard,
+                subject,
+                due,
+            },
+        );
+        self.send(context, channels, self.last_id);
+    }
+}
+
+impl Subject {
+    /// What the query with this id asks; `None`: its answer is no longer wanted.
+    fn question(&self, now: Timestamp, channels: &mut Channels, id: u64) -> Option<QueryKind> {
+        match self {
+            Self::Roster(channel) => {
+                let roster = &channels.get_mut(channel)?.presence()?.roster;
+                let (key, after) = (channel.key.clone(), roster.last_fetched());
+                roster
+                    .awaits(id)
+                    .then_some(QueryKind::Roster { key, after })
             }
-            // The timer repeats it.
-            Err(_) => {}
+            Self::Total(channel) => {
+                let presence = channels.get_mut(channel)?.presence()?;
+                let key = channel.key.clone();
+                presence.ask_total(id).then_some(QueryKind::Channel { key })
+            }
+            Self::Backend { what, deadline, .. } => (*deadline > now).then(|| what.clone()),
         }
     }
+}
 
-    fn told(
-        &mut self,
-        now: Timestamp,
-        from: &NodeRef,
-        query: u64,
-        told: QueryAnswer,
-        effects: &mut Vec<Effect>,
-    ) {
-        let fence = told.fence();
-        let Some(Asking { shard: id, .. }) = self.asking.get(&query) else {
-            return;
-        };
-        let id = *id;
-        if fence < self.shard(id).floor {
-            return;
-        }
-        let Some(Asking { wanted, .. }) = self.asking.remove(&query) else {
-            return;
-        };
-        self.heard_from_owner(now, id, from, fence, None, effects);
-        match (wanted, told) {
-            (Wanted::Told { ticket, .. }, told) => {
-                let result = Ok(told);
-                effects.push(Effect::QueryReply { ticket, result });
-            }
-            (Wanted::Roster(key), QueryAnswer::Roster(page)) => {
-                self.take_page(now, id, key, query, page, effects);
-            }
-            (Wanted::Total(key), QueryAnswer::Channel(counts)) => {
-                self.change(now, id, &key, effects, |attachment, steps| {
-                    attachment.set_total(counts.subscribers, steps);
-                    Ask::No
-                });
-            }
-            (Wanted::Roster(_) | Wanted::Total(_), _) => effects.push(Effect::Malformed),
-        }
-    }
-
-    fn take_page(
-        &mut self,
-        now: Timestamp,
-        id: ShardId,
-        key: ChannelKey,
-        query: u64,
-        page: RosterPage,
-        effects: &mut Vec<Effect>,
-    ) {
-        let mut is_early = false;
-        if let Some(attachment) = self.shard(id).channels.get_mut(&key) {
-            is_early = attachment.take_page(query, page);
-        }
-        if is_early {
-            self.timers.set(now + AGAIN, Timer::Roster(id, key));
-        } else {
-            self.change(now, id, &key, effects, |attachment, steps| {
-                attachment.look_at_roster(steps);
-                Ask::No
-            });
-        }
+pub(super) fn refusal(ticket: Ticket, code: ErrorCode) -> Effect {
+    Effect::QueryReply {
+        ticket,
+        result: Err(code),
     }
 }
 

@@ -4,117 +4,126 @@
 //! version. The end must not be sent earlier: the owner would drop a channel whose join was
 //! lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::id::NodeId;
 use proto::message::{Request, RestateEnd};
-use proto::shard::{Fence, ShardId};
+use proto::shard::ShardId;
 use proto::time::Timestamp;
 
-use super::{Edge, Effect};
+use super::context::{ChannelAddress, Context};
 
 /// A new owner asks for a restatement at once, and all channels were joined at once. Joins
 /// within this time count as the restatement.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// The restatement of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Restatements {
+    running: BTreeMap<ShardId, Restatement>,
+    /// Shards whose channels were all joined at a new owner.
+    rejoins: BTreeMap<ShardId, Rejoin>,
+}
+
 #[derive(Debug)]
-pub(super) struct Restating {
+struct Restatement {
     /// The lowest version of its joins.
     since: u64,
     /// Channels whose join has not been answered yet.
-    left: BTreeSet<ChannelKey>,
+    unanswered: BTreeSet<ChannelKey>,
 }
 
-impl Edge {
-    /// The owner asks for a restatement.
-    pub(super) fn restate(
-        &mut self,
-        now: Timestamp,
-        id: ShardId,
-        fence: Fence,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(shard) = self.shards.get_mut(usize::from(id.0)) else {
-            effects.push(Effect::Malformed);
-            return;
-        };
-        if shard.fence != fence || self.restating.contains_key(&id) {
-            return;
-        }
-        if shard.has_stated {
-            self.state_all(now, id, effects);
-        }
-        let shard = self.shard(id);
-        // Used once. If these joins were not enough, the owner asks again, and all channels
-        // are joined.
-        let fresh = shard.rejoined.take();
-        let fresh = fresh.filter(|(at, _)| now.since(*at) < FRESH);
-        self.begin_restatement(id, fresh.map(|(_, version)| version), effects);
-    }
+#[derive(Debug)]
+struct Rejoin {
+    at: Timestamp,
+    /// The lowest version of its joins.
+    since: u64,
+}
 
-    /// Joins all channels, or only those whose join since version `fresh` has not been
-    /// answered.
-    pub(super) fn begin_restatement(
-        &mut self,
-        id: ShardId,
-        fresh: Option<u64>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let next = self.version + 1;
-        let shard = self.shard(id);
-        shard.rejoined = None;
-        let channels = shard.channels.iter();
-        let channels = channels.filter(|(_, it)| fresh.is_none() || it.asked().is_some());
-        let left: BTreeSet<ChannelKey> = channels.map(|(key, _)| key.clone()).collect();
-        if fresh.is_none() {
-            for key in &left {
-                self.refresh_later(id, key.clone());
-            }
-        }
-        let since = fresh.unwrap_or(next);
-        self.restating.insert(id, Restating { since, left });
-        self.end_restatement(id, effects);
+impl Restatements {
+    pub(super) fn is_running(&self, shard: ShardId) -> bool {
+        self.running.contains_key(&shard)
     }
 
     /// Whether a channel must still be joined for a restatement.
-    pub(super) fn restates(&self, id: ShardId, key: &ChannelKey) -> bool {
-        self.restating
-            .get(&id)
-            .is_some_and(|r| r.left.contains(key))
+    pub(super) fn awaits(&self, channel: &ChannelAddress) -> bool {
+        let restatement = self.running.get(&channel.shard);
+        restatement.is_some_and(|restatement| restatement.unanswered.contains(&channel.key))
     }
 
-    /// A join with this version was answered; `None`: the channel was left.
-    pub(super) fn restated(
+    /// A shard has a new owner, which has not asked for a restatement. `rejoins_all`: all its
+    /// channels are joined next.
+    pub(super) fn change_owner(
         &mut self,
-        id: ShardId,
-        key: &ChannelKey,
-        version: Option<u64>,
-        effects: &mut Vec<Effect>,
+        context: &Context<'_>,
+        shard: ShardId,
+        rejoins_all: bool,
     ) {
-        let Some(restating) = self.restating.get_mut(&id) else {
-            return;
-        };
-        if version.is_none_or(|version| version >= restating.since) && restating.left.remove(key) {
-            self.end_restatement(id, effects);
+        self.running.remove(&shard);
+        self.rejoins.remove(&shard);
+        if rejoins_all {
+            let (at, since) = (context.now, context.versions.peek());
+            self.rejoins.insert(shard, Rejoin { at, since });
         }
     }
 
-    fn end_restatement(&mut self, id: ShardId, effects: &mut Vec<Effect>) {
-        let Some(restating) = self.restating.get(&id).filter(|r| r.left.is_empty()) else {
-            return;
-        };
-        let since = restating.since;
-        self.restating.remove(&id);
-        let shard = &self.shards[usize::from(id.0)];
-        let node: NodeId = shard.owner.id.clone();
-        let request = Request::RestateEnd(RestateEnd {
-            shard: id,
-            fence: shard.fence,
+    /// The lowest version of recent joins that count as a restatement. They count once: if they
+    /// were not enough, the owner asks again, and all channels are joined.
+    pub(super) fn take_rejoin(&mut self, now: Timestamp, shard: ShardId) -> Option<u64> {
+        let rejoin = self.rejoins.remove(&shard)?;
+        (now.since(rejoin.at) < FRESH).then_some(rejoin.since)
+    }
+
+    /// Waits for joins of these channels, with versions from `since` on.
+    pub(super) fn begin(
+        &mut self,
+        context: &mut Context<'_>,
+        shard: ShardId,
+        since: u64,
+        channels: Vec<ChannelAddress>,
+    ) {
+        assert!(
+            since <= context.versions.peek(),
+            "later joins count for the restatement"
+        );
+        let unanswered = channels.into_iter().map(|channel| channel.key).collect();
+        self.rejoins.remove(&shard);
+        self.running
+            .insert(shard, Restatement { since, unanswered });
+        self.end_if_complete(context, shard);
+    }
+
+    /// A join with this version was answered; `None`: the channel was left.
+    pub(super) fn settle(
+        &mut self,
+        context: &mut Context<'_>,
+        channel: &ChannelAddress,
+        version: Option<u64>,
+    ) {
+        if let Some(restatement) = self.running.get_mut(&channel.shard)
+            && version.is_none_or(|version| version >= restatement.since)
+            && restatement.unanswered.remove(&channel.key)
+        {
+            self.end_if_complete(context, channel.shard);
+        }
+    }
+
+    fn end_if_complete(&mut self, context: &mut Context<'_>, shard: ShardId) {
+        let Restatement {
             since,
-        });
-        effects.push(Effect::Request { node, request });
+            ref unanswered,
+        } = self.running[&shard];
+        if unanswered.is_empty() {
+            self.running.remove(&shard);
+            let fence = context.owners[shard].fence;
+            context.send(
+                shard,
+                Request::RestateEnd(RestateEnd {
+                    shard,
+                    fence,
+                    since,
+                }),
+            );
+        }
     }
 }

@@ -19,6 +19,8 @@ use proto::link::Receiver;
 use proto::message::ReadShared;
 use proto::time::Timestamp;
 
+use super::context::Versions;
+
 /// After how long without an answer the request is sent again.
 const RETRY: Duration = Duration::from_secs(1);
 /// How often the request is repeated, in case the node has forgotten it.
@@ -28,7 +30,7 @@ const DOUBT: Duration = Duration::from_secs(2);
 /// Silence after which the gateway no longer relies on the link.
 const LEAVE: Duration = Duration::from_secs(5);
 
-/// See the [module](self). It belongs to one incarnation of the node.
+/// The state of the shared link of one incarnation of a node.
 #[derive(Debug, Default)]
 pub(super) enum SharedLink {
     /// Nothing has arrived, or the gateway has left.
@@ -132,13 +134,12 @@ impl SharedLink {
     }
 
     /// The request that is due, if any. `is_alive`: other messages of the node arrive.
-    /// `version` is the last one that this gateway has used.
     pub(super) fn due(
         &mut self,
         now: Timestamp,
         node: Incarnation,
         is_alive: bool,
-        version: &mut u64,
+        versions: &mut Versions,
     ) -> Option<ReadShared> {
         if let Self::Reading(reading) = self
             && is_alive
@@ -167,10 +168,7 @@ impl SharedLink {
             return None;
         }
         reading.sent_at = now;
-        let version = *reading.version.get_or_insert_with(|| {
-            *version += 1;
-            *version
-        });
+        let version = *reading.version.get_or_insert_with(|| versions.take());
         Some(ReadShared {
             node,
             version,
@@ -228,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_gateway_counts_before_it_says_so() {
-        let (mut link, mut version) = (SharedLink::default(), 7);
+        let (mut link, mut version) = (SharedLink::default(), Versions(7));
         assert_eq!(link.due(at(0), NODE, true, &mut version), None);
         assert!(link.receive(at(0), 5, true).is_none(), "a repair");
         let receiver = link.receive(at(0), 5, false).expect("it counts");
@@ -252,7 +250,7 @@ mod tests {
 
     #[test]
     fn after_silence_the_answer_shows_what_is_missing() {
-        let (mut link, mut version) = (SharedLink::default(), 0);
+        let (mut link, mut version) = (SharedLink::default(), Versions(0));
         link.receive(at(0), 5, false);
         link.due(at(0), NODE, true, &mut version);
         link.answered(at(1), 1, 5);
@@ -267,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_link_that_brings_nothing_is_left() {
-        let (mut link, mut version) = (SharedLink::default(), 0);
+        let (mut link, mut version) = (SharedLink::default(), Versions(0));
         link.receive(at(0), 5, false);
         link.due(at(0), NODE, true, &mut version);
         link.answered(at(1), 1, 5);
@@ -288,12 +286,12 @@ mod tests {
 
     #[test]
     fn a_new_incarnation_of_the_gateway_counts_on_and_says_so() {
-        let (mut link, mut version) = (SharedLink::default(), 0);
+        let (mut link, mut version) = (SharedLink::default(), Versions(0));
         link.receive(at(0), 5, false);
         link.due(at(0), NODE, true, &mut version);
         link.answered(at(1), 1, 5);
         link.forget_request();
-        version = 0;
+        version = Versions(0);
         assert_eq!(link.next(), 5);
         assert_eq!(link.due(at(2), NODE, true, &mut version), request(1, true));
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::codec;
 use proto::content::Content;
+use proto::deliveries::GatewayDeliveries;
 use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::id::ClusterUuid;
@@ -18,12 +19,20 @@ use proto::publication::Publication;
 use proto::shard::ShardMap;
 use proto::time::UnixTime;
 
+use proto::id::{Incarnation, NodeRef};
+use proto::message::{GatewayBeat, QueryAnswer, QueryKind, Request};
+
+use super::following::REFRESH_PER_TICK;
 use super::*;
+use crate::deliveries::Deliveries;
+use crate::step::{FollowId, Place};
+use crate::workers::WorkerId;
 
 mod asking;
 mod cluster;
 mod counting;
 mod crowd;
+mod format;
 mod links;
 mod living;
 mod members;
@@ -155,7 +164,7 @@ impl Bench {
 
     fn entry(&self, channel: &str, fence: Fence, offset: u64) -> Entry {
         Entry {
-            shard: self.edge.sharding.shard_of(&key(channel)),
+            shard: self.edge.owners.sharding().shard_of(&key(channel)),
             fence,
             key: key(channel),
             epoch: EPOCH,

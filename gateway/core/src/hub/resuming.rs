@@ -11,7 +11,8 @@ use proto::channel::ChannelKey;
 use proto::position::{Epoch, Gap, Offset, Position};
 use proto::publication::Publication;
 
-use crate::attachment::{Resumption, concerns};
+use crate::branches::concerns;
+use crate::step::Resumption;
 
 use super::{
     ChannelIndex, ConnectionIndex, Hub, List, Recipient, Resuming, Returned, Stage, Subscriber,

@@ -13,7 +13,7 @@ const SAMPLE: usize = 99;
 /// full after many of them have left.
 const KNOWN_MAX: usize = 1_000;
 
-/// See the [module](self).
+/// The counted members of a channel.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
     known: BTreeMap<ConnectionId, User>,
@@ -22,10 +22,15 @@ pub(super) struct Crowd {
     /// The number of connections at all gateways, by the last answer of the owner.
     pub(super) total: Option<u32>,
     /// The unanswered question for it.
-    pub(super) asked: Option<u64>,
+    asked: Option<u64>,
 }
 
 impl Crowd {
+    /// Whether the number of members is unknown, and expected from the query with this id.
+    pub(super) fn ask(&mut self, query: u64) -> bool {
+        self.total.is_none() && *self.asked.get_or_insert(query) == query
+    }
+
     pub(super) fn enter(&mut self, connection: ConnectionId, user: &User) {
         if self.known.len() < KNOWN_MAX {
             self.known.insert(connection, user.clone());

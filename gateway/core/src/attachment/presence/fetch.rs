@@ -40,7 +40,7 @@ enum Pause {
 
 /// Whether the owner may be asked for a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub(crate) enum Turn {
     /// Yes.
     Now,
     /// A pause begins, and ends at this time.
@@ -126,15 +126,14 @@ impl Fetch {
         Turn::Now
     }
 
-    /// If the next page is needed: the last user of the pages so far. The question has this
-    /// number.
-    pub(super) fn ask(&mut self, query: u64) -> Option<Option<Arc<str>>> {
+    /// Whether the next page is needed. It is then expected from the query with this id.
+    pub(super) fn ask(&mut self, query: u64) -> bool {
         if self.asked.is_some() || self.whole.is_some() {
-            return None;
+            return false;
         }
         self.asked = Some(query);
         self.seen.clear();
-        Some(self.last())
+        true
     }
 
     /// Applies a change, unless the page of its user contains it already.

@@ -8,9 +8,8 @@ use proto::message::Missed;
 use proto::position::{Gap, Position};
 use proto::publication::Publication;
 
-use crate::attachment::resuming::concerns;
 use crate::attachment::window::Window;
-use crate::branches::{self, Excerpt};
+use crate::branches::{self, Excerpt, concerns};
 
 /// What is known of the missed publications.
 #[derive(Debug)]
@@ -43,7 +42,7 @@ impl Returning {
         }
         let rest = window.since(self.cursor, position)?;
         let all = self.known.iter().chain(&rest);
-        let all = all.filter(|it| tells_no_member(it) || it.branch().is_some());
+        let all = all.filter(|missed| is_for_subscribers(missed) || missed.branch().is_some());
         Some(Missed::Publications(all.cloned().collect()))
     }
 
@@ -64,6 +63,6 @@ impl Returning {
     }
 }
 
-fn tells_no_member(publication: &Publication) -> bool {
+fn is_for_subscribers(publication: &Publication) -> bool {
     publication.change().is_none() && !publication.is_blank()
 }

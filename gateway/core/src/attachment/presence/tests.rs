@@ -11,7 +11,9 @@ use proto::time::{Timestamp, UnixTime};
 
 use super::fetch::pause;
 use super::*;
-use crate::attachment::{Ask, FollowId};
+use crate::attachment::{Ask, Attachment, FollowId};
+use crate::workers::{ConnectionIndex, WorkerId};
+use proto::presence::RosterPage;
 
 const EPOCH: Epoch = Epoch(1);
 const NOW: Timestamp = Timestamp(5_000_000);
@@ -213,8 +215,13 @@ impl Here {
         let Some((query, page)) = self.coming.take() else {
             return false;
         };
-        let is_early = self.attachment.take_page(query, page);
-        self.attachment.look_at_roster(&mut self.steps);
+        let is_early = self
+            .attachment
+            .presence()
+            .unwrap()
+            .roster
+            .take_page(query, page);
+        self.attachment.update_members(&mut self.steps);
         self.look();
         is_early
     }
@@ -368,7 +375,7 @@ fn a_lost_list_is_requested_after_a_random_pause() {
     owner.change("me", true);
     let mut here = Here::new(&owner);
     assert_eq!(
-        here.attachment.turn(NOW, || 999),
+        here.attachment.presence().unwrap().roster.turn(NOW, || 999),
         Turn::Now,
         "the first list"
     );
@@ -377,12 +384,24 @@ fn a_lost_list_is_requested_after_a_random_pause() {
     let page = owner.page(None, usize::MAX - 1, true);
     here.coming = Some((here.queries, page));
     here.take();
-    here.attachment.lose_roster();
+    here.attachment.presence().unwrap().lose_roster();
     let end = NOW + Duration::from_millis(999);
-    assert_eq!(here.attachment.turn(NOW, || 999), Turn::At(end));
-    assert_eq!(here.attachment.turn(NOW, || 1), Turn::Later);
-    assert_eq!(here.attachment.turn(end, || 1), Turn::Now);
-    assert_eq!(here.attachment.turn(end, || 1), Turn::Now);
+    assert_eq!(
+        here.attachment.presence().unwrap().roster.turn(NOW, || 999),
+        Turn::At(end)
+    );
+    assert_eq!(
+        here.attachment.presence().unwrap().roster.turn(NOW, || 1),
+        Turn::Later
+    );
+    assert_eq!(
+        here.attachment.presence().unwrap().roster.turn(end, || 1),
+        Turn::Now
+    );
+    assert_eq!(
+        here.attachment.presence().unwrap().roster.turn(end, || 1),
+        Turn::Now
+    );
 }
 
 #[test]

@@ -7,6 +7,7 @@ use proto::shard::Fence;
 use proto::time::UnixTime;
 
 use super::*;
+use crate::branches::concerns;
 use crate::hub::ConnectionIndex;
 
 const W: WorkerId = WorkerId(0);
@@ -243,10 +244,20 @@ fn a_member_enters_and_resumes_across_a_branch() {
         let _ = bench.receive(epoch, offset);
     }
     // The page of the previous epoch is late.
-    bench.attachment.take_page(1, page(at(1, 5)));
+    bench
+        .attachment
+        .presence()
+        .unwrap()
+        .roster
+        .take_page(1, page(at(1, 5)));
     assert_eq!(bench.attachment.ask_roster(2), Some(None));
-    bench.attachment.take_page(2, page(at(2, 7)));
-    bench.attachment.look_at_roster(&mut bench.steps);
+    bench
+        .attachment
+        .presence()
+        .unwrap()
+        .roster
+        .take_page(2, page(at(2, 7)));
+    bench.attachment.update_members(&mut bench.steps);
     let Some(Step::Welcome {
         position, missed, ..
     }) = bench.steps.pop()

@@ -48,7 +48,7 @@ fn a_node_that_restarts_gets_everything_anew_under_its_new_fence() {
     bench.tell(0, publish(11));
     let back = reborn("a", 2);
     // The first message of the new incarnation answers a publish that was sent again.
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     let refusal = Reply::Published {
         shard,
         sequence: 1,
@@ -156,7 +156,7 @@ fn a_life_that_is_over_is_not_listened_to() {
 fn a_stale_map_is_repaired_within_the_deadline_of_a_request() {
     let mut bench = Bench::new();
     bench.tell(0, publish(10));
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     // Each of these nodes has an older map than the next one.
     for (at, from, owner, fence) in [(5, "a", "b", 2), (10, "b", "c", 3)] {
         let refusal = Reply::Published {

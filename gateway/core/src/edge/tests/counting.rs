@@ -108,7 +108,7 @@ fn the_place_of_a_channel_is_the_one_whose_owner_has_spoken() {
     let mut bench = Bench::new();
     assert_eq!(bench.edge.place_of(&key("c")).1, Fence(0));
     bench.attach("c", 5);
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     assert_eq!(bench.edge.place_of(&key("c")), (shard, FENCE));
     let entry = bench.entry("c", LATER, 6);
     bench.batch("b", 1, &[entry]);
@@ -119,7 +119,7 @@ fn the_place_of_a_channel_is_the_one_whose_owner_has_spoken() {
 fn the_owner_receives_latencies_and_the_subscribers_of_the_main_channel() {
     let mut bench = Bench::new();
     bench.attach("c", 5);
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     let delivered = Deliveries {
         fanout: Fanout {
             spreads: 2,

@@ -34,7 +34,7 @@ impl Bench {
     }
 
     fn accept(&mut self, to: u64, sequence: u64) -> &[Effect] {
-        let shard = self.edge.sharding.shard_of(&key("c"));
+        let shard = self.edge.owners.sharding().shard_of(&key("c"));
         let reply = Reply::Published {
             shard,
             sequence,

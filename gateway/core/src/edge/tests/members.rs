@@ -133,7 +133,7 @@ fn another_life_states_its_members_and_greets_for_the_rest() {
 fn an_owner_that_asks_for_a_restatement_is_told_of_members_too() {
     let mut bench = greeted();
     enter(&mut bench, 50, 1);
-    let shard = bench.edge.sharding.shard_of(&key("presence-a"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("presence-a"));
     let fence = FENCE;
     let told = said(bench.reply(60, "a", Reply::Restate { shard, fence }));
     assert_eq!(told, ["+1@1", "all 1@1"]);

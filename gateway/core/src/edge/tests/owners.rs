@@ -11,7 +11,7 @@ fn a_new_owner_gets_what_is_unanswered_with_the_same_sequences() {
         owner: node("b"),
         fence: Fence(2),
     };
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     let effects = bench.reply(
         1,
         "a",
@@ -84,7 +84,7 @@ fn an_owner_that_has_not_heard_of_it_is_asked_again_soon_and_not_too_often() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
     bench.tell(0, publish(10));
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     let stale = || Refusal::NotOwner {
         owner: node("a"),
         fence: FENCE,
@@ -127,7 +127,7 @@ fn an_owner_that_has_not_heard_of_it_is_asked_again_soon_and_not_too_often() {
 fn a_late_refusal_of_an_earlier_owner_answers_nothing() {
     let mut bench = Bench::new();
     bench.tell(0, publish(10));
-    let shard = bench.edge.sharding.shard_of(&key("c"));
+    let shard = bench.edge.owners.sharding().shard_of(&key("c"));
     bench.reply(1, "b", whole(&map(2, "b", 2)));
     let refused = || Reply::Published {
         shard,

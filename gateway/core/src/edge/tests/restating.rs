@@ -25,16 +25,16 @@ impl Bench {
 
     /// The names of `count` channels that share a shard with "c".
     fn neighbours(&self, count: usize) -> Vec<String> {
-        let shard = self.edge.sharding.shard_of(&key("c"));
+        let shard = self.edge.owners.sharding().shard_of(&key("c"));
         (0..)
             .map(|number| format!("n{number}"))
-            .filter(|name| self.edge.sharding.shard_of(&key(name)) == shard)
+            .filter(|name| self.edge.owners.sharding().shard_of(&key(name)) == shard)
             .take(count)
             .collect()
     }
 
     fn shard(&self) -> ShardId {
-        self.edge.sharding.shard_of(&key("c"))
+        self.edge.owners.sharding().shard_of(&key("c"))
     }
 }
 
@@ -97,7 +97,7 @@ fn a_restatement_joins_all_channels_of_the_shard_anew_and_then_ends() {
     // This channel is in another shard, as long as the hash does not change.
     bench.attach("elsewhere", 1);
     assert_ne!(
-        bench.edge.sharding.shard_of(&key("elsewhere")),
+        bench.edge.owners.sharding().shard_of(&key("elsewhere")),
         bench.shard()
     );
     let shard = bench.shard();
@@ -287,10 +287,10 @@ proptest! {
                 _ => Input::Tick,
             };
             bench.tell(now, input);
-            for shard in &bench.edge.shards {
+            for shard in (0..bench.edge.shards()).map(ShardId) {
                 let mut digest = InterestDigest::default();
-                shard.channels.keys().for_each(|key| digest.insert(key));
-                prop_assert_eq!(shard.digest, digest);
+                bench.edge.channels.of_shard(shard).iter().for_each(|channel| digest.insert(&channel.key));
+                prop_assert_eq!(bench.edge.channels.digest(shard), digest);
             }
         }
         now += 10_000;
@@ -300,6 +300,6 @@ proptest! {
             }
         }
         bench.tell(now + 5_000, Input::Tick);
-        prop_assert!(bench.edge.shards.iter().all(|shard| shard.digest == InterestDigest::default()));
+        prop_assert!((0..bench.edge.shards()).all(|shard| bench.edge.channels.digest(ShardId(shard)) == InterestDigest::default()));
     }
 }

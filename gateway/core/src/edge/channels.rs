@@ -1,0 +1,147 @@
+//! The channels that this gateway follows, or did until recently.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use proto::channel::ChannelKey;
+use proto::message::InterestDigest;
+use proto::recent::Recent;
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+
+use super::context::{ChannelAddress, Context};
+use super::effect::Effect;
+use crate::attachment::{Ask, Attachment};
+use crate::step::Step;
+
+/// How long delivered publications are kept for clients that resume. Clients of a gateway
+/// that has died take as long to connect to another one.
+const WINDOW_AGE: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Channels {
+    shards: Vec<ShardChannels>,
+    /// The publications in the windows of all channels.
+    windows: Recent<ChannelAddress>,
+    /// Reused, so that deliveries do not allocate.
+    steps: Vec<Step>,
+}
+
+#[derive(Debug, Default)]
+struct ShardChannels {
+    /// Boxed, because up to half of the places in a map are empty.
+    attachments: HashMap<ChannelKey, Box<Attachment>>,
+    /// The digest of the keys, which beats carry to the owner.
+    digest: InterestDigest,
+}
+
+impl Channels {
+    /// `window_bytes`: the limit for the windows of all channels together.
+    pub(super) fn new(shards: u16, window_bytes: usize) -> Self {
+        Self {
+            shards: (0..shards).map(|_| ShardChannels::default()).collect(),
+            windows: Recent::new(window_bytes, WINDOW_AGE),
+            steps: Vec::new(),
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.shards
+            .iter()
+            .map(|shard| shard.attachments.len())
+            .sum()
+    }
+
+    pub(super) fn digest(&self, shard: ShardId) -> InterestDigest {
+        self.shards[usize::from(shard.0)].digest
+    }
+
+    pub(super) fn get(&self, shard: ShardId, key: &ChannelKey) -> Option<&Attachment> {
+        Some(self.shards[usize::from(shard.0)].attachments.get(key)?)
+    }
+
+    pub(super) fn get_mut(&mut self, channel: &ChannelAddress) -> Option<&mut Attachment> {
+        Some(
+            self.shards[usize::from(channel.shard.0)]
+                .attachments
+                .get_mut(&channel.key)?,
+        )
+    }
+
+    /// The channels of a shard, sorted, so that effects have a fixed order.
+    pub(super) fn of_shard(&self, shard: ShardId) -> Vec<ChannelAddress> {
+        let keys = self.shards[usize::from(shard.0)]
+            .attachments
+            .keys()
+            .cloned();
+        let mut channels: Vec<_> = keys.map(|key| ChannelAddress { shard, key }).collect();
+        channels.sort_unstable();
+        channels
+    }
+
+    pub(super) fn insert(&mut self, channel: &ChannelAddress, attachment: Attachment) {
+        let shard = &mut self.shards[usize::from(channel.shard.0)];
+        shard
+            .attachments
+            .insert(channel.key.clone(), Box::new(attachment));
+        shard.digest.insert(&channel.key);
+        shard.check_digest();
+    }
+
+    pub(super) fn remove(&mut self, channel: &ChannelAddress) {
+        let shard = &mut self.shards[usize::from(channel.shard.0)];
+        shard.attachments.remove(&channel.key);
+        shard.digest.remove(&channel.key);
+        shard.check_digest();
+        // There are many shards, so unused memory adds up.
+        if shard.attachments.len() * 4 < shard.attachments.capacity() {
+            shard.attachments.shrink_to(shard.attachments.len() * 2);
+        }
+    }
+
+    /// Changes an attachment and passes its steps on. `None`: the channel is not followed.
+    pub(super) fn change(
+        &mut self,
+        context: &mut Context<'_>,
+        channel: &ChannelAddress,
+        change: impl FnOnce(&mut Attachment, &mut Vec<Step>) -> Ask,
+    ) -> Option<(&mut Attachment, Ask)> {
+        let shard = &mut self.shards[usize::from(channel.shard.0)];
+        let attachment = shard.attachments.get_mut(&channel.key)?;
+        let ask = change(attachment, &mut self.steps);
+        for step in self.steps.drain(..) {
+            if let Step::Kept { offset, bytes } = step {
+                self.windows
+                    .push(context.now, channel.clone(), offset, bytes);
+            } else {
+                let key = channel.key.clone();
+                context.effects.push(Effect::Step { key, step });
+            }
+        }
+        Some((attachment, ask))
+    }
+
+    /// Removes publications from the windows that are too old or exceed the limit.
+    pub(super) fn release_windows(&mut self, now: Timestamp) {
+        while let Some((channel, offset)) = self.windows.pop_due(now) {
+            if let Some(attachment) = self.get_mut(&channel) {
+                attachment.release(offset);
+            }
+        }
+    }
+}
+
+impl ShardChannels {
+    fn check_digest(&self) {
+        let InterestDigest { count, hash } = self.digest;
+        assert_eq!(
+            count as usize,
+            self.attachments.len(),
+            "the digest counts each channel once"
+        );
+        assert!(
+            count > 0 || hash == 0,
+            "the digest has only followed channels"
+        );
+    }
+}

@@ -1,0 +1,139 @@
+//! The inputs of the edge.
+
+use std::time::Duration;
+
+use proto::channel::ChannelKey;
+use proto::id::ConnectionId;
+use proto::inspection::Question;
+use proto::message::{Message, QueryKind};
+use proto::position::Position;
+use proto::presence::Member;
+use proto::shard::{Fence, ShardId};
+
+use crate::deliveries::Deliveries;
+use crate::step::{FollowId, Place};
+use crate::uplink::{Order, Ticket};
+use crate::workers::WorkerId;
+
+/// What the edge receives.
+#[derive(Debug)]
+pub enum Input {
+    /// A publish of a backend or a client.
+    Publish {
+        /// Identifies the answer.
+        ticket: Ticket,
+        /// What to publish.
+        order: Order,
+    },
+    /// A worker has its first subscriber of a channel.
+    Follow {
+        /// The worker.
+        worker: WorkerId,
+        /// Identifies this follow.
+        follow: FollowId,
+        /// The channel.
+        key: ChannelKey,
+        /// The lowest cursor, if subscribers resume.
+        cursor: Option<Position>,
+    },
+    /// Clients resume a channel that their worker follows.
+    Resume {
+        /// The worker.
+        worker: WorkerId,
+        /// The channel.
+        key: ChannelKey,
+        /// The lowest of their cursors.
+        cursor: Position,
+    },
+    /// A channel that is fed on demand has one more subscriber at a worker that follows it.
+    Renew {
+        /// The channel.
+        key: ChannelKey,
+    },
+    /// A worker has lost its last subscriber of a channel.
+    Unfollow {
+        /// The worker.
+        worker: WorkerId,
+        /// The channel.
+        key: ChannelKey,
+    },
+    /// A client wants to become a member of a channel that its worker follows.
+    Enter {
+        /// Its place.
+        place: Place,
+        /// The channel.
+        key: ChannelKey,
+        /// The connection and its user.
+        member: Member,
+        /// The limit of users in the channel, if the app has a lower one than the server.
+        users_max: Option<u32>,
+        /// The position from which it resumes.
+        cursor: Option<Position>,
+    },
+    /// A client wants to become a member of a channel whose members are only counted.
+    Attend {
+        /// Its place.
+        place: Place,
+        /// The channel.
+        key: ChannelKey,
+        /// The connection and its user.
+        member: Member,
+        /// The position from which it resumes.
+        cursor: Option<Position>,
+    },
+    /// A client wants to know the members of a channel without being one.
+    Watch {
+        /// Its place.
+        place: Place,
+        /// The channel.
+        key: ChannelKey,
+        /// Its connection.
+        connection: ConnectionId,
+    },
+    /// A client is no longer a member of a channel.
+    Exit {
+        /// The channel.
+        key: ChannelKey,
+        /// Its connection.
+        connection: ConnectionId,
+        /// It has lost its connection, and may reconnect within this time.
+        grace: Option<Duration>,
+    },
+    /// The numbers of subscribers that a worker has in some channels.
+    Counts {
+        /// The worker.
+        worker: WorkerId,
+        /// The numbers, by channel.
+        counts: Vec<(ChannelKey, u32)>,
+    },
+    /// Deliveries of a worker: by shard, and by the fence under which the publications
+    /// arrived.
+    Delivered {
+        /// The worker.
+        worker: WorkerId,
+        /// The deliveries of publications under these fences.
+        shards: Vec<(ShardId, Fence, Deliveries)>,
+    },
+    /// A backend queries the owner of a shard.
+    Query {
+        /// Identifies the answer.
+        ticket: Ticket,
+        /// The shard; `None`: that of the channel in the query.
+        shard: Option<ShardId>,
+        /// The query.
+        what: QueryKind,
+    },
+    /// An operator asks for internal state.
+    Ask {
+        /// Identifies the answer.
+        ticket: Ticket,
+        /// The question.
+        question: Question,
+    },
+    /// Begin or end to send probes. A new edge sends none.
+    Probe(bool),
+    /// A message from the bus.
+    Message(Message),
+    /// Time has passed. Sent about every 20 ms.
+    Tick,
+}

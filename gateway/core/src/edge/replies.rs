@@ -1,0 +1,425 @@
+//! Replies, beats and maps of nodes. Each is checked against the fences here, before a part of
+//! the edge receives it, and each may reveal a new owner.
+
+use std::time::Duration;
+
+use proto::channel::ChannelKey;
+use proto::error::ErrorCode;
+use proto::id::{ClusterUuid, Incarnation, NodeRef};
+use proto::message::{
+    JoinResult, Missed, NodeBeat, PublishResult, Published, QueryAnswer, Refusal, Replies, Reply,
+    Subscribers,
+};
+use proto::position::Position;
+use proto::shard::{Fence, MapUpdate, ShardId};
+use proto::time::Timestamp;
+
+use super::context::ChannelAddress;
+use super::following::Following;
+use super::presence::MemberKey;
+use super::{Edge, Effect};
+use crate::branches;
+use crate::step::Step;
+use crate::uplink::{Settled, Ticket};
+
+/// After how long a node is asked again that does not know yet that it owns a shard.
+const SOON: Duration = Duration::from_millis(100);
+
+/// What a node knows that names the owner of a shard, compared with this gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Knowledge {
+    /// A later owner.
+    Newer,
+    Same,
+    /// An earlier owner. The node may be the present one and not know it yet.
+    Older,
+}
+
+impl Edge {
+    pub(super) fn replies(&mut self, now: Timestamp, replies: Replies, effects: &mut Vec<Effect>) {
+        let from = &replies.from;
+        if replies.to != self.me.incarnation || self.nodes.hear(now, from).is_none() {
+            return;
+        }
+        for reply in replies.replies {
+            match reply {
+                Reply::Published {
+                    shard,
+                    sequence,
+                    result,
+                } => self.published(now, from, shard, sequence, result, effects),
+                Reply::Joined { version, result } => {
+                    self.joined(now, from, version, result, effects)
+                }
+                // This gateway asks for no answers to leaves.
+                Reply::Left { .. } => {}
+                Reply::Map { update, namespaces } => {
+                    self.map(now, Some(from), &update, effects);
+                    self.cluster.take_namespaces(&update, namespaces);
+                }
+                Reply::Restate { shard, fence } => self.restate(now, shard, fence, effects),
+                Reply::Inspected { id, answer } => {
+                    effects.extend(self.inspections.answered(Ticket(id), answer))
+                }
+                Reply::Gone { newer } if newer > self.me.incarnation => {
+                    effects.push(Effect::Superseded { newer })
+                }
+                Reply::Gone { .. } => effects.push(Effect::Malformed),
+                // The other replies belong to the earlier incarnation.
+                Reply::DeclaredGone { through } => return self.begin_life(now, through, effects),
+                Reply::Greeted { map_version } => self.nodes.greeted(&from.id, map_version),
+                Reply::Subscribers(Subscribers {
+                    fence, key, count, ..
+                }) => {
+                    if fence >= self.owners.of(&key).floor {
+                        self.following(now, effects)
+                            .update(key, |attachment, steps| attachment.counted(count, steps));
+                    }
+                }
+                Reply::Queried { id, result } => self.queried(now, from, id, result, effects),
+                Reply::Unrepairable { below, link } => {
+                    self.unrepairable(now, &from.id, link, below, effects)
+                }
+                Reply::ReadShared { version, next } => {
+                    self.read_shared(now, from, version, next, effects)
+                }
+            }
+        }
+        self.cluster
+            .compare_map(now, &from.id, replies.map_version, effects);
+    }
+
+    pub(super) fn node_beat(&mut self, now: Timestamp, beat: &NodeBeat, effects: &mut Vec<Effect>) {
+        if beat.cluster != self.cluster.uuid {
+            return self.stranger(now, Some(&beat.from), beat.cluster, effects);
+        }
+        if !self.nodes.hear_ours(now, &beat.from) {
+            return;
+        }
+        self.nodes.sign(now, &beat.from.id, effects);
+        self.cluster.beat(now, beat, effects);
+        if !self.cluster.format.is_one() {
+            for ((key, worker), deferred) in std::mem::take(&mut self.deferred) {
+                let mut following = self.following(now, effects);
+                following.follow(worker, deferred.follow, key.clone(), deferred.cursor);
+                if let Some(count) = deferred.count {
+                    following.set_count(worker, key, count);
+                }
+            }
+        }
+    }
+
+    /// A change of the map, requested or pushed. The sender of a pushed change is unknown.
+    pub(super) fn map(
+        &mut self,
+        now: Timestamp,
+        from: Option<&NodeRef>,
+        update: &MapUpdate,
+        effects: &mut Vec<Effect>,
+    ) {
+        if update.cluster != self.cluster.uuid || update.sharding != self.owners.sharding() {
+            return self.stranger(now, from, update.cluster, effects);
+        }
+        if update.version <= self.cluster.map_version() {
+            return;
+        }
+        if !update.is_sound() {
+            return effects.push(Effect::Malformed);
+        }
+        if update.since > self.cluster.map_version() {
+            // The changes before it were lost. If no node can be asked now, the next beat asks.
+            if let Some(node) = from.map(|node| &node.id).or(self.nodes.any(now)) {
+                self.cluster.compare_map(now, node, update.version, effects);
+            }
+            return;
+        }
+        self.cluster.set_map_version(update.version);
+        for (shard, row) in &update.rows {
+            if let Some(owner) = update.owner(row) {
+                self.reroute(now, *shard, owner, row.fence, effects);
+                if !self.uplinks.members(*shard).has_stated() {
+                    self.nodes.owe_greeting(&owner.id, update.version);
+                }
+            }
+        }
+    }
+
+    /// Sends everything unanswered to the new owner of a shard, and joins all channels there,
+    /// except the one that it has just answered.
+    pub(super) fn change_owner(
+        &mut self,
+        now: Timestamp,
+        shard: ShardId,
+        except: Option<&ChannelKey>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.uplinks.change_owner(now, &self.owners[shard], effects);
+        self.probing.change_owner();
+        self.following(now, effects).rejoin(shard, except);
+    }
+
+    /// A node has named the owner of a shard.
+    fn reroute(
+        &mut self,
+        now: Timestamp,
+        shard: ShardId,
+        owner: &NodeRef,
+        fence: Fence,
+        effects: &mut Vec<Effect>,
+    ) -> Knowledge {
+        if self.owners.learn(shard, owner, fence) {
+            self.change_owner(now, shard, None, effects);
+            Knowledge::Newer
+        } else if fence < self.owners[shard].fence {
+            Knowledge::Older
+        } else {
+            Knowledge::Same
+        }
+    }
+
+    /// Ignores a message of another cluster, or of this one with other shards. Its owners
+    /// do not know the channels of this cluster.
+    fn stranger(
+        &mut self,
+        now: Timestamp,
+        from: Option<&NodeRef>,
+        cluster: ClusterUuid,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(node) = from
+            && cluster != self.cluster.uuid
+            && !self.owners.iter().any(|route| route.owner == *node)
+        {
+            self.nodes.hear_stranger(now, node);
+        }
+        effects.push(Effect::Stranger {
+            from: from.map(|node| node.id.clone()),
+            cluster,
+            log: self.nodes.complains(now),
+        });
+    }
+
+    fn published(
+        &mut self,
+        now: Timestamp,
+        from: &NodeRef,
+        shard: ShardId,
+        sequence: u64,
+        result: PublishResult,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(route) = self.owners.get(shard) else {
+            return;
+        };
+        let fence = match result {
+            Err(Refusal::NotOwner { ref owner, fence }) => {
+                if self.reroute(now, shard, owner, fence, effects) == Knowledge::Older {
+                    self.uplinks.hurry(now, &self.owners[shard]);
+                }
+                return;
+            }
+            Ok(Published::Accepted { fence, .. }) if fence < route.floor => return,
+            Ok(Published::Accepted { fence, .. }) => Some(fence),
+            // The reply has no fence, and may be a late one of an earlier owner.
+            _ if *from != route.owner => return,
+            Err(Refusal::OutOfSequence { expected }) => {
+                return self.uplinks.fill_hole(now, route, expected, effects);
+            }
+            _ => None,
+        };
+        let is_skipped = result == Ok(Published::Skipped);
+        let settled = self.uplinks.change(now, route, effects, |uplink, _| {
+            uplink.answered(sequence, result)
+        });
+        if fence.is_some_and(|fence| self.owners.hear(shard, from, fence)) {
+            self.change_owner(now, shard, None, effects);
+        }
+        match settled {
+            Some(Settled::Publish(answer)) => self.probing.answer(now, answer, is_skipped, effects),
+            Some(Settled::Entered(key, connection, result)) => {
+                self.entered(now, shard, (key, connection), result, effects)
+            }
+            Some(Settled::Nothing) | None => {}
+        }
+    }
+
+    /// The owner has answered the join of a member.
+    fn entered(
+        &mut self,
+        now: Timestamp,
+        shard: ShardId,
+        member: MemberKey,
+        result: Result<Position, ErrorCode>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let route = &self.owners[shard];
+        match result {
+            Ok(position) if self.uplinks.members(shard).contains(&member) => {
+                let (key, connection) = member;
+                self.following(now, effects)
+                    .update(key, |attachment, steps| {
+                        attachment.entered(connection, position, steps)
+                    });
+            }
+            Ok(_) => {}
+            // The owner no longer has the result. Repeating the join is harmless.
+            Err(ErrorCode::UnknownOutcome) => {
+                self.uplinks.change(now, route, effects, |uplink, members| {
+                    members.enter_again(&member, uplink)
+                });
+            }
+            Err(code) => {
+                let Some(place) = self
+                    .uplinks
+                    .change(now, route, effects, |_, members| members.remove(&member))
+                else {
+                    return;
+                };
+                let (key, connection) = member;
+                let channel = ChannelAddress { shard, key };
+                if let Some(attachment) = self.channels.get_mut(&channel) {
+                    attachment.exit(connection);
+                }
+                let step = Step::Refused {
+                    place,
+                    connection,
+                    code,
+                };
+                effects.push(Effect::Step {
+                    key: channel.key,
+                    step,
+                });
+            }
+        }
+    }
+
+    fn joined(
+        &mut self,
+        now: Timestamp,
+        from: &NodeRef,
+        version: u64,
+        result: JoinResult,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(channel) = self.joins.channel(version).cloned() else {
+            return;
+        };
+        match result {
+            Ok(joined) if joined.fence < self.owners[channel.shard].floor => {}
+            Ok(joined) => {
+                if let Missed::Publications(publications) = &joined.missed
+                    && !branches::is_contiguous(publications)
+                {
+                    return effects.push(Effect::Malformed);
+                }
+                self.joins.end(version);
+                // Before the answer is applied: a new owner detaches its channels, and this
+                // join is one that it has already answered.
+                if self.owners.hear(channel.shard, from, joined.fence) {
+                    self.change_owner(now, channel.shard, Some(&channel.key), effects);
+                }
+                self.following(now, effects)
+                    .joined(&channel, version, joined);
+            }
+            Err(Refusal::NotOwner { owner, fence }) => {
+                if self.reroute(now, channel.shard, &owner, fence, effects) == Knowledge::Older {
+                    let Following {
+                        mut context, joins, ..
+                    } = self.following(now, effects);
+                    joins.repeat_after(&mut context, version, SOON);
+                }
+            }
+            // The timer sends the join again. For a restatement the join counts as
+            // answered: one channel without room must not delay the others.
+            Err(_) => {
+                let Following {
+                    mut context,
+                    restatements,
+                    ..
+                } = self.following(now, effects);
+                restatements.settle(&mut context, &channel, Some(version));
+            }
+        }
+    }
+
+    fn queried(
+        &mut self,
+        now: Timestamp,
+        from: &NodeRef,
+        id: u64,
+        result: Result<QueryAnswer, Refusal>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(shard) = self.queries.shard(id) else {
+            return;
+        };
+        match result {
+            Ok(answer) if answer.fence() >= self.owners[shard].floor => {
+                let subject = self.queries.end(id).expect("the query is unanswered");
+                if self.owners.hear(shard, from, answer.fence()) {
+                    self.change_owner(now, shard, None, effects);
+                }
+                self.following(now, effects).queried(id, subject, answer);
+            }
+            Err(Refusal::NotOwner { owner, fence }) => {
+                let knowledge = self.reroute(now, shard, &owner, fence, effects);
+                let Following {
+                    mut context,
+                    queries,
+                    channels,
+                    ..
+                } = self.following(now, effects);
+                match knowledge {
+                    Knowledge::Newer => queries.send(&mut context, channels, id),
+                    Knowledge::Same | Knowledge::Older => {
+                        queries.repeat_after(&mut context, id, SOON)
+                    }
+                }
+            }
+            // The timer repeats the query.
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    /// The owner asks for the members and the interest in a shard.
+    fn restate(&mut self, now: Timestamp, shard: ShardId, fence: Fence, effects: &mut Vec<Effect>) {
+        let Some(route) = self.owners.get(shard) else {
+            return effects.push(Effect::Malformed);
+        };
+        if route.fence == fence && !self.restatements.is_running(shard) {
+            self.uplinks
+                .change(now, route, effects, |_, members| members.restate());
+            self.following(now, effects).restate(shard);
+        }
+    }
+
+    /// The cluster has declared all incarnations of this gateway up to this one dead.
+    ///
+    /// Its earlier requests no longer count, and the nodes have dropped its interest. So it
+    /// takes a higher incarnation, answers unfinished publishes with an unknown outcome, and
+    /// joins every followed channel from its current position. Clients notice nothing, as long
+    /// as the history reaches back that far.
+    fn begin_life(&mut self, now: Timestamp, through: Incarnation, effects: &mut Vec<Effect>) {
+        if through < self.me.incarnation {
+            return;
+        }
+        let Some(incarnation) = through.0.checked_add(1).map(Incarnation) else {
+            return effects.push(Effect::Malformed);
+        };
+        self.me.incarnation = incarnation;
+        effects.push(Effect::Reborn { incarnation });
+        self.nodes.begin_links();
+        self.nodes.owe_greetings(self.cluster.map_version());
+        self.cluster.forget_request();
+        self.beats.begin_life(now);
+        for answer in self.uplinks.begin_life(now, &self.owners, effects) {
+            self.probing.answer(now, answer, false, effects);
+        }
+        for shard in (0..self.shards()).map(ShardId) {
+            if self.channels.digest(shard).count > 0 {
+                self.following(now, effects).restate_all(shard);
+            }
+        }
+        effects.extend(self.inspections.requests());
+    }
+}

@@ -1,0 +1,161 @@
+//! What the edge reports to the workers about a channel. Both sides use these types, and
+//! neither needs the state of the other.
+
+use std::sync::Arc;
+
+use proto::error::ErrorCode;
+use proto::id::ConnectionId;
+use proto::message::Missed;
+use proto::position::{Epoch, Gap, Offset, Position};
+use proto::presence::{User, Users};
+use proto::publication::Publication;
+
+use crate::retained::Kept;
+use crate::workers::{ConnectionIndex, WorkerId, Workers};
+
+/// Identifies one follow of a channel by one worker, so that an answer to an earlier follow
+/// is not taken for an answer to the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FollowId(pub u64);
+
+/// What has happened in a channel, for the workers.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Step {
+    /// The subscribers receive everything after `position`.
+    Attached {
+        /// The worker that follows.
+        worker: WorkerId,
+        /// The follow that this answers.
+        follow: FollowId,
+        /// The position of the channel.
+        position: Position,
+        /// The retained publication for new subscribers.
+        kept: Option<Kept>,
+    },
+    /// The next publication.
+    Deliver {
+        /// The workers that deliver it.
+        workers: Workers,
+        /// Its epoch.
+        epoch: Epoch,
+        /// The publication.
+        publication: Arc<Publication>,
+    },
+    /// Publications before the next one are no longer available.
+    Gap {
+        /// The workers that had a position.
+        workers: Workers,
+        /// The gap.
+        gap: Gap,
+        /// The retained publication after the gap, for new subscribers.
+        kept: Option<Kept>,
+    },
+    /// An answer to clients that resume.
+    Resumed {
+        /// Their worker.
+        worker: WorkerId,
+        /// The cursor that the worker asked for.
+        cursor: Position,
+        /// What they receive.
+        resumption: Resumption,
+    },
+    /// A client is a member now, or may watch the members.
+    Welcome {
+        /// Its place.
+        place: Place,
+        /// Its connection.
+        connection: ConnectionId,
+        /// The position of the channel.
+        position: Position,
+        /// The users in the channel, including its own.
+        users: Arc<Users>,
+        /// The number of connections, if `users` is only a part of the members.
+        count: Option<u32>,
+        /// The retained publication for new subscribers.
+        kept: Option<Kept>,
+        /// What it has missed, if it resumes. Changes of the member list are not included.
+        missed: Option<Missed>,
+    },
+    /// A client may not become a member.
+    Refused {
+        /// Its place.
+        place: Place,
+        /// Its connection.
+        connection: ConnectionId,
+        /// The reason.
+        code: ErrorCode,
+    },
+    /// Users have joined and left, and there is no publication about it.
+    Members {
+        /// The workers whose members have an older list.
+        workers: Workers,
+        /// The position of the channel.
+        position: Position,
+        /// The users that have joined.
+        came: Vec<User>,
+        /// The ids of the users that have left.
+        went: Vec<Arc<str>>,
+    },
+    /// The number of subscribers at all gateways has changed.
+    Count {
+        /// The workers that report it.
+        workers: Workers,
+        /// The position of the channel.
+        position: Position,
+        /// The number.
+        count: u32,
+    },
+    /// For the edge: the window has one publication more. The edge removes it later with
+    /// `Attachment::release`.
+    Kept {
+        /// Its offset.
+        offset: Offset,
+        /// Its bytes.
+        bytes: usize,
+    },
+}
+
+impl Step {
+    /// The workers that it concerns.
+    pub fn workers(&self) -> Workers {
+        match self {
+            Self::Attached { worker, .. } | Self::Resumed { worker, .. } => Workers::only(*worker),
+            Self::Welcome { place, .. } | Self::Refused { place, .. } => {
+                Workers::only(place.worker)
+            }
+            Self::Deliver { workers, .. }
+            | Self::Gap { workers, .. }
+            | Self::Members { workers, .. }
+            | Self::Count { workers, .. } => *workers,
+            Self::Kept { .. } => Workers::default(),
+        }
+    }
+}
+
+/// The place of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Place {
+    /// Its worker.
+    pub worker: WorkerId,
+    /// Its index there.
+    pub index: ConnectionIndex,
+}
+
+/// What clients receive when they resume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Resumption {
+    /// Everything after the cursor, up to the position of the gateway.
+    Whole(Vec<Arc<Publication>>),
+    /// The first publications after the cursor. The worker asks again for the rest.
+    Part(Vec<Arc<Publication>>),
+    /// The rest of the cursor's epoch, which a later one continues. The worker asks again from
+    /// the branch.
+    Branch {
+        /// The publications after the cursor. The last one is the branch.
+        publications: Vec<Arc<Publication>>,
+        /// The position of the branch, in the later epoch.
+        branch: Position,
+    },
+    /// The publications after the cursor are not available.
+    Gap(Gap),
+}
