@@ -72,14 +72,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_can_say_what_it_likes() {
+    fn the_header_of_an_untrusted_peer_is_ignored() {
         assert_eq!(client("1.2.3.4", &[]), "1.2.3.4");
         assert_eq!(client("1.2.3.4", &["5.6.7.8"]), "1.2.3.4");
         assert_eq!(client("::ffff:1.2.3.4", &["5.6.7.8"]), "1.2.3.4");
     }
 
     #[test]
-    fn the_last_one_that_no_trusted_proxy_has_the_address_of_counts() {
+    fn the_last_untrusted_address_is_the_client() {
         assert_eq!(client("10.0.0.1", &["5.6.7.8"]), "5.6.7.8");
         assert_eq!(client("10.0.0.1", &["9.9.9.9, 5.6.7.8"]), "5.6.7.8");
         assert_eq!(
@@ -97,7 +97,10 @@ mod tests {
     #[test]
     fn a_balancer_that_names_itself_is_no_client_if_it_is_trusted() {
         let seen = |trusted: &[&str], forwarded: &str| {
-            let trusted: Vec<IpNet> = trusted.iter().map(|it| it.parse().unwrap()).collect();
+            let trusted: Vec<IpNet> = trusted
+                .iter()
+                .map(|address| address.parse().unwrap())
+                .collect();
             let peer = "35.191.3.4".parse().unwrap();
             client_address(peer, [forwarded].into_iter(), &trusted).to_string()
         };
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_not_looked_behind() {
+    fn an_invalid_address_ends_the_search() {
         assert_eq!(client("10.0.0.1", &[]), "10.0.0.1");
         assert_eq!(client("10.0.0.1", &["1.2.3.4, unknown"]), "10.0.0.1");
         assert_eq!(client("10.0.0.1", &["1.2.3.4, _x, 10.0.0.9"]), "10.0.0.9");

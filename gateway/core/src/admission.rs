@@ -60,7 +60,7 @@ pub enum Whose {
 /// stopped by limits per address.
 const ADDRESSES_MAX: usize = 100_000;
 
-/// The same for apps. Only apps that were removed from the configuration are superfluous.
+/// Apps that are counted before idle ones are forgotten. Only apps that were removed from the configuration are superfluous.
 const APPS_MAX: usize = 10_000;
 
 /// Refused clients receive different times to retry, spread over this many seconds.

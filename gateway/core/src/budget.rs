@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_for_whom_most_waits_go_until_there_is_room() {
+    fn the_slowest_connections_are_closed_until_there_is_room() {
         let mut budget = Budget::new(800);
         let mut counted = [0; 4];
         for (counted, bytes) in counted.iter_mut().zip([100, 400, 300, 0]) {
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_looked_for_again_and_again() {
+    fn a_search_without_result_is_not_repeated() {
         let mut budget = Budget::new(800);
         budget.recount(&mut 0, 900);
         assert!(budget.is_exceeded());

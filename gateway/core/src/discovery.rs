@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_that_makes_no_sense_is_counted_and_not_taken() {
+    fn an_invalid_map_is_counted_and_not_taken() {
         let mut strange = map();
         strange.rows[7].1.owner = 9;
         let delta = MapUpdate { since: 1, ..map() };
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_life_that_a_node_knows_is_outdone() {
+    fn the_incarnation_is_raised_above_the_one_that_a_node_knows() {
         let mut bench = Bench::new();
         bench.beat(0, "a", 1);
         let gone = |newer| Reply::Gone {
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_that_was_declared_gone_is_not_begun_again() {
+    fn a_dead_incarnation_is_not_used_again() {
         let mut bench = Bench::new();
         bench.beat(0, "a", 1);
         let gone = |through| Reply::DeclaredGone {
@@ -501,7 +501,7 @@ mod tests {
     /// The clock was set back twice, and the second node does not know the incarnation that the
     /// first one reported.
     #[test]
-    fn two_processes_that_outdo_one_life_become_two() {
+    fn two_processes_raise_to_different_incarnations() {
         let become_of = |started| {
             let mut discovery = Discovery::new(me(started), Timestamp(0));
             let reply = Reply::Gone {
@@ -526,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incarnation_that_cannot_be_outdone_is_not_believed() {
+    fn an_incarnation_that_cannot_be_raised_is_malformed() {
         let mut bench = Bench::new();
         bench.beat(0, "a", 1);
         for newer in [u64::MAX, 5, 4] {
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_every_5_s_what_it_waits_for() {
+    fn the_reason_for_waiting_is_logged_every_5_s() {
         let mut bench = Bench::new();
         let complaints = |bench: &mut Bench, from: u64, beat: Option<u64>| {
             let mut heard = Vec::new();
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_nodes_is_counted() {
+    fn a_message_for_nodes_is_malformed() {
         let mut bench = Bench::new();
         let beat = GatewayBeat {
             from: me(5),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_by_itself_or_comes_late_changes_nothing_for_the_others() {
+    fn clients_that_leave_or_arrive_do_not_change_the_pace() {
         let mut leaving = Leaving::begin(Timestamp(0), 100, PACE, 1);
         assert_eq!(leaving.due(Timestamp(1_000), 100), 10);
         // Half of the others have left by themselves.

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_beyond_is_owed() {
+    fn a_bucket_can_become_negative() {
         let rate = Rate {
             burst: 5,
             per_s: 10,

@@ -47,7 +47,8 @@ const ADDED: Duration = Duration::from_secs(600);
 
 /// How long no client is moved after a gateway has started or a shard has moved.
 const QUIET_AFTER_CHANGE: Duration = Duration::from_secs(10);
-/// The same after a gateway has stopped or a process was silent. It spans the pauses of a rollout.
+/// How long no client is moved after a gateway has stopped or a process was silent. It spans the
+/// pauses of a rollout.
 const QUIET_AFTER_LOSS: Duration = Duration::from_secs(30);
 
 /// Clients per second that a full gateway sends on without delay, even if none arrive elsewhere.

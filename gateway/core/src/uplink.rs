@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_life_keeps_what_was_not_sent_and_gives_up_the_rest() {
+    fn a_new_incarnation_keeps_only_unsent_publishes() {
         let (mut uplink, requests) = uplink(WINDOW + 1);
         assert_eq!(requests.len() as u64, WINDOW);
         uplink.answered(2, accepted());
@@ -623,7 +623,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gets_no_answer_is_sent_again_in_order() {
+    fn unanswered_requests_are_repeated_in_order() {
         let (mut uplink, _) = uplink(2);
         assert_eq!(tick(&mut uplink, 499).1, [""; 0]);
         assert_eq!(tick(&mut uplink, 500).1, ["p1/1", "p2/1"]);
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_that_says_nothing_is_not_buried() {
+    fn a_silent_owner_gets_few_repeated_requests() {
         let (mut uplink, _) = uplink(100);
         assert_eq!(tick(&mut uplink, 500).1.len(), 100, "once, in case of loss");
         let sent: Vec<usize> = (501..=60_000)

@@ -41,7 +41,7 @@ fn why(result: Result<(), Refusal>) -> Option<(Whose, Limiter)> {
 }
 
 #[test]
-fn everybody_has_a_limit_of_their_own() {
+fn gateway_apps_and_addresses_have_separate_limits() {
     let of_app = AppLimits {
         connections_max: Some(3),
         ..AppLimits::default()
@@ -64,7 +64,7 @@ fn everybody_has_a_limit_of_their_own() {
 }
 
 #[test]
-fn an_address_that_knocks_too_often_is_told_how_long_to_wait() {
+fn an_address_that_connects_too_often_gets_a_retry_time() {
     let mut admission = admission();
     let mut knock = |from, at| admission.knock(origin(from), Timestamp(at));
     for _ in 0..3 {
@@ -78,7 +78,7 @@ fn an_address_that_knocks_too_often_is_told_how_long_to_wait() {
 }
 
 #[test]
-fn where_addresses_are_not_told_apart_they_do_not_count() {
+fn addresses_are_not_counted_without_limits_for_them() {
     let limits = Limits {
         of_address: None,
         ..limits()
@@ -94,7 +94,7 @@ fn where_addresses_are_not_told_apart_they_do_not_count() {
 }
 
 #[test]
-fn who_is_told_to_wait_is_told_how_long() {
+fn a_refusal_has_a_retry_time() {
     let rate = Some(Rate { burst: 2, per_s: 4 });
     let of_app = AppLimits {
         connections_max: None,
@@ -190,7 +190,7 @@ fn an_app_that_has_used_its_rate_is_not_forgotten() {
 }
 
 #[test]
-fn those_who_are_refused_together_do_not_come_back_together() {
+fn clients_refused_together_get_different_retry_times() {
     let mut admission = admission();
     for from in 0..4 {
         admission
@@ -235,7 +235,7 @@ fn files_end_before_connections_do() {
 }
 
 #[test]
-fn those_who_are_told_why_have_little_room() {
+fn refused_clients_that_stay_connected_are_limited() {
     let mut admission = admission();
     assert!(admission.keep_refused());
     assert!(!admission.keep_refused());

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_owner_keeps_is_kept_here_for_as_long() {
+    fn a_retained_publication_keeps_its_age() {
         assert_eq!(attached(None).1, None);
         let (mut attachment, kept) = attached(Some(5));
         assert_eq!(kept, Some(5));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_backend_publishes_takes_its_place_and_what_clients_do_does_not() {
+    fn only_publications_of_backends_are_retained() {
         let (mut attachment, _) = attached(Some(5));
         let mut steps = Vec::new();
         for (offset, event) in [(9, "e"), (10, "client-e")] {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_gap_it_is_what_was_kept_there_and_nothing_that_is_still_to_come() {
+    fn after_a_gap_no_later_publication_is_retained() {
         for (cached, expected) in [(Some(2), Some(2)), (Some(4), None), (None, None)] {
             let (mut attachment, _) = attached(Some(5));
             let _ = attachment.detach();

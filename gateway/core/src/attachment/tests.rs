@@ -82,7 +82,7 @@ fn delivered(steps: &[Step]) -> Vec<u64> {
 }
 
 #[test]
-fn the_next_is_delivered_and_what_was_here_is_not() {
+fn the_next_offset_is_delivered_once() {
     let mut attachment = attached(5);
     assert_eq!(receive(&mut attachment, 5), (vec![], Ask::No));
     assert_eq!(receive(&mut attachment, 6), (vec![6], Ask::No));
@@ -90,7 +90,7 @@ fn the_next_is_delivered_and_what_was_here_is_not() {
 }
 
 #[test]
-fn one_that_is_ahead_waits_and_the_owner_is_asked_once() {
+fn an_early_publication_waits_and_causes_one_join() {
     let mut attachment = attached(5);
     assert_eq!(receive(&mut attachment, 8), (vec![], Ask::Join));
     attachment.set_asked(2);
@@ -104,7 +104,7 @@ fn one_that_is_ahead_waits_and_the_owner_is_asked_once() {
 }
 
 #[test]
-fn what_overtakes_the_first_answer_is_delivered_after_it() {
+fn a_publication_that_overtakes_the_first_answer_is_applied_after_it() {
     let mut attachment = Attachment::default();
     let mut steps = Vec::new();
     let _ = attachment.follow(W, FollowId(1), None, &mut steps);
@@ -195,7 +195,7 @@ fn nothing_is_delivered_while_unattached() {
 }
 
 #[test]
-fn a_second_worker_is_told_at_once_and_a_repeated_follow_again() {
+fn a_follow_of_an_attached_channel_is_confirmed_at_once() {
     let mut attachment = attached(5);
     let mut steps = Vec::new();
     let other = WorkerId(0);
@@ -233,7 +233,7 @@ fn without_followers_the_position_still_moves() {
 }
 
 #[test]
-fn a_loss_that_is_found_while_an_answer_is_on_its_way_is_asked_about_after_it() {
+fn a_loss_during_a_join_causes_another_join() {
     let mut attachment = attached(5);
     assert_eq!(attachment.refresh(), Ask::Join);
     attachment.set_asked(2);
@@ -253,7 +253,7 @@ fn a_loss_that_is_found_while_an_answer_is_on_its_way_is_asked_about_after_it() 
 }
 
 #[test]
-fn what_found_no_room_to_wait_is_asked_for_again() {
+fn a_dropped_early_publication_is_requested_again() {
     let mut attachment = attached(5);
     let large = |offset| {
         let mut publication = (*publication(offset)).clone();
@@ -383,7 +383,7 @@ fn the_window_answers_as_far_as_it_reaches() {
 }
 
 #[test]
-fn who_does_not_follow_is_not_answered() {
+fn a_worker_that_does_not_follow_cannot_resume() {
     let mut attachment = with_a_window();
     assert_eq!(resume(&mut attachment, 5, 8), (vec![], Ask::No));
 }
@@ -433,7 +433,7 @@ fn one_join_answers_all_that_wait_and_reaches_back_to_the_lowest() {
 
 /// The pending join was sent before, for a higher cursor.
 #[test]
-fn who_comes_with_a_lower_cursor_meanwhile_is_asked_for_next() {
+fn a_lower_cursor_during_a_join_gets_the_next_join() {
     let mut attachment = with_a_window();
     assert_eq!(resume(&mut attachment, 3, 5).1, Ask::Join);
     attachment.set_asked(2);
@@ -483,7 +483,7 @@ fn an_answer_in_parts_is_given_in_parts() {
 /// The client has received publications elsewhere that have not arrived here yet. It must not
 /// receive them twice.
 #[test]
-fn who_is_ahead_of_this_gateway_waits_until_it_has_caught_up() {
+fn a_cursor_ahead_of_the_gateway_waits() {
     let mut attachment = with_a_window();
     assert_eq!(resume(&mut attachment, 3, 11), (vec![], Ask::Join));
     attachment.set_asked(2);
@@ -504,7 +504,7 @@ fn who_is_ahead_of_this_gateway_waits_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_gap_is_for_those_whom_it_concerns_and_others_are_asked_for_again() {
+fn a_gap_answers_only_the_cursors_that_it_concerns() {
     let gap = |reason, earliest| Joined {
         fence: Fence(1),
         position: at(9),
@@ -552,7 +552,7 @@ fn a_gap_is_for_those_whom_it_concerns_and_others_are_asked_for_again() {
 /// One question was for both, so one answer must be enough. If the gateway asked again for the
 /// client, it would receive the same answer forever.
 #[test]
-fn a_life_that_is_over_ends_for_a_client_that_came_back_and_for_all_others() {
+fn an_ended_epoch_is_a_gap_for_resuming_and_live_clients() {
     let mut attachment = with_a_window();
     assert_eq!(attachment.detach(), Ask::Join);
     assert_eq!(resume(&mut attachment, 3, 5).1, Ask::Join);
@@ -581,7 +581,7 @@ fn a_life_that_is_over_ends_for_a_client_that_came_back_and_for_all_others() {
 }
 
 #[test]
-fn who_comes_back_first_has_its_cursor_in_the_first_join_and_fills_the_window() {
+fn the_first_join_has_the_cursor_and_fills_the_window() {
     let mut attachment = Attachment::default();
     let mut steps = Vec::new();
     let ask = attachment.follow(W, FollowId(1), Some(at(4)), &mut steps);

@@ -329,7 +329,7 @@ fn a_channel_without_followers_is_left_after_a_while_and_once() {
 }
 
 #[test]
-fn who_comes_back_while_it_lingers_is_attached_at_once() {
+fn a_lingering_channel_is_attached_at_once() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
     bench.tell(
@@ -375,7 +375,7 @@ fn another_process_with_this_id_ends_this_one() {
 }
 
 #[test]
-fn what_is_for_an_earlier_life_is_dropped() {
+fn messages_for_an_earlier_incarnation_are_dropped() {
     let mut bench = Bench::new();
     let replies = Replies {
         from: node("a"),
@@ -412,7 +412,7 @@ fn a_damaged_entry_is_counted_and_the_rest_delivered() {
 }
 
 #[test]
-fn a_publish_nobody_answers_ends_as_unknown() {
+fn an_unanswered_publish_ends_as_unknown() {
     let mut bench = Bench::new();
     bench.tell(0, publish(10));
     let mut answer = None;

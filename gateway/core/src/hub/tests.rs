@@ -43,7 +43,7 @@ fn position(offset: u64) -> Position {
 }
 
 #[test]
-fn who_comes_back_waits_apart_and_the_edge_is_asked_once_for_the_lowest() {
+fn resuming_clients_share_one_question_for_the_lowest_cursor() {
     let mut hub = Hub::default();
     let Subscribed::First(follow) = resume(&mut hub, 0, 7) else {
         panic!("first")
@@ -334,7 +334,7 @@ fn a_client_goes_on_where_the_channel_stands_at_the_worker() {
 }
 
 #[test]
-fn who_is_ahead_of_the_edge_is_asked_for_again_if_nothing_waits_here() {
+fn a_cursor_ahead_of_the_edge_is_asked_for_again_without_a_sweep() {
     let (mut hub, index) = with_clients(&[7, 10]);
     assert_eq!(hub.ask(index), Some(position(7)));
     let whole = Resumption::Whole(publications(8..=9));
@@ -427,7 +427,7 @@ fn a_gap_leads_to_where_the_channel_stands_here() {
 
 /// The client reads too slowly, and has received everything up to 7.
 #[test]
-fn who_falls_behind_is_asked_for_when_there_is_room_again() {
+fn a_slow_client_resumes_when_there_is_room() {
     let (mut hub, index) = with_clients(&[9, 9]);
     hub.ask(index);
     resumed(&mut hub, 9, &Resumption::Whole(Vec::new()), false);
@@ -488,7 +488,7 @@ fn a_member_gets_nothing_before_it_is_welcome_and_then_what_comes_after() {
         .expect("it waits");
     assert!(!waits.is_live);
     let told = hub.told_and_waiting(index);
-    let told: Vec<ConnectionIndex> = told.iter().map(|it| it.connection).collect();
+    let told: Vec<ConnectionIndex> = told.iter().map(|entry| entry.connection).collect();
     assert_eq!(told, [ConnectionIndex(1)]);
     assert_eq!(hub.ask(index), Some(ahead));
     hub.set_position(index, ahead);

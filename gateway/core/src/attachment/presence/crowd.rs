@@ -106,7 +106,7 @@ mod tests {
         }
         let users = crowd.users_for(&user(299));
         assert_eq!(users.len(), 1 + SAMPLE);
-        assert!(users.iter().all(|it| it.id >= user(200).id));
+        assert!(users.iter().all(|entry| entry.id >= user(200).id));
     }
 
     #[test]

@@ -240,8 +240,8 @@ impl Here {
                         None => {}
                         Some(Missed::Gap(gap)) => self.gap = Some(gap),
                         Some(Missed::Publications(missed)) => {
-                            assert!(missed.iter().all(|it| it.change().is_none()));
-                            self.given.extend(missed.iter().map(|it| it.offset));
+                            assert!(missed.iter().all(|entry| entry.change().is_none()));
+                            self.given.extend(missed.iter().map(|entry| entry.offset));
                         }
                     }
                     self.told = Some((*users).clone());
@@ -278,7 +278,7 @@ impl Here {
 }
 
 #[test]
-fn nobody_is_asked_who_is_there_before_it_is_known_from_where_entries_come() {
+fn the_roster_is_not_requested_before_the_first_position() {
     let mut attachment = Attachment::default();
     let worker = WorkerId(0);
     let mut steps = Vec::new();
@@ -321,7 +321,7 @@ fn a_member_is_welcome_when_it_is_in_the_roster_and_not_before() {
 /// After the loss of a sequence, the members receive the difference, but only when the owner knows
 /// all members.
 #[test]
-fn in_a_new_epoch_the_difference_is_told_when_all_have_been_stated() {
+fn a_new_epoch_sends_the_difference_when_the_roster_is_complete() {
     let mut owner = Owner::default();
     for id in ["a", "b", "me"] {
         owner.change(id, true);
@@ -514,8 +514,8 @@ proptest! {
         prop_assert_eq!(here.told, Some(owner.users.clone()), "it is in");
         prop_assert_eq!(here.wrong, 0);
         let behind = |offset: Offset| {
-            let all = owner.entries.iter().filter(move |it| it.offset > offset);
-            all.filter(|it| it.change().is_none()).map(|it| it.offset).collect::<Vec<_>>()
+            let all = owner.entries.iter().filter(move |entry| entry.offset > offset);
+            all.filter(|entry| entry.change().is_none()).map(|entry| entry.offset).collect::<Vec<_>>()
         };
         match here.gap {
             None => prop_assert_eq!(here.given, behind(cursor.offset)),

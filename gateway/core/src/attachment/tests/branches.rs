@@ -22,7 +22,7 @@ fn at(epoch: u64, offset: u64) -> Position {
 
 /// The entry of the channel at an offset. Epoch 2 begins at 6, and epoch 3 at 9.
 fn entry(offset: u64) -> Arc<Publication> {
-    let previous = [(6, 1), (9, 2)].into_iter().find(|it| it.0 == offset);
+    let previous = [(6, 1), (9, 2)].into_iter().find(|entry| entry.0 == offset);
     Arc::new(Publication {
         offset: Offset(offset),
         body: match previous {

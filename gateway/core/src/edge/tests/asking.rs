@@ -73,7 +73,7 @@ fn any_node_that_was_heard_lately_is_asked_the_rest() {
 }
 
 #[test]
-fn who_gets_no_answer_is_told_after_2_s() {
+fn an_unanswered_question_fails_after_2_s() {
     let mut bench = Bench::new();
     bench.ask(0, 1, channel());
     assert_eq!(bench.tell(1_999, Input::Tick), []);

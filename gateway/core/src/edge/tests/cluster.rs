@@ -38,7 +38,7 @@ fn asks_for_map(effects: &[Effect]) -> bool {
 }
 
 #[test]
-fn a_node_that_restarts_gets_everything_anew_under_its_new_fence() {
+fn a_restarted_node_gets_everything_again_under_its_new_fence() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
     bench.attach("d", 2);
@@ -143,7 +143,7 @@ fn after_an_answer_under_the_new_fence_the_old_owner_is_not_believed() {
 }
 
 #[test]
-fn a_life_that_is_over_is_not_listened_to() {
+fn an_earlier_incarnation_of_a_node_is_ignored() {
     let mut bench = Bench::new();
     let join = bench.follow(0, "c");
     bench.beat(0, reborn("a", 2), 1);
@@ -211,7 +211,7 @@ fn a_pushed_map_behind_a_hole_is_not_applied_but_asked_for() {
 }
 
 #[test]
-fn a_hole_with_nobody_to_ask_is_closed_at_the_next_beat() {
+fn a_missed_map_update_is_requested_at_the_next_beat() {
     let mut bench = Bench::new();
     assert_eq!(bench.tell(0, pushed(update(4, 5, "b"))), []);
     assert!(asks_for_map(bench.beat(100, node("b"), 5)));
@@ -236,7 +236,7 @@ fn a_reply_under_a_newer_map_fetches_it() {
 }
 
 #[test]
-fn a_map_that_makes_no_sense_is_not_applied() {
+fn an_invalid_map_is_not_applied() {
     let mut bench = Bench::new();
     let mut strange = update(1, 2, "b");
     strange.rows[5].1.owner = 7;

@@ -53,7 +53,7 @@ impl Bench {
 }
 
 #[test]
-fn what_became_of_publications_is_told_once_in_eight_beats_until_another_owner_sends() {
+fn deliveries_are_reported_once_in_eight_beats_until_the_owner_changes() {
     let mut bench = Bench::new();
     assert_eq!(bench.counted(0), []);
     let (shard, other) = (ShardId(7), ShardId(900));
@@ -81,7 +81,7 @@ fn what_became_of_publications_is_told_once_in_eight_beats_until_another_owner_s
 }
 
 #[test]
-fn another_life_counts_from_the_beginning() {
+fn a_new_incarnation_counts_deliveries_from_zero() {
     let mut bench = Bench::new();
     bench.spread(ShardId(7), FENCE, 3);
     let through = me().incarnation;

@@ -230,6 +230,6 @@ fn a_member_that_resumes_receives_what_it_missed() {
     let Some(Missed::Publications(missed)) = missed else {
         panic!("publications are expected, got {effects:?}");
     };
-    let offsets: Vec<u64> = missed.iter().map(|it| it.offset.0).collect();
+    let offsets: Vec<u64> = missed.iter().map(|entry| entry.offset.0).collect();
     assert_eq!(offsets, [6]);
 }

@@ -109,7 +109,7 @@ fn a_gap_of_the_link_does_not_hold_back_what_is_contiguous() {
 }
 
 #[test]
-fn what_came_too_early_waits_for_the_repair_and_is_delivered_in_order() {
+fn an_early_publication_waits_for_the_repair() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
     let entries: Vec<Entry> = (5..9).map(|n| bench.entry("c", FENCE, n)).collect();
@@ -162,7 +162,7 @@ fn a_repair_that_does_not_come_is_asked_for_again_and_then_positions_are() {
 }
 
 #[test]
-fn what_the_node_holds_no_longer_is_asked_for_by_position_and_the_rest_repaired() {
+fn only_entries_that_left_the_ring_are_requested_by_position() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
     bench.piece(0, 5, &[]);

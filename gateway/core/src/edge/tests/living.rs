@@ -76,7 +76,7 @@ fn it_takes_the_next_incarnation_once_and_says_so_at_once() {
 }
 
 #[test]
-fn what_was_on_its_way_is_unknown_and_is_never_sent_again() {
+fn publishes_of_the_earlier_incarnation_are_unknown_and_not_repeated() {
     let mut bench = Bench::new();
     bench.publish(0, 1);
     let unknown = Effect::PublishReply((Ticket(1), Err(ErrorCode::UnknownOutcome)));
@@ -104,7 +104,7 @@ fn what_was_on_its_way_is_unknown_and_is_never_sent_again() {
 }
 
 #[test]
-fn every_channel_is_joined_anew_from_where_it_had_come_to() {
+fn a_new_incarnation_joins_each_channel_from_its_position() {
     let mut bench = Bench::new();
     bench.attach("c", 7);
     bench.attach("d", 3);
@@ -122,7 +122,7 @@ fn every_channel_is_joined_anew_from_where_it_had_come_to() {
 }
 
 #[test]
-fn nodes_count_anew_what_they_send_to_the_new_life() {
+fn links_begin_again_for_a_new_incarnation() {
     let mut bench = Bench::new();
     bench.attach("c", 0);
     for offset in 1..=3 {

@@ -80,7 +80,7 @@ fn greeted() -> Bench {
 }
 
 #[test]
-fn the_first_member_of_a_shard_is_said_to_be_all_and_the_next_ones_are_not() {
+fn only_the_first_member_of_a_shard_completes_a_restatement() {
     let mut bench = greeted();
     assert_eq!(enter(&mut bench, 50, 1), ["+1@1", "all 1@1"]);
     assert_eq!(enter(&mut bench, 50, 2), ["+2@1"]);
@@ -91,7 +91,7 @@ fn the_first_member_of_a_shard_is_said_to_be_all_and_the_next_ones_are_not() {
 /// Unanswered statements are repeated first, with the same sequence numbers. Then all current
 /// members are stated.
 #[test]
-fn a_new_owner_is_told_of_all_behind_what_was_unanswered() {
+fn a_new_owner_gets_all_members_after_the_unanswered_requests() {
     let mut bench = greeted();
     enter(&mut bench, 50, 1);
     enter(&mut bench, 50, 2);
@@ -120,7 +120,7 @@ fn a_new_owner_of_shards_without_members_is_greeted_until_it_answers() {
 }
 
 #[test]
-fn another_life_states_its_members_and_greets_for_the_rest() {
+fn a_new_incarnation_states_its_members_and_greets_for_the_rest() {
     let mut bench = greeted();
     enter(&mut bench, 50, 1);
     let through = me().incarnation;

@@ -55,7 +55,7 @@ fn a_new_owner_gets_what_is_unanswered_with_the_same_sequences() {
 }
 
 #[test]
-fn below_the_floor_nothing_counts() {
+fn messages_below_the_floor_are_dropped() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
     bench.tell(0, publish(10));

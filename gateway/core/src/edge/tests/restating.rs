@@ -89,7 +89,7 @@ fn eight_beats_tell_of_every_shard_once() {
 }
 
 #[test]
-fn a_restatement_joins_all_channels_of_the_shard_anew_and_then_ends() {
+fn a_restatement_joins_all_channels_of_the_shard_and_then_ends() {
     let mut bench = Bench::new();
     let names = bench.neighbours(2);
     bench.attach(&names[0], 4);
@@ -146,7 +146,7 @@ fn a_join_on_its_way_does_not_count_for_the_restatement() {
 }
 
 #[test]
-fn a_restatement_with_a_join_on_its_way_states_it_anew() {
+fn a_restatement_replaces_an_unanswered_join() {
     let mut bench = Bench::new();
     let earlier = bench.follow(0, "c").version;
     bench.restate(0, "a", bench.shard(), 1);

@@ -51,7 +51,11 @@ fn both_links_together_bring_a_channel_in_order() {
     let entries: Vec<Entry> = (11..=13).map(|n| bench.entry("c", FENCE, n)).collect();
     assert!(delivered(bench.shared(0, 7, &entries[1..2])).is_empty());
     assert_eq!(
-        bench.asks_at(10).iter().filter(|it| is_join(it)).count(),
+        bench
+            .asks_at(10)
+            .iter()
+            .filter(|entry| is_join(entry))
+            .count(),
         0,
         "the other link may bring what is missing"
     );

@@ -86,7 +86,7 @@ fn a_worker_whose_last_subscriber_has_gone_counts_no_more() {
 }
 
 #[test]
-fn workers_are_told_the_sum_once_and_who_comes_later_at_once() {
+fn each_worker_receives_the_total_once() {
     let mut bench = followed();
     bench.count(W, 1);
     let subscribers = |count| {
