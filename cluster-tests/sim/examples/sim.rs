@@ -6,6 +6,7 @@
 
 use std::process::ExitCode;
 
+use simulation::coverage::Case;
 use simulation::mistakes::Mistake;
 use simulation::sweep::sweep;
 use simulation::world::World;
@@ -72,6 +73,9 @@ fn seeds(first: u64, count: u64, options: &Options) -> ExitCode {
     for (_, report) in &swept.failures {
         println!("{report}\n");
     }
+    for case in Case::ALL {
+        println!("{case:?}: {}", swept.coverage.count(case));
+    }
     println!(
         "{} seeds in {:.1} s: {:.1} per second, {} failed",
         swept.seeds,
@@ -95,7 +99,7 @@ fn reproduce(seed: u64, options: &Options) -> ExitCode {
         println!("{entry}");
     }
     match run(seed, options) {
-        Ok(()) => {
+        Ok(_) => {
             println!("seed {seed} ({:?}) keeps every promise", world.profile());
             ExitCode::SUCCESS
         }

@@ -1,7 +1,11 @@
 //! A gateway: discovery, the edge and the workers, driven as `gateway/src/mesh.rs` and its
 //! seeker drive them.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod database;
+mod filter;
+mod serving;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::Bytes;
@@ -10,23 +14,22 @@ use gateway_core::discovery::{self, Discovery};
 use gateway_core::edge::{Edge, Effect, Input};
 use gateway_core::requests::batches;
 use gateway_core::uplink::{self, Ticket};
-use gateway_core::worker;
 use gateway_core::workers::Workers;
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::format::Format;
 use proto::id::{GatewayRef, NodeId};
-use proto::link::Receiver;
-use proto::message::{Batch, Message, Request, Requests};
-use proto::position::Position;
+use proto::message::{Message, Request, Requests};
 use proto::subject::Address;
 use proto::time::Timestamp;
 
-use super::mistakes::{self, FirstJoins, Mistake, Statements, Unanswered, Windows};
+use super::client::{Command, Handshake};
+use super::mistakes::{self, Mistake};
 use super::network::Subject;
-use super::trace::{Answer, Connection, Fact, Order, Trace, User};
+use super::trace::{Answer, Connection, Fact, Order, Trace};
 use super::worker::Worker;
-use super::workload::CHANNELS;
+use super::workload::Place;
+use serving::Serving;
 
 /// Workers of each gateway.
 pub const WORKERS: usize = 2;
@@ -46,8 +49,6 @@ pub struct Gateway {
     holds: bool,
     /// A fault: the leaves of this gateway are lost.
     pub leaves_lost: bool,
-    /// It has an earlier version, which knows no shared links.
-    pub is_old: bool,
 }
 
 #[derive(Debug)]
@@ -58,25 +59,6 @@ enum Stage {
         unread: Vec<(Subject, Bytes)>,
     },
     Serving(Box<Serving>),
-}
-
-#[derive(Debug)]
-struct Serving {
-    me: GatewayRef,
-    edge: Edge,
-    workers: Vec<Worker>,
-    tickets: u64,
-    orders: HashMap<Ticket, Asked>,
-    /// For [`Mistake::LinkOrder`].
-    links: BTreeMap<NodeId, Receiver>,
-    /// For [`Mistake::WindowUnattached`].
-    windows: Windows,
-    /// For [`Mistake::ResentInNextLife`].
-    unanswered: Unanswered,
-    /// For [`Mistake::RestatedFromNow`].
-    first_joins: FirstJoins,
-    /// For mistakes with members.
-    statements: Statements,
 }
 
 /// What follows from an input to a gateway.
@@ -96,6 +78,10 @@ pub struct Outgoing {
     pub superseded: bool,
     /// Connections that the gateway has ended.
     pub ended: Vec<Connection>,
+    /// Facts for the trace.
+    pub facts: Vec<Fact>,
+    /// Whether one of the messages has bytes or tags.
+    pub needs_format_2: bool,
 }
 
 /// The request of a publisher.
@@ -107,23 +93,23 @@ pub struct Asked {
     pub first: Order,
 }
 
-/// Actions of clients and publishers.
+/// What a gateway receives from outside the cluster.
 #[derive(Debug, Clone)]
 pub enum Wish {
-    /// A client connects to this worker.
-    Connect(u8, Connection),
-    /// A client disconnects.
-    Close(u8, Connection),
-    /// A client subscribes to a channel.
-    Subscribe(u8, Connection, ChannelKey, Option<Position>),
-    /// A client unsubscribes from a channel.
-    Unsubscribe(u8, Connection, ChannelKey),
-    /// A client enters a presence channel.
-    Enter(u8, Connection, ChannelKey, User),
-    /// A client stops reading, or continues.
-    Stall(u8, Connection, bool),
+    /// A client acts.
+    Client(Place, Action),
     /// A publisher publishes.
-    Publish(Order, uplink::Order),
+    Publish(Asked, uplink::Order),
+}
+
+/// What a client does with its connection.
+#[derive(Debug, Clone)]
+pub enum Action {
+    Connect(Handshake),
+    Send(Command),
+    /// Stops reading, or continues.
+    Stall(bool),
+    Close,
 }
 
 impl Gateway {
@@ -147,7 +133,6 @@ impl Gateway {
             held: Vec::new(),
             holds: false,
             leaves_lost: false,
-            is_old: false,
         }
     }
 
@@ -182,9 +167,6 @@ impl Gateway {
 
     /// A message has arrived from the bus.
     pub fn hear(&mut self, now: Timestamp, subject: Subject, bytes: Bytes, out: &mut Outgoing) {
-        if self.is_old && subject == Subject::Shared {
-            return;
-        }
         match &mut self.stage {
             Stage::Seeking { discovery, unread } => {
                 if matches!(subject, Subject::Links | Subject::Shared | Subject::Maps) {
@@ -204,7 +186,7 @@ impl Gateway {
     }
 
     /// Time has passed for the mesh.
-    pub fn tick(&mut self, now: Timestamp, out: &mut Outgoing) {
+    pub fn tick(&mut self, now: Timestamp, trace: &mut Trace, out: &mut Outgoing) {
         match &mut self.stage {
             Stage::Seeking { discovery, .. } => {
                 let mut effects = Vec::new();
@@ -216,6 +198,7 @@ impl Gateway {
                 for worker in workers.filter(|worker| worker.is_due(now)) {
                     out.woken.insert(worker.id);
                 }
+                serving.tick_queries(now, trace, out);
                 self.tell(now, Input::Tick, out);
             }
         }
@@ -226,80 +209,15 @@ impl Gateway {
         let Stage::Serving(serving) = &mut self.stage else {
             return;
         };
-        let (Wish::Connect(worker, _)
-        | Wish::Close(worker, _)
-        | Wish::Subscribe(worker, ..)
-        | Wish::Unsubscribe(worker, ..)
-        | Wish::Stall(worker, ..)
-        | Wish::Enter(worker, ..)) = &wish
-        else {
-            if let Wish::Publish(order, publish) = wish {
+        match wish {
+            Wish::Client(place, action) => serving.act(now, place, action, trace, out),
+            Wish::Publish(asked, order) => {
                 serving.tickets += 1;
                 let ticket = Ticket(serving.tickets);
-                let content = publish.content().expect("the workload sends no commands");
-                let first = content
-                    .data
-                    .to_text()
-                    .parse()
-                    .expect("our payloads are numbers");
-                serving.orders.insert(ticket, Asked { order, first });
-                let order = publish;
+                serving.orders.insert(ticket, asked);
                 self.tell(now, Input::Publish { ticket, order }, out);
             }
-            return;
-        };
-        let number = *worker;
-        let worker = &mut serving.workers[usize::from(number)];
-        match wish {
-            Wish::Connect(_, connection) => {
-                trace.add(Fact::Connected {
-                    connection,
-                    gateway: self.number,
-                });
-                worker.accept(now, connection, trace);
-            }
-            Wish::Close(_, connection) => {
-                trace.add(Fact::Closed { connection });
-                worker.remove(connection);
-            }
-            Wish::Subscribe(_, connection, key, cursor) => {
-                trace.add(Fact::Subscribed {
-                    connection,
-                    channel: super::workload::channel_of(&key),
-                    cursor,
-                });
-                worker.subscribe(now, connection, &key, cursor, trace);
-            }
-            Wish::Unsubscribe(_, connection, key) => {
-                let channel = super::workload::channel_of(&key);
-                trace.add(if channel < CHANNELS {
-                    Fact::Unsubscribed {
-                        connection,
-                        channel,
-                    }
-                } else {
-                    Fact::Exits {
-                        connection,
-                        channel,
-                    }
-                });
-                worker.unsubscribe(now, connection, &key, trace);
-            }
-            Wish::Enter(_, connection, key, user) => {
-                trace.add(Fact::Enters {
-                    connection,
-                    channel: super::workload::channel_of(&key),
-                    user,
-                });
-                worker.enter(now, connection, &key, user, trace);
-            }
-            Wish::Stall(_, connection, begins) => {
-                trace.add(Fact::Stalls { connection, begins });
-                worker.stall(now, connection, begins, trace);
-            }
-            Wish::Publish(..) => {}
         }
-        out.woken.insert(worker.id);
     }
 
     /// A worker runs. Returns whether it has more to do.
@@ -412,20 +330,12 @@ impl Gateway {
             map,
             namespaces,
         } = found;
-        let serving = Serving {
-            edge: Edge::new(me.clone(), &map, namespaces).with_format(format),
-            workers: (0..WORKERS as u8)
-                .map(|number| Worker::new(number, me.clone(), now, self.counts))
-                .collect(),
-            me,
-            tickets: 0,
-            orders: HashMap::new(),
-            links: BTreeMap::new(),
-            windows: Windows::default(),
-            unanswered: Unanswered::default(),
-            first_joins: FirstJoins::default(),
-            statements: Statements::default(),
+        let format = match self.mistake {
+            Some(Mistake::FormatAssumedByGateway) => Format::Two,
+            _ => format,
         };
+        let edge = Edge::new(me.clone(), &map, namespaces).with_format(format);
+        let serving = Serving::new(now, me, edge, self.counts, self.mistake);
         let before = mem::replace(&mut self.stage, Stage::Serving(Box::new(serving)));
         out.found = true;
         if let Stage::Seeking { unread, .. } = before {
@@ -492,6 +402,7 @@ impl Gateway {
                     serving.statements.ask(self.mistake, &mut request);
                     mistakes::asked(self.mistake, &mut request);
                     serving.first_joins.ask(self.mistake, &mut request);
+                    out.needs_format_2 |= matches!(&request, Request::Publish(publish) if !publish.content.format().is_one());
                     let lost = self.leaves_lost && matches!(request, Request::Leave(_));
                     if !lost && mistakes::asks(self.mistake, &request) {
                         if self.mistake == Some(Mistake::ResentInNextLife) {
@@ -559,53 +470,6 @@ impl Gateway {
                 });
                 out.send(Address::Node(node.clone()), serving.edge.format(), &message);
             }
-        }
-    }
-}
-
-impl Serving {
-    fn step(&mut self, now: Timestamp, key: ChannelKey, step: Step, out: &mut Outgoing) {
-        let to = step.workers();
-        let place_of = |key: &ChannelKey| self.edge.place_of(key);
-        let input = worker::Input::from_step(now, key, step, place_of);
-        for worker in to.iter() {
-            self.workers[usize::from(worker.0)].push(input.clone());
-            out.woken.insert(worker);
-        }
-    }
-
-    /// Delivers the entries of a batch at once, without checking their offsets.
-    fn by_link_order(&mut self, now: Timestamp, batch: &Batch, effects: &mut Vec<Effect>) {
-        if batch.to != self.me.incarnation {
-            return;
-        }
-        let link = self.links.entry(batch.from.id.clone()).or_default();
-        let mut fresh = Vec::new();
-        link.receive(now, batch, &mut fresh);
-        let fresh: Vec<Bytes> = fresh
-            .into_iter()
-            .flatten()
-            .map(|index| batch.entries[index].clone())
-            .collect();
-        self.at_once(&fresh, effects);
-    }
-
-    /// Delivers entries without checking their offsets.
-    fn at_once(&self, entries: &[Bytes], effects: &mut Vec<Effect>) {
-        let mut all = Workers::default();
-        for worker in &self.workers {
-            all.insert(worker.id);
-        }
-        for bytes in entries {
-            let entry = codec::decode_entry(bytes).expect("a node sent it");
-            effects.push(Effect::Step {
-                key: entry.key,
-                step: Step::Deliver {
-                    workers: all,
-                    epoch: entry.epoch,
-                    publication: entry.publication,
-                },
-            });
         }
     }
 }

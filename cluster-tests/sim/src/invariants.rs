@@ -11,7 +11,9 @@ pub mod format_1_until_finished;
 pub mod hung_disk_is_replaced;
 pub mod interest_heals;
 pub mod liveness;
+pub mod mastodon;
 pub mod memory;
+pub mod messages_are_intact;
 pub mod no_duplicate_delivery;
 pub mod no_false_webhook;
 pub mod no_ghost;
@@ -79,6 +81,12 @@ pub const ALL: &[(&str, Check)] = &[
     ("counts_converge", counts_converge::check),
     ("webhooks_arrive", webhooks_arrive::check),
     ("no_false_webhook", no_false_webhook::check),
+    ("messages_are_intact", messages_are_intact::check),
+    ("events_in_order", mastodon::events_in_order),
+    ("no_event_twice", mastodon::no_event_twice),
+    ("no_forbidden_event", mastodon::no_forbidden_event),
+    ("no_event_before_lookup", mastodon::no_event_before_lookup),
+    ("loss_ends_connection", mastodon::loss_ends_connection),
 ];
 
 /// Reports a broken promise.

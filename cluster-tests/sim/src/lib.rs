@@ -12,7 +12,8 @@
 //! The [`world`] has a queue of events. All random choices come from the seed: faults
 //! ([`faults`]), message delays ([`network`]), clock errors ([`clock`]) and the actions of
 //! clients ([`workload`]). [`node`] and [`gateway`] drive the cores as the shells do, with
-//! encoded messages. Clients speak the Pusher protocol to the gateways ([`client`]).
+//! encoded messages. A [`client`] speaks the Pusher protocol, reads an event stream, or reads
+//! the Mastodon [`instance`], whose events come from a model of Redis.
 //! Everything that happens is recorded as facts ([`trace`]), which [`crate::invariants`]
 //! check after the run.
 //!
@@ -27,14 +28,18 @@ pub mod agreement;
 pub mod client;
 pub mod clock;
 pub mod costs;
+pub mod coverage;
 pub mod disk;
 pub mod faults;
+pub mod features;
 pub mod gateway;
+pub mod instance;
 pub mod invariants;
 pub mod machines;
 pub mod mistakes;
 pub mod network;
 pub mod node;
+pub mod payloads;
 pub mod power;
 pub mod random;
 #[expect(clippy::disallowed_methods, reason = "shell: measures its own speed")]
@@ -47,6 +52,7 @@ pub mod zones;
 
 use std::fmt;
 
+use coverage::Coverage;
 use faults::Profile;
 use invariants::Violation;
 use mistakes::Mistake;
@@ -62,8 +68,7 @@ pub struct Options {
     pub nodes: u8,
     pub gateways: u8,
     pub mistake: Option<Mistake>,
-    /// Clients always read, and subscribers are not counted. This is always so with a planted
-    /// mistake, which could otherwise be found by its effect on these features first.
+    /// The world has none of the optional [`features`].
     pub plain: bool,
 }
 
@@ -95,11 +100,11 @@ pub struct Failure {
 }
 
 /// Simulates the cluster of a seed. Fails with the first broken promise.
-pub fn run(seed: u64, options: &Options) -> Result<(), Box<Failure>> {
+pub fn run(seed: u64, options: &Options) -> Result<Coverage, Box<Failure>> {
     let mut world = World::new(seed, options);
     world.run(u64::MAX);
     match judge(&world.trace) {
-        Ok(()) => Ok(()),
+        Ok(()) => Ok(Coverage::of(&world.trace)),
         Err((promise, violation)) => Err(Box::new(report(seed, options, promise, violation))),
     }
 }

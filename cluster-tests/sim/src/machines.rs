@@ -50,7 +50,8 @@ impl Theme {
             Self::Nothing,
         ];
         match options.mistake {
-            Some(Mistake::FormatAssumed) => Some(Self::Upgrade),
+            Some(Mistake::FormatAssumed | Mistake::FormatAssumedByGateway) => Some(Self::Upgrade),
+            Some(Mistake::TagsNotReplicated) => Some(Self::Nothing),
             Some(
                 Mistake::StandbyNotClaimed | Mistake::LostEndIgnored | Mistake::ConfirmedUnsynced,
             ) => Some(Self::Disks),

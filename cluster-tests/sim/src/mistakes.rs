@@ -17,10 +17,11 @@ use node_core::serving::pairs::{Batch, Echo};
 use node_core::shard::effect::ToEgress;
 use node_core::shard::record::Record;
 use proto::channel::ChannelKey;
+use proto::content::Content;
 use proto::id::{ConnectionId, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::message::{Enter, GatewayBeat, ReadShared, Reply, Request, Since};
 use proto::position::{Epoch, Position};
-use proto::publication::Publication;
+use proto::publication::{Body, Publication};
 use proto::shard::{Fence, ShardId};
 use proto::subject::Address;
 use proto::time::Timestamp;
@@ -153,6 +154,22 @@ pub enum Mistake {
     VotesIgnoreZones,
     /// A node takes each gateway for a reader of its shared link.
     SharedAssumed,
+    /// A gateway resumes an event stream one offset before its cursor.
+    CursorMisread,
+    /// A standby receives messages without their tags.
+    TagsNotReplicated,
+    /// A gateway accepts bytes and tags before the upgrade is finished.
+    FormatAssumedByGateway,
+    /// A stream of Mastodon begins before the database has answered.
+    LookupNotAwaited,
+    /// A failed query of the filter counts as "no mutes and blocks".
+    FailedQueryAllows,
+    /// A delete does not wait behind the statuses in the filter.
+    DeleteOvertakes,
+    /// A node publishes each message of Redis twice.
+    FedTwice,
+    /// A node does not announce that it may have lost messages of Redis.
+    FeedGapDropped,
 }
 
 impl Mistake {
@@ -214,13 +231,28 @@ impl Mistake {
         Self::PauseUnnoticed,
         Self::VotesIgnoreZones,
         Self::SharedAssumed,
+        Self::CursorMisread,
+        Self::TagsNotReplicated,
+        Self::FormatAssumedByGateway,
+        Self::LookupNotAwaited,
+        Self::FailedQueryAllows,
+        Self::DeleteOvertakes,
+        Self::FedTwice,
+        Self::FeedGapDropped,
     ];
 }
 
 impl Mistake {
-    /// Whether the mistake is about shared links, so that all publications take them.
-    pub fn needs_sharing(self) -> bool {
-        self == Self::SharedAssumed
+    /// Whether only clients of Mastodon can reveal the mistake.
+    pub fn concerns_mastodon(self) -> bool {
+        matches!(
+            self,
+            Self::LookupNotAwaited
+                | Self::FailedQueryAllows
+                | Self::DeleteOvertakes
+                | Self::FedTwice
+                | Self::FeedGapDropped
+        )
     }
 
     /// Whether a mistake would be found by its effect on presence channels first, and not
@@ -417,6 +449,9 @@ impl AtNode {
         if self.is(Mistake::AloneGoesOn) {
             self.note_mentioned(batch);
         }
+        if self.is(Mistake::TagsNotReplicated) {
+            remove_tags(batch);
+        }
         if !self.is(Mistake::TablesNotCarried) && !self.is(Mistake::ChannelsNotSent) {
             return;
         }
@@ -496,6 +531,16 @@ impl AtNode {
     pub fn sends(&self, parcel: &Parcel) -> bool {
         let tail_beat = parcel.kind == Kind::Beat && matches!(parcel.to, Address::Gateway(_));
         self.mistake != Some(Mistake::NoTailBeat) || !tail_beat
+    }
+}
+
+fn remove_tags(batch: &mut Batch) {
+    for record in batch.parts.iter_mut().flat_map(|part| &mut part.records) {
+        if let Record::Publish(performed) = Arc::make_mut(record)
+            && let Body::Message(content) = &mut Arc::make_mut(&mut performed.publication).body
+        {
+            *content = Content::new(Arc::clone(&content.event), content.data.clone());
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A node: its cores, driven task by task, as `node/src/{ingress,worker,egress,gossip}.rs`
 //! drive them. The mailbox of a paused task fills up.
 
+pub mod feed;
 mod ingress;
 pub(crate) mod inheriting;
 mod memory;
@@ -45,9 +46,10 @@ use proto::shard::{ShardId, ShardMap};
 use proto::time::Timestamp;
 
 use super::agreement::State;
+use super::features::Features;
 use super::mistakes::{AtNode, Mistake};
 use super::trace::{Fact, Trace};
-use super::workload::{channel_of, order_of};
+use super::workload::{channel_of, is_traced, order_of};
 
 /// Tasks that own shards.
 const WORKERS: usize = 2;
@@ -110,6 +112,8 @@ pub struct Node {
     mistake: AtNode,
     webhooks: Option<webhooks::Webhooks>,
     memory: Option<memory::Memory>,
+    /// `None`: the cluster serves no Mastodon instance.
+    pub subscriber: Option<feed::Subscriber>,
     /// `None`: no channel is durable.
     pub log: Option<writing::Log>,
     /// The nodes for which it waits; used while this node leads.
@@ -145,10 +149,8 @@ pub struct Start {
     pub seed: u64,
     /// The current time.
     pub now: Timestamp,
-    /// The fewest gateways for which a publication takes the shared link.
-    pub followers_min: usize,
-    /// Whether the app has an endpoint.
-    pub has_webhooks: bool,
+    /// The features of the world.
+    pub features: Features,
     /// The checkpoint of its earlier incarnation, and when it was made.
     pub checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
     /// The shards in its log.
@@ -193,8 +195,7 @@ impl Node {
             mistake,
             seed,
             now,
-            followers_min,
-            has_webhooks,
+            features,
             checkpoint,
             recovered,
             budget,
@@ -213,7 +214,12 @@ impl Node {
             node: Timestamp(0),
             pairs: BTreeMap::new(),
         });
-        let webhooks = has_webhooks.then(|| webhooks::Webhooks::new(seed));
+        let followers_min = if features.has_shared_links {
+            1
+        } else {
+            usize::MAX
+        };
+        let webhooks = features.has_webhooks.then(|| webhooks::Webhooks::new(seed));
         let worker = |index| {
             let part = Part { index, of: WORKERS };
             let mut shards = Shards::new(
@@ -271,6 +277,9 @@ impl Node {
             webhooks,
             buffer: Vec::new(),
             memory: budget.map(memory::Memory::new),
+            subscriber: features
+                .has_mastodon
+                .then(|| feed::Subscriber::new(seed, now)),
             log: namespaces.has_durable().then(Default::default),
             outages: Outages::default(),
             stalls: Stalls::default(),
@@ -614,7 +623,7 @@ impl Node {
         let node = self.number;
         self.mistake.effect(effect);
         match effect {
-            ToEgress::Deliver { entry, .. } if memory::is_flood(&entry.key.app) => {}
+            ToEgress::Deliver { entry, .. } if !is_traced(&entry.key) => {}
             ToEgress::Deliver { entry, .. } => {
                 let position = Position {
                     epoch: entry.epoch,
@@ -664,6 +673,9 @@ impl Node {
 
     /// Records which shards the node serves.
     fn record_serving(&mut self, effect: &ToWorker, trace: &mut Trace) {
+        if let Some(subscriber) = &mut self.subscriber {
+            subscriber.observe(effect);
+        }
         match (effect, &mut self.webhooks) {
             (ToWorker::Offer(offer), Some(webhooks)) => webhooks.offer(offer.clone(), trace),
             (ToWorker::Stopped(shard), Some(webhooks)) => webhooks.stop(*shard),

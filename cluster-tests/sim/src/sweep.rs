@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use super::coverage::Coverage;
 use super::{Options, run};
 
 /// The result of a sweep.
@@ -17,6 +18,8 @@ pub struct Sweep {
     pub took: Duration,
     /// Failures in the order of their seeds: the seed and its report.
     pub failures: Vec<(u64, String)>,
+    /// What has happened in the seeds that have not failed.
+    pub coverage: Coverage,
 }
 
 /// Runs seeds until one fails, or all of them if `all` is set.
@@ -25,6 +28,7 @@ pub fn sweep(first: u64, count: u64, options: &Options, all: bool) -> Sweep {
     let next = AtomicU64::new(0);
     let stop = AtomicBool::new(false);
     let failures = Mutex::new(Vec::new());
+    let coverage = Mutex::new(Coverage::default());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -35,10 +39,16 @@ pub fn sweep(first: u64, count: u64, options: &Options, all: bool) -> Sweep {
                         return;
                     }
                     let seed = first + nth;
-                    if let Err(report) = guarded(seed, options) {
-                        stop.store(!all, Ordering::Relaxed);
-                        let mut failures = failures.lock().expect("no thread panics with it");
-                        failures.push((seed, report));
+                    match guarded(seed, options) {
+                        Ok(cases) => coverage
+                            .lock()
+                            .expect("no thread panics with it")
+                            .add(cases),
+                        Err(report) => {
+                            stop.store(!all, Ordering::Relaxed);
+                            let mut failures = failures.lock().expect("no thread panics with it");
+                            failures.push((seed, report));
+                        }
                     }
                 }
             });
@@ -49,14 +59,15 @@ pub fn sweep(first: u64, count: u64, options: &Options, all: bool) -> Sweep {
     Sweep {
         seeds: next.into_inner().min(count),
         took: began.elapsed(),
+        coverage: coverage.into_inner().expect("no thread panicked with it"),
         failures,
     }
 }
 
 /// Runs a seed. A panic in a core is a failure like any other.
-fn guarded(seed: u64, options: &Options) -> Result<(), String> {
+fn guarded(seed: u64, options: &Options) -> Result<Coverage, String> {
     match catch_unwind(AssertUnwindSafe(|| run(seed, options))) {
-        Ok(Ok(())) => Ok(()),
+        Ok(Ok(coverage)) => Ok(coverage),
         Ok(Err(failure)) => Err(failure.to_string()),
         Err(panic) => Err(format!(
             "seed {seed} panics: {}\nagain: make reproduce SEED={seed}",

@@ -4,20 +4,24 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use gateway_core::connection::Limits;
 use gateway_core::edge;
 use gateway_core::protocol::Protocol;
-use gateway_core::worker::{self, Effect, Input, NewClient, Opening};
+use gateway_core::protocol::mastodon::request::Parameters;
+use gateway_core::protocol::mastodon::session::{self, Change};
+use gateway_core::protocol::mastodon::stream::{Answer, Question};
+use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening};
 use gateway_core::workers::WorkerId;
 use proto::app::App;
-use proto::channel::ChannelKey;
 use proto::id::GatewayRef;
-use proto::position::Position;
+use proto::position::{Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 
-use super::client::{self, Client, Line, Socket};
-use super::trace::{Connection, Fact, Trace, User};
-use super::workload;
+use super::client::{self, Client, Command, Handshake, Peer, Socket};
+use super::mistakes::Mistake;
+use super::trace::{Connection, Fact, Trace};
+use super::{instance, workload};
 
 /// Inputs that may wait for a worker, as in the shell.
 pub const MAILBOX: usize = 4_096;
@@ -26,11 +30,24 @@ const ROUND: usize = 64;
 /// How often the worker looks after its clients, as in the shell.
 const TICK: Duration = Duration::from_secs(1);
 
-/// See the [module](self).
+/// A lookup for which a connection waits.
+#[derive(Debug, Clone)]
+pub struct PendingLookup {
+    pub worker: WorkerId,
+    pub connection: Connection,
+    pub question: Question,
+    lookup: Lookup,
+}
+
+/// The core of a worker, with its mailbox and the other ends of its sockets.
 #[derive(Debug)]
 pub struct Worker {
     /// Its number.
     pub id: WorkerId,
+    /// Lookups that the database has not taken yet.
+    pub lookups: Vec<PendingLookup>,
+    /// Streams of Mastodon that have begun or ended, until the filter takes them.
+    pub stream_changes: Vec<Change>,
     core: worker::Worker<Socket>,
     app: Arc<App>,
     clients: Vec<Client>,
@@ -57,6 +74,8 @@ impl Worker {
             core: worker::Worker::new(id, config, now),
             app: Arc::new(client::app(counts)),
             clients: Vec::new(),
+            lookups: Vec::new(),
+            stream_changes: Vec::new(),
             inputs: VecDeque::new(),
             effects: Vec::new(),
             ticked_at: now,
@@ -79,80 +98,117 @@ impl Worker {
     }
 
     /// A client connects.
-    pub fn accept(&mut self, now: Timestamp, connection: Connection, trace: &mut Trace) {
-        let (socket, line) = Line::new();
-        let opening = Opening {
-            socket,
-            head: bytes::Bytes::new(),
-            client: NewClient::WebSocket(Protocol::PUSHER, Arc::clone(&self.app)),
+    pub fn accept(
+        &mut self,
+        now: Timestamp,
+        connection: Connection,
+        handshake: &Handshake,
+        mistake: Option<Mistake>,
+        trace: &mut Trace,
+    ) {
+        let app = Arc::clone(&self.app);
+        let client = match handshake {
+            Handshake::Pusher => NewClient::WebSocket(Protocol::PUSHER, app),
+            Handshake::EventStream(subscriptions) => {
+                let error = u64::from(mistake == Some(Mistake::CursorMisread));
+                let read = |cursor: Position| Position {
+                    offset: Offset(cursor.offset.0.saturating_sub(error)),
+                    ..cursor
+                };
+                let (channels, cursor) = subscriptions
+                    .iter()
+                    .map(|(key, cursor)| (key.channel.clone(), cursor.map(read)))
+                    .unzip();
+                NewClient::EventStream {
+                    app,
+                    channels,
+                    cursor,
+                    envelope: subscriptions.len() > 1,
+                    valid_for: None,
+                }
+            }
+            Handshake::Mastodon(account) => {
+                let viewer = Arc::new(instance::viewer(*account));
+                let opening = session::Opening::websocket(viewer, &Parameters::default());
+                let app = Arc::new(App::new(proto::mastodon::app(), "", ""));
+                NewClient::Mastodon(app, Box::new(opening))
+            }
         };
-        let index = self.core.open(now, opening, &mut self.effects);
-        self.clients.push(Client::new(connection, index, line));
+        // The worker holds an event stream back with its head. The client reads this one as a comment.
+        let head = match handshake {
+            Handshake::EventStream(_) => Bytes::from_static(b": head\n\n"),
+            Handshake::Pusher | Handshake::Mastodon(_) => Bytes::new(),
+        };
+        let (socket, peer) = Peer::pair();
+        let index = self.core.open(
+            now,
+            Opening {
+                socket,
+                head,
+                client,
+            },
+            &mut self.effects,
+        );
+        self.clients
+            .push(Client::new(connection, index, peer, handshake, trace));
         self.flush(now, trace);
     }
 
     /// A client loses its connection.
     pub fn remove(&mut self, connection: Connection) {
-        let at = self
-            .clients
-            .iter()
-            .position(|it| it.connection == connection);
-        if let Some(at) = at {
+        if let Some(at) = self.find(connection) {
             let client = self.clients.remove(at);
             self.core.lost(client.index, &mut self.effects);
         }
     }
 
-    /// A client subscribes to a channel.
-    pub fn subscribe(
+    /// A client sends a command.
+    pub fn send(
         &mut self,
         now: Timestamp,
         connection: Connection,
-        channel: &ChannelKey,
-        cursor: Option<Position>,
+        command: Command,
         trace: &mut Trace,
     ) {
-        let command = |client: &Client| client.subscribe(channel, cursor);
-        self.send(now, connection, command, trace);
-    }
-
-    /// A client enters a presence channel.
-    pub fn enter(
-        &mut self,
-        now: Timestamp,
-        connection: Connection,
-        channel: &ChannelKey,
-        user: User,
-        trace: &mut Trace,
-    ) {
-        self.send(now, connection, |client| client.enter(channel, user), trace);
-    }
-
-    /// A client unsubscribes from a channel, or exits it.
-    pub fn unsubscribe(
-        &mut self,
-        now: Timestamp,
-        connection: Connection,
-        channel: &ChannelKey,
-        trace: &mut Trace,
-    ) {
-        self.send(now, connection, |client| client.unsubscribe(channel), trace);
-    }
-
-    fn send(
-        &mut self,
-        now: Timestamp,
-        connection: Connection,
-        command: impl FnOnce(&Client) -> Vec<u8>,
-        trace: &mut Trace,
-    ) {
-        let client = self.clients.iter().find(|it| it.connection == connection);
-        if let Some(client) = client {
-            let bytes = command(client);
-            self.core
-                .receive(now, client.index, &bytes, &mut self.effects);
-            self.flush(now, trace);
+        let Some(at) = self.find(connection) else {
+            return;
+        };
+        let client = &self.clients[at];
+        let bytes = client.send(command, trace);
+        self.core
+            .receive(now, client.index, &bytes, &mut self.effects);
+        for effect in self
+            .effects
+            .extract_if(.., |effect| matches!(effect, Effect::LookUp(_)))
+        {
+            if let Effect::LookUp(lookup) = effect {
+                let question = lookup.question;
+                self.lookups.push(PendingLookup {
+                    worker: self.id,
+                    connection,
+                    question,
+                    lookup,
+                });
+            }
         }
+        self.flush(now, trace);
+    }
+
+    /// The database answers a lookup.
+    pub fn answer(
+        &mut self,
+        now: Timestamp,
+        pending: PendingLookup,
+        answer: Answer,
+        trace: &mut Trace,
+    ) {
+        let input = Input::LookedUp(pending.lookup, answer);
+        self.core.handle(now, input, &mut self.effects);
+        self.flush(now, trace);
+    }
+
+    fn find(&self, connection: Connection) -> Option<usize> {
+        self.connections().position(|open| open == connection)
     }
 
     /// Whether the worker should look after its clients.
@@ -207,10 +263,9 @@ impl Worker {
             match effect {
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
-                Effect::TooSlow(..) => {}
-                Effect::LookUp(_) | Effect::Stream(..) | Effect::Recheck(_) | Effect::Reload => {
-                    unreachable!("no client speaks Mastodon")
-                }
+                Effect::TooSlow(..) | Effect::Recheck(_) | Effect::Reload => {}
+                Effect::Stream(_, change) => self.stream_changes.push(change),
+                Effect::LookUp(_) => unreachable!("only a command begins a lookup"),
                 Effect::Publish(..) => unreachable!("backends publish here, not clients"),
             }
         }
@@ -242,14 +297,11 @@ impl Worker {
         stalls: bool,
         trace: &mut Trace,
     ) {
-        let client = self
-            .clients
-            .iter_mut()
-            .find(|it| it.connection == connection);
-        let Some(client) = client else {
+        let Some(at) = self.find(connection) else {
             return;
         };
-        client.set_stalls(stalls);
+        let client = &mut self.clients[at];
+        client.peer.set_stalls(stalls);
         if !stalls {
             client.read(trace);
             self.core.writable(client.index, &mut self.effects);

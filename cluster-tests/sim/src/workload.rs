@@ -2,7 +2,6 @@
 //! and connect to another gateway. Publishers number their publications.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use gateway_core::uplink;
@@ -15,6 +14,7 @@ use proto::position::Position;
 use proto::publication::Publication;
 use proto::time::UnixTime;
 
+use super::payloads;
 use super::random::Random;
 use super::trace::{Channel, Connection, Order, User};
 
@@ -59,15 +59,24 @@ pub fn is_alone(channel: Channel) -> bool {
 
 /// The number of a channel.
 pub fn channel_of(key: &ChannelKey) -> Channel {
-    let name = key.channel.as_str();
+    channel_number(key.channel.as_str())
+}
+
+/// The number in the name of a channel.
+pub fn channel_number(name: &str) -> Channel {
     let number = name.rsplit('-').next().unwrap_or_default();
     number.parse().expect("our channels end in a number")
 }
 
-/// The publish request of a publication: its payload is the number.
+/// Whether the trace has the publications of a channel: those of the flood and of Mastodon are
+/// left out.
+pub fn is_traced(key: &ChannelKey) -> bool {
+    key.app.as_str() == "app"
+}
+
+/// The publish request of a publication.
 pub fn order_of(publication: &Publication) -> Order {
-    let number = String::from_utf8_lossy(publication.data()).parse();
-    number.expect("our payloads are numbers")
+    payloads::order_of(publication.content().expect("a message"))
 }
 
 /// The history of a channel.
@@ -142,12 +151,12 @@ pub fn durable_namespaces() -> Namespaces {
 pub fn publish(
     key: &ChannelKey,
     order: Order,
-    event: &Arc<str>,
+    content: Content,
     accepted_at: UnixTime,
 ) -> uplink::Order {
     uplink::Order {
         key: key.clone(),
-        action: Action::Publish(Content::new(Arc::clone(event), order.to_string())),
+        action: Action::Publish(content),
         accepted_at,
         idempotency: is_keyed(order).then(|| {
             let digest = Digest(u128::from(order));

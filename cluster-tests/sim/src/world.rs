@@ -7,6 +7,7 @@ mod clients;
 mod judging;
 mod leases;
 mod machines;
+mod mastodon;
 mod messages;
 mod processes;
 mod samples;
@@ -36,7 +37,8 @@ use proto::time::Timestamp;
 use super::Options;
 use super::agreement::Agreement;
 use super::clock::{Clock, Moment};
-use super::faults::{Fault, Plan, Profile};
+use super::faults::{Fault, Plan, Profile, Window};
+use super::features::Features;
 use super::gateway;
 use super::gateway::{Gateway, Wish};
 use super::machines::Machines;
@@ -116,6 +118,7 @@ enum Event {
     Read(usize, Connection),
     Publish,
     Again(Order),
+    Mastodon(mastodon::Event),
     Begin(usize),
     End(usize),
     Sample,
@@ -263,14 +266,8 @@ pub struct World {
     of_rooms: Random,
     /// Which clients stop reading, and when.
     of_readers: Random,
-    /// Whether clients receive the numbers of subscribers.
-    counts: bool,
-    /// Whether the app has an endpoint.
-    has_webhooks: bool,
-    /// The fewest gateways for which a publication takes the shared link.
-    followers_min: usize,
-    /// A gateway of an earlier version.
-    old_gateway: Option<u8>,
+    features: Features,
+    mastodon: mastodon::Population,
     now: Moment,
     step: u64,
     scheduled: u64,
@@ -297,7 +294,7 @@ pub struct World {
     keyed: BTreeMap<Order, (Channel, u8)>,
     /// Milliseconds between publishes, on average.
     publish_every_ms: u64,
-    event_name: Arc<str>,
+
     channels: Vec<ChannelKey>,
     shards: Vec<ShardId>,
     namespaces: Arc<Namespaces>,
@@ -327,7 +324,7 @@ impl World {
     /// The world of a seed at its beginning.
     pub fn new(seed: u64, options: &Options) -> Self {
         let mut random = Random::new(seed);
-        let is_plain = options.plain || options.mistake.is_some();
+
         let mut of_plan = random.fork();
         let of_network = random.fork();
         let mut plan = Plan::draw(&mut of_plan, FAULTS_END, options.nodes, options.gateways);
@@ -337,6 +334,14 @@ impl World {
             split::draw(seed, options, &mut plan.windows);
         }
         let machines = Machines::draw(seed, options, &mut plan, is_zone_alone);
+        if options.mistake == Some(Mistake::SharedAssumed) {
+            // Only a gateway that cannot read shared links reveals it. The fault outlasts the run.
+            plan.windows.push(Window {
+                from: Moment(0),
+                to: Moment(u64::MAX),
+                fault: Fault::SharedLost(0),
+            });
+        }
         let profile = plan.profile;
         let sharding = Sharding {
             seed: random.draw(),
@@ -387,7 +392,7 @@ impl World {
             orders: 0,
             keyed: BTreeMap::new(),
             publish_every_ms: random.between(20, 120),
-            event_name: "e".into(),
+
             shards: channels.iter().map(|key| sharding.shard_of(key)).collect(),
             namespaces: Arc::new(if machines.is_durable {
                 workload::durable_namespaces()
@@ -422,17 +427,8 @@ impl World {
             clients,
             slots,
             of_rooms: Random::new(!seed),
-            counts: !is_plain && seed % 4 == 1,
-            has_webhooks: !is_plain && seed % 5 == 2,
-            followers_min: match options.mistake {
-                Some(mistake) if mistake.needs_sharing() => 1,
-                _ if !is_plain && !seed.is_multiple_of(3) => 1,
-                _ => usize::MAX,
-            },
-            old_gateway: match options.mistake {
-                Some(Mistake::SharedAssumed) => Some(0),
-                _ => (!is_plain && seed % 6 == 1).then_some(0),
-            },
+            features: Features::of(seed, options),
+            mastodon: mastodon::Population::new(seed),
             of_readers: Random::new(seed.rotate_left(32) ^ 0x5eed),
             random,
         };
@@ -496,7 +492,7 @@ impl World {
             let at = self.soon(0, 2_000_000);
             self.schedule(at, Event::Client(client));
             let mistake = self.options.mistake;
-            if !self.options.plain && mistake.is_none() {
+            if self.features.has_slow_clients {
                 let at = Moment(self.of_readers.between(4_000_000, 30_000_000));
                 self.schedule(at, Event::Stall(client));
             }
@@ -509,6 +505,7 @@ impl World {
             self.schedule(window.from, Event::Begin(number));
             self.schedule(window.to, Event::End(number));
         }
+        self.begin_mastodon();
         self.schedule(Moment(0), Event::Election);
         self.schedule(Moment::ms(1_000), Event::Publish);
         self.schedule(Moment::ms(1_000), Event::Sample);
@@ -583,6 +580,7 @@ impl World {
             Event::Stall(client) => self.stop_reading(client),
             Event::Read(client, connection) => self.read_again(client, connection),
             Event::Publish => self.publish(),
+            Event::Mastodon(event) => self.handle_mastodon(event),
             Event::Again(first) => self.publish_again(first),
             Event::Begin(window) => self.fault(window, true),
             Event::End(window) => self.fault(window, false),

@@ -1,18 +1,21 @@
 //! The simulation: the promises hold for all seeds, and every planted mistake is found.
 //! `SEEDS=n` runs more seeds; `make sim SEEDS=n` runs them faster.
-//! `PLAIN=1` leaves out slow readers and subscriber counts.
+//! `PLAIN=1` leaves out all optional features.
 #![expect(
     clippy::disallowed_methods,
     reason = "shell: the environment sets the number of seeds"
 )]
 
 use simulation::Options;
+use simulation::coverage::Case;
 use simulation::mistakes::Mistake;
 use simulation::sweep::sweep;
 use simulation::world::World;
 
 /// Default number of seeds, without `SEEDS`.
 const SEEDS: u64 = 500;
+/// Number of seeds within which each kind of client must receive something.
+const COVERING_SEEDS: u64 = 50;
 /// Number of seeds within which each planted mistake must be found.
 const MISTAKE_SEEDS: u64 = 200;
 /// Number of seeds for a rare mistake: a node must request a lease in the moment in which
@@ -21,7 +24,8 @@ const RARE_MISTAKE_SEEDS: u64 = 2_000;
 
 /// Seeds that reveal the mistakes that take long to find. They are tried first, to save time.
 /// If a change makes one useless, the search starts at 0 and prints the new seed.
-const REVEALING: [(Mistake, u64); 19] = [
+const REVEALING: [(Mistake, u64); 20] = [
+    (Mistake::FeedGapDropped, 1),
     (Mistake::PairByMap, 4),
     (Mistake::DroppedAlone, 5),
     (Mistake::DeafJudges, 9),
@@ -55,18 +59,19 @@ const LOST: [&str; 4] = [
 fn no_seed_breaks_a_promise() {
     let seeds = std::env::var("SEEDS").ok();
     let seeds = seeds.map_or(SEEDS, |seeds| seeds.parse().expect("SEEDS is a number"));
-    let swept = sweep(
-        0,
-        seeds,
-        &Options {
-            plain: std::env::var("PLAIN").is_ok(),
-            ..Options::default()
-        },
-        false,
-    );
+    let options = Options {
+        plain: std::env::var("PLAIN").is_ok(),
+        ..Options::default()
+    };
+    let swept = sweep(0, seeds, &options, false);
     println!("{seeds} seeds, {:.1} per second", swept.rate());
     if let Some((_, report)) = swept.failures.first() {
         panic!("{report}");
+    }
+    if seeds >= COVERING_SEEDS && !options.plain {
+        for case in Case::ALL {
+            assert!(swept.coverage.count(case) > 0, "no seed has {case:?}");
+        }
     }
 }
 
@@ -124,7 +129,7 @@ fn found(mistake: Mistake, seeds: u64) -> String {
         let failures = sweep(first, count, &options, false).failures;
         failures.into_iter().next()
     };
-    let known = REVEALING.iter().find(|(it, _)| *it == mistake);
+    let known = REVEALING.iter().find(|(known, _)| *known == mistake);
     let (seed, report) = known
         .and_then(|(_, seed)| search(*seed, 1))
         .or_else(|| search(0, seeds))
@@ -485,4 +490,47 @@ fn a_restatement_that_ends_too_early_is_found() {
 #[test]
 fn a_node_that_trusts_its_leases_after_a_pause_of_its_machine_is_found() {
     breaks(Mistake::PauseUnnoticed, &["one_owner"]);
+}
+
+#[test]
+fn a_misread_cursor_of_an_event_stream_is_found() {
+    breaks(Mistake::CursorMisread, &["no_silent_gap"]);
+}
+
+#[test]
+fn a_standby_that_drops_tags_is_found() {
+    breaks(Mistake::TagsNotReplicated, &["messages_are_intact"]);
+}
+
+#[test]
+fn a_gateway_that_sends_bytes_in_format_1_is_found() {
+    breaks(
+        Mistake::FormatAssumedByGateway,
+        &["format_1_until_finished"],
+    );
+}
+
+#[test]
+fn a_stream_that_begins_before_its_lookup_is_found() {
+    breaks(Mistake::LookupNotAwaited, &["no_event_before_lookup"]);
+}
+
+#[test]
+fn a_filter_that_allows_all_after_a_failed_query_is_found() {
+    breaks(Mistake::FailedQueryAllows, &["no_forbidden_event"]);
+}
+
+#[test]
+fn a_delete_that_overtakes_statuses_is_found() {
+    breaks(Mistake::DeleteOvertakes, &["events_in_order"]);
+}
+
+#[test]
+fn a_message_of_redis_that_is_published_twice_is_found() {
+    breaks(Mistake::FedTwice, &["no_event_twice"]);
+}
+
+#[test]
+fn an_unannounced_loss_at_redis_is_found() {
+    breaks(Mistake::FeedGapDropped, &["loss_ends_connection"]);
 }

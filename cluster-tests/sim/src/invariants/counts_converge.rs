@@ -1,10 +1,10 @@
 //! When everything has healed, all subscribers of a channel know how many there are, if the
-//! app counts them.
+//! app counts them. Event streams are counted, but receive no numbers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{Verdict, broken};
-use crate::trace::{Channel, Connection, Fact, Process, Trace};
+use crate::trace::{Channel, Connection, Fact, Process, Protocol, Trace};
 
 /// Judges a trace.
 pub fn check(trace: &Trace) -> Verdict {
@@ -12,12 +12,17 @@ pub fn check(trace: &Trace) -> Verdict {
     // By subscription: the last number that the client has received.
     let mut known: BTreeMap<(Channel, Connection), Option<u32>> = BTreeMap::new();
     let mut counts = false;
+    let mut streams = HashSet::new();
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Connected {
                 connection,
                 gateway,
+                protocol,
             } => {
+                if *protocol == Protocol::EventStream {
+                    streams.insert(*connection);
+                }
                 gateways.insert(*connection, *gateway);
             }
             Fact::Closed { connection } => known.retain(|(_, of), _| of != connection),
@@ -51,7 +56,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 for ((channel, connection), count) in &known {
                     let of = known.range((*channel, 0)..=(*channel, Connection::MAX));
                     let right = of.count() as u32;
-                    if *count != Some(right) {
+                    if *count != Some(right) && !streams.contains(connection) {
                         let what = format!(
                             "channel {channel} has {right} subscribers, and connection {connection} knows {count:?}"
                         );

@@ -1,14 +1,15 @@
-//! Until an operator finishes the upgrade, nodes send nothing that the previous release cannot decode.
+//! Until an operator finishes the upgrade, no process sends what the previous release cannot
+//! decode.
 
 use super::{Verdict, broken};
 use crate::trace::{Fact, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     for (entry, fact) in trace.facts() {
-        if let Fact::TooNew { node, what } = fact {
+        if let Fact::TooNew { process, what } = fact {
             return broken(
                 entry,
-                format!("n{node} sends {what} before the upgrade is finished"),
+                format!("{process} sends {what} before the upgrade is finished"),
             );
         }
     }

@@ -177,6 +177,7 @@ mod tests {
         let connected = |connection, gateway| Fact::Connected {
             connection,
             gateway,
+            protocol: crate::trace::Protocol::Pusher,
         };
         let over = Fact::Gone {
             gateway: 0,

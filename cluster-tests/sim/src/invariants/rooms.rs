@@ -39,6 +39,7 @@ impl Rooms {
             Fact::Connected {
                 connection,
                 gateway,
+                ..
             } => {
                 self.at.insert(connection, gateway);
             }
@@ -56,7 +57,7 @@ impl Rooms {
             } => {
                 self.subscribers
                     .entry((channel, connection))
-                    .and_modify(|it| *it = true);
+                    .and_modify(|is_acknowledged| *is_acknowledged = true);
             }
             Fact::Unsubscribed {
                 connection,

@@ -4,6 +4,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use proto::error::ErrorCode;
+
 use super::{Verdict, broken};
 use crate::faults::Fault;
 use crate::trace::{Answer, Fact, Trace};
@@ -25,7 +27,7 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::Answered {
                 order,
                 answer: Answer::Failed(code),
-            } if must_succeed.contains(&order) => {
+            } if must_succeed.contains(&order) && code != ErrorCode::UpgradePending => {
                 let what = format!("a publish fails over 10 s after the bus was split: {code}");
                 return broken(entry, what);
             }
@@ -37,7 +39,6 @@ pub fn check(trace: &Trace) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use proto::error::ErrorCode;
 
     use super::*;
 

@@ -22,7 +22,7 @@ use proto::time::{Timestamp, UnixTime};
 use super::inheriting::{Inheritance, note_records};
 use super::{Node, Outgoing, WORKERS};
 use crate::mistakes::Mistake;
-use crate::trace::{Fact, Trace};
+use crate::trace::{Fact, Process, Trace};
 use crate::workload::{self, order_of};
 
 impl Node {
@@ -250,7 +250,7 @@ impl Node {
     fn check_format(&self, is_new: bool, what: &'static str, trace: &mut Trace) {
         if is_new && self.agreed.format.is_one() {
             trace.add(Fact::TooNew {
-                node: self.number,
+                process: Process::Node(self.number),
                 what,
             });
         }

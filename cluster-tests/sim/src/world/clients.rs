@@ -1,14 +1,18 @@
 //! Actions of clients and publishers.
 
 use std::collections::btree_map;
+use std::time::Duration;
 
 use super::{Event, Program, World};
+use crate::client::{Command, Handshake};
 use crate::clock::Moment;
-use crate::gateway;
-use crate::gateway::Wish;
+use crate::gateway::{self, Action, Asked, Wish};
 use crate::trace::{Answer, Channel, Connection, Fact, Order};
-use crate::workload;
 use crate::workload::{CHANNELS, Move, Place, ROOMS};
+use crate::{payloads, workload};
+
+/// How long an event stream is away when it changes its channels.
+const REOPENING: Duration = Duration::from_millis(20);
 
 impl World {
     pub(super) fn wish(&mut self, at: usize, wish: Wish) {
@@ -21,25 +25,29 @@ impl World {
         let Program::Gateway(gateway) = &mut slot.program else {
             return;
         };
-        if let Wish::Publish(order, publish) = &wish
+        if let Wish::Publish(Asked { order, first }, publish) = &wish
             && gateway.serves()
         {
-            let content = publish.content().expect("the workload sends no commands");
-            let first = content
-                .data
-                .to_text()
-                .parse()
-                .expect("our payloads are numbers");
             self.trace.add(Fact::Asked {
                 order: *order,
                 gateway: gateway.number,
                 channel: workload::channel_of(&publish.key),
                 probe: self.is_whole,
-                repeats: (first != *order).then_some(first),
+                repeats: (first != order).then_some(*first),
             });
         }
         gateway.wish(now, wish, &mut self.trace, &mut self.gateway_out);
         self.perform_gateway(at);
+    }
+
+    /// A client does something with its connection.
+    pub(super) fn act(&mut self, place: Place, action: Action) {
+        let at = self.nodes() + usize::from(place.gateway);
+        self.wish(at, Wish::Client(place, action));
+    }
+
+    fn reads_event_stream(&self, client: usize) -> bool {
+        self.features.has_event_streams && client % 3 == 2
     }
 
     /// A random gateway that accepts clients.
@@ -65,33 +73,37 @@ impl World {
         if self.healing.is_some() {
             return;
         }
-        let at = self.nodes() + usize::from(place.gateway);
-        let Place {
-            worker, connection, ..
-        } = place;
         let mut next = self.soon(300_000, 6_000_000);
         if self.clients[number].stalls {
             return self.schedule(next, Event::Client(number));
         }
-        match self.clients[number].draw(&mut self.random) {
-            Move::Subscribe(channel) => {
-                if let btree_map::Entry::Vacant(new) = self.clients[number].wants.entry(channel) {
+        let step = self.clients[number].draw(&mut self.random);
+        let wants = &mut self.clients[number].wants;
+        let key = |channel| self.channels[usize::from(channel)].clone();
+        let (command, mut away) = match step {
+            Move::Subscribe(channel) => match wants.entry(channel) {
+                btree_map::Entry::Vacant(new) => {
                     new.insert(None);
-                    let key = self.channels[usize::from(channel)].clone();
-                    self.wish(at, Wish::Subscribe(worker, connection, key, None));
+                    (Some(Command::Subscribe(key(channel), None)), None)
                 }
-            }
+                btree_map::Entry::Occupied(_) => (None, None),
+            },
             Move::Unsubscribe(channel) => {
-                self.clients[number].wants.remove(&channel);
-                let key = self.channels[usize::from(channel)].clone();
-                self.wish(at, Wish::Unsubscribe(worker, connection, key));
+                wants.remove(&channel);
+                (Some(Command::Unsubscribe(key(channel))), None)
             }
-            Move::Leave(away) => {
-                self.forget_place(number);
-                self.wish(at, Wish::Close(worker, connection));
-                next = self.now + away;
-            }
-            Move::Stay => {}
+            Move::Leave(away) => (None, Some(away)),
+            Move::Stay => (None, None),
+        };
+        match command {
+            Some(_) if self.reads_event_stream(number) => away = Some(REOPENING),
+            Some(command) => self.act(place, Action::Send(command)),
+            None => {}
+        }
+        if let Some(away) = away {
+            self.forget_place(number);
+            self.act(place, Action::Close);
+            next = self.now + away;
         }
         self.schedule(next, Event::Client(number));
     }
@@ -104,19 +116,17 @@ impl World {
         let (Some(place), None) = (self.clients[number].place, self.healing) else {
             return;
         };
-        if self.clients[number].stalls {
+        if self.clients[number].stalls || self.reads_event_stream(number) {
             return;
         }
-        let at = self.nodes() + usize::from(place.gateway);
-        let (worker, connection) = (place.worker, place.connection);
         let key = self.channels[usize::from(room)].clone();
         let rooms = &mut self.clients[number].rooms;
         if rooms.remove(&room) {
-            self.wish(at, Wish::Unsubscribe(worker, connection, key));
+            self.act(place, Action::Send(Command::Unsubscribe(key)));
         } else {
             rooms.insert(room);
             let user = workload::user_of(number);
-            self.wish(at, Wish::Enter(worker, connection, key, user));
+            self.act(place, Action::Send(Command::Enter(key, user)));
         }
     }
 
@@ -134,11 +144,9 @@ impl World {
             return;
         }
         client.stalls = true;
-        let at = self.nodes() + usize::from(place.gateway);
-        let (worker, connection) = (place.worker, place.connection);
-        self.wish(at, Wish::Stall(worker, connection, true));
+        self.act(place, Action::Stall(true));
         let end = Moment(self.now.0 + lasts);
-        self.schedule(end, Event::Read(number, connection));
+        self.schedule(end, Event::Read(number, place.connection));
     }
 
     /// A client reads again, unless it has lost its connection.
@@ -146,14 +154,14 @@ impl World {
         let place = self.clients[number].place;
         if let Some(place) = place.filter(|place| place.connection == connection) {
             self.clients[number].stalls = false;
-            let at = self.nodes() + usize::from(place.gateway);
-            self.wish(at, Wish::Stall(place.worker, connection, false));
+            self.act(place, Action::Stall(false));
         }
     }
 
     /// A gateway has ended a connection. The client connects again.
     pub(super) fn disconnected(&mut self, connection: Connection) {
         let is_its = |place: &Place| place.connection == connection;
+        self.mastodon.disconnect(is_its);
         let mut clients = self.clients.iter();
         let number = clients.position(|client| client.place.as_ref().is_some_and(is_its));
         let Some(number) = number else {
@@ -182,25 +190,41 @@ impl World {
         }
     }
 
-    fn connect(&mut self, number: usize, at: usize) {
+    /// The place of a new connection at this gateway.
+    pub(super) fn new_place(&mut self, at: usize) -> Place {
         self.connections += 1;
-        let connection = self.connections;
-        let worker = self.random.below(gateway::WORKERS as u64) as u8;
-        self.clients[number].place = Some(Place {
+        Place {
             gateway: (at - self.nodes()) as u8,
-            worker,
-            connection,
+            worker: self.random.below(gateway::WORKERS as u64) as u8,
+            connection: self.connections,
+        }
+    }
+
+    fn connect(&mut self, number: usize, at: usize) {
+        let place = self.new_place(at);
+        let client = &mut self.clients[number];
+        client.place = Some(place);
+        let subscriptions = client.wants.iter().map(|(channel, cursor)| {
+            let key = self.channels[usize::from(*channel)].clone();
+            (key, cursor.filter(|_| client.resumes))
         });
-        self.wish(at, Wish::Connect(worker, connection));
-        for (channel, cursor) in self.clients[number].wants.clone() {
-            let key = self.channels[usize::from(channel)].clone();
-            let cursor = cursor.filter(|_| self.clients[number].resumes);
-            self.wish(at, Wish::Subscribe(worker, connection, key, cursor));
+        let mut subscriptions: Vec<_> = subscriptions.collect();
+        if self.reads_event_stream(number) {
+            subscriptions.sort_by(|(left, _), (right, _)| left.cmp(right));
+            self.act(
+                place,
+                Action::Connect(Handshake::EventStream(subscriptions)),
+            );
+        } else {
+            self.act(place, Action::Connect(Handshake::Pusher));
+            for (key, cursor) in subscriptions {
+                self.act(place, Action::Send(Command::Subscribe(key, cursor)));
+            }
         }
         for room in self.clients[number].rooms.clone() {
             let key = self.channels[usize::from(room)].clone();
             let user = workload::user_of(number);
-            self.wish(at, Wish::Enter(worker, connection, key, user));
+            self.act(place, Action::Send(Command::Enter(key, user)));
         }
         let next = self.soon(300_000, 6_000_000);
         self.schedule(next, Event::Client(number));
@@ -260,8 +284,12 @@ impl World {
     fn publish_as(&mut self, order: Order, first: Order, channel: Channel, at: usize) {
         let accepted_at = self.slots[at].clock.wall(self.now);
         let key = &self.channels[usize::from(channel)];
-        let publish = workload::publish(key, first, &self.event_name, accepted_at);
-        self.wish(at, Wish::Publish(order, publish));
+        let content = match self.features.has_bytes_and_tags {
+            true => payloads::mixed(first),
+            false => payloads::text(first),
+        };
+        let publish = workload::publish(key, first, content, accepted_at);
+        self.wish(at, Wish::Publish(Asked { order, first }, publish));
     }
 
     /// A publisher receives an answer. After a success it does not repeat the request, but

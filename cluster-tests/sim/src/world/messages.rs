@@ -78,6 +78,17 @@ impl World {
     }
 
     pub(super) fn perform_gateway(&mut self, at: usize) {
+        for fact in self.gateway_out.facts.drain(..) {
+            self.trace.add(fact);
+        }
+        if std::mem::take(&mut self.gateway_out.needs_format_2)
+            && self.agreement.last().agreed.format.is_one()
+        {
+            self.trace.add(Fact::TooNew {
+                process: self.slots[at].process,
+                what: "bytes or tags",
+            });
+        }
         let mut messages = std::mem::take(&mut self.gateway_out.messages);
         for (to, bytes) in messages.drain(..) {
             self.send(at, &to, bytes);

@@ -41,8 +41,13 @@ impl World {
                     id: slot.process.to_string().parse().expect("a valid id"),
                     incarnation: Incarnation(slot.clock.wall(self.now).0),
                 };
-                let mut gateway = Gateway::new(number, me, now, self.counts, self.options.mistake);
-                gateway.is_old = self.old_gateway == Some(number);
+                let gateway = Gateway::new(
+                    number,
+                    me,
+                    now,
+                    self.features.has_counts,
+                    self.options.mistake,
+                );
                 slot.program = Program::Gateway(Box::new(gateway));
                 self.schedule(self.now, Event::Tick(at, life, Ticker::Mesh));
             }
@@ -115,6 +120,7 @@ impl World {
                 self.trace.add(Fact::Closed { connection });
             }
         }
+        self.mastodon.disconnect(|place| place.gateway == gateway);
         for client in 0..self.clients.len() {
             if self.clients[client]
                 .place
@@ -264,7 +270,7 @@ impl World {
                 Ticker::Membership | Ticker::Report => {}
                 Ticker::Mesh => unreachable!("nodes have no mesh task"),
             },
-            Program::Gateway(gateway) => gateway.tick(now, &mut self.gateway_out),
+            Program::Gateway(gateway) => gateway.tick(now, &mut self.trace, &mut self.gateway_out),
             Program::Starting { .. } | Program::Down => {}
         }
         self.schedule(next, Event::Tick(at, life, ticker));
@@ -284,6 +290,7 @@ impl World {
                 }
                 if ticker == Ticker::Links {
                     self.tick_machine(at);
+                    self.tick_feed(at);
                 }
                 if ticker == Ticker::Report {
                     self.report(at);

@@ -175,7 +175,8 @@ impl World {
                 self.publish_to(channel, at);
             }
         }
-        let last_webhooks = 2 * u32::from(self.has_webhooks) * DOUBT;
+        self.post_probes();
+        let last_webhooks = 2 * u32::from(self.features.has_webhooks) * DOUBT;
         self.schedule(self.now + PROBING + last_webhooks, Event::Finish);
     }
 }

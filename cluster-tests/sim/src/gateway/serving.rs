@@ -1,0 +1,225 @@
+//! A gateway that has its map: what passes between its edge, its workers and its clients.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gateway_core::attachment::{Resumption, Step};
+use gateway_core::edge::{Edge, Effect};
+use gateway_core::uplink::Ticket;
+use gateway_core::worker;
+use gateway_core::workers::Workers;
+use proto::channel::ChannelKey;
+use proto::codec;
+use proto::id::{GatewayRef, NodeId};
+use proto::link::Receiver;
+use proto::message::Batch;
+use proto::time::Timestamp;
+
+use super::database::Database;
+use super::filter::{Filter, Item};
+use super::{Action, Asked, Outgoing, WORKERS};
+use crate::mistakes::{FirstJoins, Mistake, Statements, Unanswered, Windows};
+use crate::payloads;
+use crate::trace::{Fact, Trace};
+use crate::worker::Worker;
+use crate::workload::{Place, channel_of};
+
+#[derive(Debug)]
+pub(super) struct Serving {
+    mistake: Option<Mistake>,
+    database: Database,
+    filter: Filter,
+    pub(super) me: GatewayRef,
+    pub(super) edge: Edge,
+    pub(super) workers: Vec<Worker>,
+    pub(super) tickets: u64,
+    pub(super) orders: HashMap<Ticket, Asked>,
+    /// For [`Mistake::LinkOrder`].
+    links: BTreeMap<NodeId, Receiver>,
+    /// For [`Mistake::WindowUnattached`].
+    pub(super) windows: Windows,
+    /// For [`Mistake::ResentInNextLife`].
+    pub(super) unanswered: Unanswered,
+    /// For [`Mistake::RestatedFromNow`].
+    pub(super) first_joins: FirstJoins,
+    /// For mistakes with members.
+    pub(super) statements: Statements,
+}
+
+impl Serving {
+    pub(super) fn new(
+        now: Timestamp,
+        me: GatewayRef,
+        edge: Edge,
+        counts: bool,
+        mistake: Option<Mistake>,
+    ) -> Self {
+        Self {
+            mistake,
+            database: Database::new(me.incarnation.0, mistake),
+            filter: Filter::default(),
+            edge,
+            workers: (0..WORKERS as u8)
+                .map(|number| Worker::new(number, me.clone(), now, counts))
+                .collect(),
+            me,
+            tickets: 0,
+            orders: HashMap::new(),
+            links: BTreeMap::new(),
+            windows: Windows::default(),
+            unanswered: Unanswered::default(),
+            first_joins: FirstJoins::default(),
+            statements: Statements::default(),
+        }
+    }
+
+    /// A client acts.
+    pub(super) fn act(
+        &mut self,
+        now: Timestamp,
+        place: Place,
+        action: Action,
+        trace: &mut Trace,
+        out: &mut Outgoing,
+    ) {
+        let Place {
+            gateway,
+            worker,
+            connection,
+        } = place;
+        let worker = &mut self.workers[usize::from(worker)];
+        match action {
+            Action::Connect(handshake) => {
+                trace.add(Fact::Connected {
+                    connection,
+                    gateway,
+                    protocol: handshake.protocol(),
+                });
+                worker.accept(now, connection, &handshake, self.mistake, trace);
+            }
+            Action::Close => {
+                trace.add(Fact::Closed { connection });
+                worker.remove(connection);
+            }
+            Action::Send(command) => worker.send(now, connection, command, trace),
+            Action::Stall(begins) => {
+                trace.add(Fact::Stalls { connection, begins });
+                worker.stall(now, connection, begins, trace);
+            }
+        }
+        out.woken.insert(worker.id);
+    }
+
+    /// Time has passed for the queries of Mastodon's clients.
+    pub(super) fn tick_queries(&mut self, now: Timestamp, trace: &mut Trace, out: &mut Outgoing) {
+        self.database
+            .tick(now, &mut self.workers, &mut out.woken, trace);
+        for worker in &mut self.workers {
+            self.filter.changes.append(&mut worker.stream_changes);
+        }
+        for item in self
+            .filter
+            .tick(now, &mut self.database, self.mistake, trace)
+        {
+            self.dispatch(item.workers, &worker::Input::Broadcast(item.broadcast), out);
+        }
+    }
+
+    /// Passes a step of the edge to its workers, or to the filter.
+    pub(super) fn step(&mut self, now: Timestamp, key: ChannelKey, step: Step, out: &mut Outgoing) {
+        record_arrivals(&key, &step, out);
+        let workers = step.workers();
+        let shared = match &step {
+            Step::Deliver { publication, .. } if proto::mastodon::is_shared(&key.channel) => {
+                Some(Arc::clone(publication))
+            }
+            _ => None,
+        };
+        let place_of = |key: &ChannelKey| self.edge.place_of(key);
+        let input = worker::Input::from_step(now, key, step, place_of);
+        if let (Some(publication), worker::Input::Broadcast(broadcast)) = (shared, &input) {
+            let item = Item {
+                broadcast: Arc::clone(broadcast),
+                publication,
+                workers,
+                since: now,
+            };
+            if self.mistake != Some(Mistake::DeleteOvertakes) || item.is_status() {
+                return self.filter.queue.push_back(item);
+            }
+        }
+        self.dispatch(workers, &input, out);
+    }
+
+    fn dispatch(&mut self, workers: Workers, input: &worker::Input, out: &mut Outgoing) {
+        for worker in workers.iter() {
+            self.workers[usize::from(worker.0)].push(input.clone());
+            out.woken.insert(worker);
+        }
+    }
+
+    /// Delivers the entries of a batch at once, without checking their offsets.
+    pub(super) fn by_link_order(
+        &mut self,
+        now: Timestamp,
+        batch: &Batch,
+        effects: &mut Vec<Effect>,
+    ) {
+        if batch.to != self.me.incarnation {
+            return;
+        }
+        let link = self.links.entry(batch.from.id.clone()).or_default();
+        let mut fresh = Vec::new();
+        link.receive(now, batch, &mut fresh);
+        let fresh: Vec<Bytes> = fresh
+            .into_iter()
+            .flatten()
+            .map(|index| batch.entries[index].clone())
+            .collect();
+        self.at_once(&fresh, effects);
+    }
+
+    /// Delivers entries without checking their offsets.
+    pub(super) fn at_once(&self, entries: &[Bytes], effects: &mut Vec<Effect>) {
+        let mut all = Workers::default();
+        for worker in &self.workers {
+            all.insert(worker.id);
+        }
+        for bytes in entries {
+            let entry = codec::decode_entry(bytes).expect("a node sent it");
+            effects.push(Effect::Step {
+                key: entry.key,
+                step: Step::Deliver {
+                    workers: all,
+                    epoch: entry.epoch,
+                    publication: entry.publication,
+                },
+            });
+        }
+    }
+}
+
+/// Compares messages with what was published. No protocol of the simulation shows tags to clients.
+fn record_arrivals(key: &ChannelKey, step: &Step, out: &mut Outgoing) {
+    let publications = match step {
+        Step::Deliver { publication, .. } => std::slice::from_ref(publication),
+        Step::Resumed {
+            resumption: Resumption::Whole(missed),
+            ..
+        } => missed,
+        _ => return,
+    };
+    for content in publications
+        .iter()
+        .filter_map(|publication| publication.content())
+    {
+        if let Some(order) = payloads::order_in_event(&content.event) {
+            out.facts.push(Fact::Arrived {
+                channel: channel_of(key),
+                order,
+                is_intact: *content == payloads::mixed(order),
+            });
+        }
+    }
+}
