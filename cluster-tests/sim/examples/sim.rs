@@ -13,7 +13,7 @@ use simulation::world::World;
 use simulation::{Options, run};
 
 #[derive(Default)]
-struct Wanted {
+struct Arguments {
     seeds: Option<u64>,
     first: u64,
     reproduce: Option<u64>,
@@ -23,12 +23,12 @@ struct Wanted {
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match wanted(&arguments) {
-        Some(Wanted {
+        Some(Arguments {
             reproduce: Some(seed),
             options,
             ..
         }) => reproduce(seed, &options),
-        Some(Wanted {
+        Some(Arguments {
             seeds: Some(count),
             first,
             options,
@@ -44,8 +44,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn wanted(arguments: &[String]) -> Option<Wanted> {
-    let mut wanted = Wanted::default();
+fn wanted(arguments: &[String]) -> Option<Arguments> {
+    let mut wanted = Arguments::default();
     for pair in arguments.chunks(2) {
         let [name, value] = pair else {
             return None;

@@ -26,7 +26,7 @@ pub struct State {
     pub agreed: Arc<Agreed>,
 }
 
-/// See the [module](self).
+/// The committed log, and the nodes that consider themselves its leader.
 #[derive(Debug)]
 pub struct Agreement {
     /// The state after each entry. The state at index 0 is empty.
@@ -46,7 +46,7 @@ pub struct Agreement {
 }
 
 /// The map of a process that has received none.
-pub fn nobody() -> Arc<ShardMap> {
+pub fn empty_map() -> Arc<ShardMap> {
     Arc::new(ShardMap::unassigned(
         ClusterUuid(0),
         Sharding { seed: 0, count: 0 },
@@ -58,8 +58,8 @@ impl Agreement {
     pub fn new(nodes: usize) -> Self {
         let state = State {
             cluster: Arc::default(),
-            map: nobody(),
-            agreed: Arc::new(Agreed::alone(nobody())),
+            map: empty_map(),
+            agreed: Arc::new(Agreed::alone(empty_map())),
         };
         Self {
             states: vec![state],
@@ -78,7 +78,7 @@ impl Agreement {
         let before = self.last();
         let mut cluster = Cluster::clone(&before.cluster);
         let outcome = cluster.apply(index as u64, command);
-        let map = cluster.map().map_or_else(nobody, Arc::new);
+        let map = cluster.map().map_or_else(empty_map, Arc::new);
         let map = if *map == *before.map {
             Arc::clone(&before.map)
         } else {

@@ -28,7 +28,7 @@ use proto::shard::ShardMap;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
 
-/// See the [module](self).
+/// The nodes and gateways, and the messages between them.
 #[derive(Debug)]
 pub struct Fleet {
     /// Everything that nodes have sent.

@@ -171,7 +171,7 @@ impl fmt::Display for Fault {
             Self::Lag(node) => write!(f, "n{node} applies nothing"),
             Self::Deaf(node) => write!(f, "n{node} does not hear the others"),
             Self::Muffled(node) => write!(f, "n{node} is heard by its standbys alone"),
-            Self::NoLeader => f.write_str("nobody leads"),
+            Self::NoLeader => f.write_str("no node leads"),
             Self::SecondLeader(node) => write!(f, "n{node} believes that it leads"),
         }
     }
@@ -241,7 +241,7 @@ const FIRST: Moment = Moment::ms(3_000);
 const DISK_LOST_BEFORE_END_MS: u64 = 14_000;
 
 /// Draws faults.
-struct Drawing<'a> {
+struct Generator<'a> {
     random: &'a mut Random,
     until: Moment,
     nodes: u8,
@@ -253,7 +253,7 @@ impl Plan {
     /// Draws a plan for a world whose faults end at `until`.
     pub fn draw(random: &mut Random, until: Moment, nodes: u8, gateways: u8) -> Self {
         let profile = *random.pick(&PROFILES);
-        let mut drawing = Drawing {
+        let mut generator = Generator {
             random,
             until,
             nodes,
@@ -263,53 +263,53 @@ impl Plan {
         match profile {
             Profile::Calm => {}
             Profile::Lossy => {
-                drawing.several(4, 14, Drawing::of_the_bus);
-                drawing.several(0, 1, Drawing::last_moments);
+                generator.several(4, 14, Generator::of_the_bus);
+                generator.several(0, 1, Generator::last_moments);
             }
             Profile::Restarts => {
-                drawing.several(2, 6, Drawing::restart);
-                drawing.several(0, 3, Drawing::of_the_bus);
+                generator.several(2, 6, Generator::restart);
+                generator.several(0, 3, Generator::of_the_bus);
             }
             Profile::Crashes => {
-                drawing.several(2, 7, Drawing::crash);
-                drawing.several(0, 3, Drawing::of_agreement);
+                generator.several(2, 7, Generator::crash);
+                generator.several(0, 3, Generator::of_agreement);
             }
             Profile::Partitions => {
-                drawing.several(2, 8, Drawing::partition);
-                drawing.several(0, 3, Drawing::of_agreement);
+                generator.several(2, 8, Generator::partition);
+                generator.several(0, 3, Generator::of_agreement);
             }
             Profile::Pauses => {
-                drawing.several(3, 10, Drawing::pause);
-                drawing.several(0, 2, Drawing::of_agreement);
+                generator.several(3, 10, Generator::pause);
+                generator.several(0, 2, Generator::of_agreement);
             }
             Profile::Torn => {
-                drawing.several(1, 3, Drawing::tear);
-                drawing.several(0, 1, Drawing::last_moments);
-                drawing.several(0, 3, Drawing::of_the_bus);
+                generator.several(1, 3, Generator::tear);
+                generator.several(0, 1, Generator::last_moments);
+                generator.several(0, 3, Generator::of_the_bus);
             }
             Profile::Everything => {
-                drawing.several(1, 6, Drawing::of_the_bus);
-                drawing.several(0, 2, Drawing::restart);
-                drawing.several(0, 4, Drawing::crash);
-                drawing.several(0, 4, Drawing::partition);
-                drawing.several(0, 4, Drawing::pause);
-                drawing.several(0, 3, Drawing::of_agreement);
-                drawing.several(0, 1, Drawing::tear);
-                drawing.several(0, 1, Drawing::last_moments);
+                generator.several(1, 6, Generator::of_the_bus);
+                generator.several(0, 2, Generator::restart);
+                generator.several(0, 4, Generator::crash);
+                generator.several(0, 4, Generator::partition);
+                generator.several(0, 4, Generator::pause);
+                generator.several(0, 3, Generator::of_agreement);
+                generator.several(0, 1, Generator::tear);
+                generator.several(0, 1, Generator::last_moments);
             }
         }
         if profile != Profile::Calm {
-            drawing.pause_machines();
-            drawing.several(0, 1, Drawing::lose_shared);
+            generator.pause_machines();
+            generator.several(0, 1, Generator::lose_shared);
         }
         Self {
             profile,
-            windows: drawing.windows,
+            windows: generator.windows,
         }
     }
 }
 
-impl Drawing<'_> {
+impl Generator<'_> {
     fn several(&mut self, from: u64, to: u64, draw: fn(&mut Self)) {
         for _ in 0..self.random.between(from, to + 1) {
             draw(self);

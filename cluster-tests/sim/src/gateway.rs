@@ -67,7 +67,7 @@ pub struct Outgoing {
     /// Messages for the bus.
     pub messages: Vec<(Address, Bytes)>,
     /// Answers for publishers.
-    pub answers: Vec<(Asked, Answer)>,
+    pub answers: Vec<(PublishRequest, Answer)>,
     /// Whether it has received its map.
     pub found: bool,
     /// Workers with something to do.
@@ -86,7 +86,7 @@ pub struct Outgoing {
 
 /// The request of a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Asked {
+pub struct PublishRequest {
     /// This request.
     pub order: Order,
     /// The first request with the same key.
@@ -95,11 +95,11 @@ pub struct Asked {
 
 /// What a gateway receives from outside the cluster.
 #[derive(Debug, Clone)]
-pub enum Wish {
+pub enum ClientInput {
     /// A client acts.
     Client(Place, Action),
     /// A publisher publishes.
-    Publish(Asked, uplink::Order),
+    Publish(PublishRequest, uplink::Order),
 }
 
 /// What a client does with its connection.
@@ -166,7 +166,7 @@ impl Gateway {
     }
 
     /// A message has arrived from the bus.
-    pub fn hear(&mut self, now: Timestamp, subject: Subject, bytes: Bytes, out: &mut Outgoing) {
+    pub fn receive(&mut self, now: Timestamp, subject: Subject, bytes: Bytes, out: &mut Outgoing) {
         match &mut self.stage {
             Stage::Seeking { discovery, unread } => {
                 if matches!(subject, Subject::Links | Subject::Shared | Subject::Maps) {
@@ -180,7 +180,7 @@ impl Gateway {
             }
             Stage::Serving(_) => {
                 let message = decode(&bytes);
-                self.tell(now, Input::Message(message), out);
+                self.handle(now, Input::Message(message), out);
             }
         }
     }
@@ -199,23 +199,29 @@ impl Gateway {
                     out.woken.insert(worker.id);
                 }
                 serving.tick_queries(now, trace, out);
-                self.tell(now, Input::Tick, out);
+                self.handle(now, Input::Tick, out);
             }
         }
     }
 
     /// A client or a publisher acts.
-    pub fn wish(&mut self, now: Timestamp, wish: Wish, trace: &mut Trace, out: &mut Outgoing) {
+    pub fn submit(
+        &mut self,
+        now: Timestamp,
+        input: ClientInput,
+        trace: &mut Trace,
+        out: &mut Outgoing,
+    ) {
         let Stage::Serving(serving) = &mut self.stage else {
             return;
         };
-        match wish {
-            Wish::Client(place, action) => serving.act(now, place, action, trace, out),
-            Wish::Publish(asked, order) => {
+        match input {
+            ClientInput::Client(place, action) => serving.act(now, place, action, trace, out),
+            ClientInput::Publish(request, order) => {
                 serving.tickets += 1;
                 let ticket = Ticket(serving.tickets);
-                serving.orders.insert(ticket, asked);
-                self.tell(now, Input::Publish { ticket, order }, out);
+                serving.orders.insert(ticket, request);
+                self.handle(now, Input::Publish { ticket, order }, out);
             }
         }
     }
@@ -243,7 +249,7 @@ impl Gateway {
             if self.mistake == Some(Mistake::WindowUnattached) {
                 input = serving.windows.answer(input, &mut serving.workers[at]);
             }
-            self.tell(now, input, out);
+            self.handle(now, input, out);
         }
         more
     }
@@ -340,12 +346,12 @@ impl Gateway {
         out.found = true;
         if let Stage::Seeking { unread, .. } = before {
             for (subject, bytes) in unread {
-                self.hear(now, subject, bytes, out);
+                self.receive(now, subject, bytes, out);
             }
         }
     }
 
-    fn tell(&mut self, now: Timestamp, input: Input, out: &mut Outgoing) {
+    fn handle(&mut self, now: Timestamp, input: Input, out: &mut Outgoing) {
         let Stage::Serving(serving) = &mut self.stage else {
             return;
         };
@@ -412,12 +418,12 @@ impl Gateway {
                     }
                 }
                 Effect::PublishReply((ticket, result)) => {
-                    if let Some(asked) = serving.orders.remove(&ticket) {
+                    if let Some(request) = serving.orders.remove(&ticket) {
                         let answer = match result {
                             Ok(accepted) => Answer::Accepted(accepted.position),
                             Err(code) => Answer::Failed(code),
                         };
-                        out.answers.push((asked, answer));
+                        out.answers.push((request, answer));
                     }
                 }
                 Effect::Beat(mut beat) => {

@@ -145,7 +145,7 @@ mod testing {
     }
 
     pub(super) fn came(connection: Connection, user: User) -> Fact {
-        Fact::Came {
+        Fact::MemberAdded {
             connection,
             channel: 0,
             user,
@@ -153,7 +153,7 @@ mod testing {
     }
 
     pub(super) fn went(connection: Connection, user: User) -> Fact {
-        Fact::Went {
+        Fact::MemberRemoved {
             connection,
             channel: 0,
             user,
@@ -171,7 +171,7 @@ mod testing {
     }
 
     pub(super) fn asked(order: Order) -> Fact {
-        Fact::Asked {
+        Fact::PublishRequested {
             order,
             gateway: 0,
             channel: 0,
@@ -181,7 +181,7 @@ mod testing {
     }
 
     pub(super) fn asked_again(order: Order, first: Order) -> Fact {
-        Fact::Asked {
+        Fact::PublishRequested {
             order,
             gateway: 1,
             channel: 0,

@@ -70,7 +70,7 @@ impl Theme {
     }
 }
 
-struct Drawing {
+struct Generator {
     random: Random,
     nodes: u8,
     windows: Vec<Window>,
@@ -83,7 +83,7 @@ impl Machines {
         let theme =
             Theme::of(seed, options).map(|theme| if is_complete { Theme::Nothing } else { theme });
         let mut lone_hang = None;
-        let mut drawing = Drawing {
+        let mut generator = Generator {
             random: Random::new(seed.rotate_left(17) ^ 0xd15c),
             nodes: options.nodes,
             windows: Vec::new(),
@@ -92,22 +92,22 @@ impl Machines {
         match theme {
             None | Some(Theme::Nothing) => {}
             Some(Theme::Upgrade) => {
-                budgets = drawing.flood();
-                drawing.stops();
-                let at = drawing.random.between(15_000, 40_000);
-                drawing.add(at, 1, Fault::Upgrade);
+                budgets = generator.flood();
+                generator.stops();
+                let at = generator.random.between(15_000, 40_000);
+                generator.add(at, 1, Fault::Upgrade);
             }
-            Some(Theme::Disks) => drawing.disks(),
-            Some(Theme::Memory) => budgets = drawing.flood(),
-            Some(Theme::Stops) => drawing.stops(),
+            Some(Theme::Disks) => generator.disks(),
+            Some(Theme::Memory) => budgets = generator.flood(),
+            Some(Theme::Stops) => generator.stops(),
             Some(Theme::Hang) => {
-                let (at, node) = (drawing.random.between(15_000, 20_000), drawing.node());
+                let (at, node) = (generator.random.between(15_000, 20_000), generator.node());
                 (plan.profile, plan.windows) = (Profile::Calm, Vec::new());
-                drawing.add(at, 16_000, Fault::HungDisk(node));
+                generator.add(at, 16_000, Fault::HungDisk(node));
                 lone_hang = Some((Moment::ms(at), node));
             }
         }
-        plan.windows.append(&mut drawing.windows);
+        plan.windows.append(&mut generator.windows);
         Self {
             format: match theme {
                 None | Some(Theme::Upgrade) => Format::One,
@@ -120,7 +120,7 @@ impl Machines {
     }
 }
 
-impl Drawing {
+impl Generator {
     /// Adds a fault. Times are in milliseconds.
     fn add(&mut self, from: u64, length: u64, fault: Fault) {
         let (from, to) = (Moment::ms(from), Moment::ms(from + length));

@@ -267,7 +267,7 @@ impl Mistake {
 
 /// A mistake in one incarnation of a node.
 #[derive(Debug, Default)]
-pub struct AtNode {
+pub struct NodeMistake {
     mistake: Option<Mistake>,
     /// The real versions, by the versions that the owner received.
     versions: BTreeMap<u64, u64>,
@@ -275,7 +275,7 @@ pub struct AtNode {
     strangers: BTreeMap<Incarnation, (GatewayRef, u64)>,
     performed: BTreeSet<(GatewayRef, ShardId, u64)>,
     /// Known channels, and by how much their offsets are reduced.
-    seen: BTreeMap<ChannelKey, Seen>,
+    seen: BTreeMap<ChannelKey, KnownChannel>,
     /// When the node last received its own beat.
     echoed_at: Option<Timestamp>,
     /// The last known positions of channels without a standby.
@@ -286,7 +286,7 @@ pub struct AtNode {
 
 /// A channel at one incarnation of a node.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct KnownChannel {
     epoch: Epoch,
     head: u64,
     less: u64,
@@ -300,7 +300,7 @@ const LATE_ECHOES: usize = 8;
 /// The first version that the owner receives, above all real ones.
 const VERSIONS: u64 = 1 << 40;
 
-impl AtNode {
+impl NodeMistake {
     /// With or without a mistake.
     pub fn new(mistake: Option<Mistake>) -> Self {
         Self {
@@ -404,7 +404,7 @@ impl AtNode {
             return;
         };
         let head = entry.publication.offset.0;
-        let seen = self.seen.entry(entry.key.clone()).or_insert(Seen {
+        let seen = self.seen.entry(entry.key.clone()).or_insert(KnownChannel {
             epoch: entry.epoch,
             head,
             less: 0,
@@ -609,9 +609,9 @@ impl Statements {
 
 /// Unanswered publishes of a gateway, for [`Mistake::ResentInNextLife`].
 #[derive(Debug, Default)]
-pub struct Unanswered(BTreeMap<(ShardId, u64), (NodeId, Request)>);
+pub struct UnansweredPublishes(BTreeMap<(ShardId, u64), (NodeId, Request)>);
 
-impl Unanswered {
+impl UnansweredPublishes {
     /// A request is sent to a node.
     pub fn asked(&mut self, node: &NodeId, request: &Request) {
         if let Request::Publish(publish) = request {

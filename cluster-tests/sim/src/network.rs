@@ -35,7 +35,7 @@ pub const SUBJECTS: usize = 7;
 
 /// What the bus does to messages. All rates are per thousand.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct BusFaults {
     /// Messages that are lost.
     pub loss: u32,
     /// Messages that arrive a second time, a little later.
@@ -61,14 +61,14 @@ pub struct Line {
     pub loss: u32,
 }
 
-/// See the [module](self).
+/// Decides whether and when each message arrives.
 #[derive(Debug)]
 pub struct Network {
     random: Random,
     nodes: usize,
     processes: usize,
     /// The current behaviour of the bus.
-    pub weather: Weather,
+    pub faults: BusFaults,
     /// The connections by process: nodes, then gateways.
     pub lines: Vec<Line>,
     /// Whether the bus is running.
@@ -112,7 +112,7 @@ impl Network {
             random,
             nodes,
             processes,
-            weather: Weather::default(),
+            faults: BusFaults::default(),
             lines: vec![Line::default(); processes],
             bus_is_up: true,
             bus_life: 0,
@@ -143,14 +143,14 @@ impl Network {
 
     /// When a message on the bus arrives: never, once or twice.
     pub fn arrivals(&mut self, now: Moment, way: Way) -> [Option<Moment>; 2] {
-        let Weather {
+        let BusFaults {
             loss,
             duplicates,
             reordered,
             reordered_ms,
             delay_ms,
             stragglers,
-        } = self.weather;
+        } = self.faults;
         if way.subject == Subject::Shared && self.shared_lost[self.index(way.to)] {
             return [None, None];
         }

@@ -47,7 +47,7 @@ use proto::time::Timestamp;
 
 use super::agreement::State;
 use super::features::Features;
-use super::mistakes::{AtNode, Mistake};
+use super::mistakes::{Mistake, NodeMistake};
 use super::trace::{Fact, Trace};
 use super::workload::{channel_of, is_traced, order_of};
 
@@ -101,15 +101,15 @@ pub struct Node {
     workers_lag: bool,
     /// Effects that wait for the egress.
     effects: VecDeque<Vec<ToEgress>>,
-    egress_stands: bool,
+    is_egress_paused: bool,
     /// Set while the egress has not taken the latest map: whether this node led when it arrived.
     news_of_map: Option<bool>,
     /// Gossip with other nodes.
     pub gossip: Gossip,
     gossip_effects: Vec<gossip::Effect>,
     /// The states of the other nodes, from gossip.
-    pub rumours: GossipStates,
-    mistake: AtNode,
+    pub gossip_states: GossipStates,
+    mistake: NodeMistake,
     webhooks: Option<webhooks::Webhooks>,
     memory: Option<memory::Memory>,
     /// `None`: the cluster serves no Mastodon instance.
@@ -129,7 +129,7 @@ pub struct Node {
 struct Worker {
     shards: Shards,
     mail: VecDeque<Vec<Input>>,
-    stands: bool,
+    is_paused: bool,
     /// An agreed state that it has not taken yet.
     agreed: Option<Arc<Agreed>>,
 }
@@ -243,7 +243,7 @@ impl Node {
             Worker {
                 shards,
                 mail: VecDeque::new(),
-                stands: false,
+                is_paused: false,
                 agreed: Some(Arc::clone(agreed)),
             }
         };
@@ -268,12 +268,12 @@ impl Node {
             agreed: Arc::clone(agreed),
             workers_lag: false,
             effects: VecDeque::new(),
-            egress_stands: false,
+            is_egress_paused: false,
             news_of_map: None,
             gossip: Gossip::new(news, members(cluster), seed),
             gossip_effects: Vec::new(),
-            rumours: GossipStates::new(),
-            mistake: AtNode::new(mistake),
+            gossip_states: GossipStates::new(),
+            mistake: NodeMistake::new(mistake),
             webhooks,
             buffer: Vec::new(),
             memory: budget.map(memory::Memory::new),
@@ -304,7 +304,7 @@ impl Node {
         let mut effects = Vec::new();
         node.replicas
             .follow(now, Arc::clone(&node.agreed), &mut effects);
-        node.obey_replicas(now, effects, trace, &mut Outgoing::default());
+        node.perform_replicas(now, effects, trace, &mut Outgoing::default());
         node
     }
 
@@ -312,7 +312,7 @@ impl Node {
     pub fn rest(&mut self, now: Timestamp) -> Vec<ShardCheckpoint> {
         let mut kept = self.replicas.rest(now);
         // A paused task does not answer.
-        let workers = self.workers.iter_mut().filter(|worker| !worker.stands);
+        let workers = self.workers.iter_mut().filter(|worker| !worker.is_paused);
         kept.extend(workers.flat_map(|worker| worker.shards.rest(now, &mut Vec::new())));
         latest(kept)
     }
@@ -340,11 +340,11 @@ impl Node {
         });
         let mut effects = Vec::new();
         self.pairs.members(&living.collect(), &mut effects);
-        self.obey_pairs(effects, out);
+        self.perform_pairs(effects, out);
         if !Arc::ptr_eq(agreed, &self.agreed) {
             self.workers_lag = self.applied.is_multiple_of(2);
         }
-        self.tell_leases();
+        self.send_leases();
         if Arc::ptr_eq(agreed, &self.agreed) {
             return;
         }
@@ -360,23 +360,23 @@ impl Node {
         if self.mistake.is(Mistake::NoWait) {
             self.replicas.begin(Timestamp(u64::MAX), &mut effects);
         }
-        self.obey_replicas(now, effects, trace, out);
+        self.perform_replicas(now, effects, trace, out);
         if !self.workers_lag {
-            self.tell_workers();
+            self.send_agreed();
         }
         self.run(now, trace, out);
     }
 
-    fn tell_workers(&mut self) {
+    fn send_agreed(&mut self) {
         self.workers_lag = false;
         for worker in &mut self.workers {
             worker.agreed = Some(Arc::clone(&self.agreed));
         }
-        self.tell_leases();
+        self.send_leases();
     }
 
     /// A message has arrived from the bus.
-    pub fn hear(
+    pub fn receive(
         &mut self,
         now: Timestamp,
         bytes: &[u8],
@@ -420,19 +420,19 @@ impl Node {
                     .push_back(vec![input]);
             }
         }
-        if !self.egress_stands {
+        if !self.is_egress_paused {
             self.outbound.tick(now, &mut out.parcels);
             self.check(out);
         }
         if self.workers_lag {
-            self.tell_workers();
+            self.send_agreed();
             self.run(now, trace, out);
         }
     }
 
     /// Sends a beat.
     pub fn beat(&mut self, out: &mut Outgoing) {
-        if !self.egress_stands {
+        if !self.is_egress_paused {
             out.parcels.extend(self.outbound.beat());
         }
     }
@@ -444,7 +444,7 @@ impl Node {
         for effect in effects.drain(..) {
             match effect {
                 gossip::Effect::Send { to, bytes } => out.datagrams.push((to, bytes)),
-                gossip::Effect::States(rumours) => self.rumours = rumours,
+                gossip::Effect::States(gossip_states) => self.gossip_states = gossip_states,
                 gossip::Effect::Address { .. }
                 | gossip::Effect::Noticed(_)
                 | gossip::Effect::Failed(_) => {}
@@ -454,10 +454,10 @@ impl Node {
     }
 
     /// Pauses a task, or lets it continue.
-    pub fn stall(&mut self, task: usize, stands: bool) {
+    pub fn stall(&mut self, task: usize, is_paused: bool) {
         match self.workers.get_mut(task) {
-            Some(worker) => worker.stands = stands,
-            None => self.egress_stands = stands,
+            Some(worker) => worker.is_paused = is_paused,
+            None => self.is_egress_paused = is_paused,
         }
     }
 
@@ -468,8 +468,8 @@ impl Node {
         }
         let mut effects = Vec::new();
         self.pairs.flush(now, &mut effects);
-        self.obey_pairs(effects, out);
-        if self.egress_stands {
+        self.perform_pairs(effects, out);
+        if self.is_egress_paused {
             return;
         }
         self.outbound.set_format(self.agreed.format);
@@ -489,7 +489,7 @@ impl Node {
         }
         let mut effects = Vec::new();
         self.pairs.flush(now, &mut effects);
-        self.obey_pairs(effects, out);
+        self.perform_pairs(effects, out);
         self.check(out);
     }
 
@@ -497,7 +497,7 @@ impl Node {
     /// holds effects back.
     pub fn describe(&self, shard: ShardId, key: &ChannelKey) -> Option<Option<ChannelState>> {
         let worker = &self.workers[usize::from(shard.0) % WORKERS];
-        if worker.stands || worker.agreed.is_some() || self.workers_lag {
+        if worker.is_paused || worker.agreed.is_some() || self.workers_lag {
             return None;
         }
         match worker.shards.describe(key) {
@@ -566,7 +566,7 @@ impl Node {
     /// Runs a shard worker. A new map comes first.
     fn work(&mut self, now: Timestamp, at: usize, trace: &mut Trace, out: &mut Outgoing) {
         let worker = &mut self.workers[at];
-        if worker.stands {
+        if worker.is_paused {
             return;
         }
         let mut effects = mem::take(&mut self.buffer);
@@ -647,7 +647,7 @@ impl Node {
                     result: Ok(joined), ..
                 },
                 ..
-            } => trace.add(Fact::Told {
+            } => trace.add(Fact::PositionSent {
                 node,
                 fence: joined.fence.0,
                 position: joined.position,

@@ -153,7 +153,7 @@ impl World {
             let replayed = segment
                 .entries
                 .iter()
-                .try_for_each(|it| recovery.replay(it));
+                .try_for_each(|entry| recovery.replay(entry));
             replayed.map_err(|error| error.to_string())?;
             bytes.truncate(segment.length);
         }
@@ -176,17 +176,17 @@ impl World {
             compacts: None,
         };
         self.handle(&mut server, Input::UseDisk)?;
-        for mut it in recovery.finish() {
+        for mut recovered in recovery.finish() {
             if self.mistake != Some(Mistake::EpochsContinue) {
-                it.shard.close_epochs(Format::Two);
+                recovered.shard.close_epochs(Format::Two);
             }
             let tenure = Tenure {
-                shard: it.label.shard,
+                shard: recovered.label.shard,
                 fence: FENCE,
                 owner: me.clone(),
                 cluster,
             };
-            let succession = Succession::alone(now, tenure, it.shard, it.is_on_disk);
+            let succession = Succession::alone(now, tenure, recovered.shard, recovered.is_on_disk);
             self.handle(&mut server, Input::Begin(Box::new(succession)))?;
         }
         self.handle(&mut server, Input::Agreed(agreed))?;
@@ -361,7 +361,7 @@ impl World {
                 return leased
                     .effects
                     .into_iter()
-                    .try_for_each(|it| self.observe(server, it));
+                    .try_for_each(|effect| self.observe(server, effect));
             }
             ToEgress::Deliver { entry, .. } => {
                 let position = Position {

@@ -164,7 +164,7 @@ impl Trace {
             let head = (position.offset, *fence);
             self.heads.insert(position.epoch, head);
         }
-        if let Fact::Told {
+        if let Fact::PositionSent {
             position, fence, ..
         } = fact
             && let Some(head) = self.heads.get_mut(&position.epoch)
@@ -227,7 +227,7 @@ impl Trace {
         trace
     }
 
-    /// The same with times, in milliseconds.
+    /// A trace for tests, with the time of each fact in milliseconds.
     pub fn timed(facts: impl IntoIterator<Item = (u64, Fact)>) -> Self {
         let mut trace = Self::default();
         for (step, (at, fact)) in (1..).zip(facts) {

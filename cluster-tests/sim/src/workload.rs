@@ -142,7 +142,7 @@ fn namespaces_with(is_durable: bool) -> Namespaces {
     ])
 }
 
-/// The same namespaces, with all replicated channels of the clients' app on disk.
+/// The namespaces of the world, with all replicated channels of the clients' app on disk.
 pub fn durable_namespaces() -> Namespaces {
     namespaces_with(true).durable_by_default(true)
 }

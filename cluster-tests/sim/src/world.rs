@@ -4,6 +4,7 @@
 
 mod agreeing;
 mod clients;
+mod faults;
 mod judging;
 mod leases;
 mod machines;
@@ -15,7 +16,6 @@ mod split;
 mod timing;
 mod voting;
 mod ways;
-mod weather;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -40,7 +40,7 @@ use super::clock::{Clock, Moment};
 use super::faults::{Fault, Plan, Profile, Window};
 use super::features::Features;
 use super::gateway;
-use super::gateway::{Gateway, Wish};
+use super::gateway::{ClientInput, Gateway};
 use super::machines::Machines;
 use super::mistakes::Mistake;
 use super::network::{Network, SUBJECTS, Subject};
@@ -99,7 +99,7 @@ enum Event {
     Start(usize),
     /// A process ends, if it still has this incarnation, and is restarted.
     Die(usize, u32),
-    /// The same, but it is back at once.
+    /// A process ends, if it still has this incarnation, and is back at once.
     Blink(usize, u32),
     /// A paused process continues, if it still has this incarnation.
     Wake(usize, u32),
@@ -229,7 +229,7 @@ struct Slot {
     /// Until then it receives no new log entries.
     deaf_until: Moment,
     /// It is paused after its next beats to its standbys.
-    stands_after_beat: bool,
+    pauses_after_beat: bool,
     /// Its checkpoint, if it stopped by itself, and when it was made.
     checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
     machine: machines::Machine,
@@ -253,11 +253,11 @@ struct Pause {
     unread: [VecDeque<Bytes>; SUBJECTS],
     datagrams: VecDeque<Bytes>,
     passages: VecDeque<Passage>,
-    wishes: VecDeque<Wish>,
+    inputs: VecDeque<ClientInput>,
     missed: Vec<Ticker>,
 }
 
-/// See the [module](self).
+/// The state of one run.
 #[derive(Debug)]
 pub struct World {
     options: Options,
@@ -363,7 +363,7 @@ impl World {
                 applied: 0,
                 lags: false,
                 deaf_until: Moment(0),
-                stands_after_beat: false,
+                pauses_after_beat: false,
                 checkpoint: None,
                 machine: Default::default(),
             })
@@ -446,7 +446,7 @@ impl World {
             self.now = next.at;
             self.step += 1;
             self.trace.set_now(self.now, self.step);
-            self.happen(next.event);
+            self.handle(next.event);
         }
     }
 
@@ -534,7 +534,7 @@ impl World {
         usize::from(self.options.nodes)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Tick(slot, life, ticker) => self.tick(slot, life, ticker),
             Event::Arrive {

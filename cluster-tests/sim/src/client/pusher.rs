@@ -122,12 +122,12 @@ impl Pusher {
                     position: position(&data["position"]).expect("the client asked for it"),
                 });
             }
-            "pusher_internal:member_added" => trace.add(Fact::Came {
+            "pusher_internal:member_added" => trace.add(Fact::MemberAdded {
                 connection,
                 channel: channel_number(name.expect("it names its channel")),
                 user: user(&data["user_id"]),
             }),
-            "pusher_internal:member_removed" => trace.add(Fact::Went {
+            "pusher_internal:member_removed" => trace.add(Fact::MemberRemoved {
                 connection,
                 channel: channel_number(name.expect("it names its channel")),
                 user: user(&data["user_id"]),

@@ -18,8 +18,8 @@ use proto::time::Timestamp;
 
 use super::database::Database;
 use super::filter::{Filter, Item};
-use super::{Action, Asked, Outgoing, WORKERS};
-use crate::mistakes::{FirstJoins, Mistake, Statements, Unanswered, Windows};
+use super::{Action, Outgoing, PublishRequest, WORKERS};
+use crate::mistakes::{FirstJoins, Mistake, Statements, UnansweredPublishes, Windows};
 use crate::payloads;
 use crate::trace::{Fact, Trace};
 use crate::worker::Worker;
@@ -34,13 +34,13 @@ pub(super) struct Serving {
     pub(super) edge: Edge,
     pub(super) workers: Vec<Worker>,
     pub(super) tickets: u64,
-    pub(super) orders: HashMap<Ticket, Asked>,
+    pub(super) orders: HashMap<Ticket, PublishRequest>,
     /// For [`Mistake::LinkOrder`].
     links: BTreeMap<NodeId, Receiver>,
     /// For [`Mistake::WindowUnattached`].
     pub(super) windows: Windows,
     /// For [`Mistake::ResentInNextLife`].
-    pub(super) unanswered: Unanswered,
+    pub(super) unanswered: UnansweredPublishes,
     /// For [`Mistake::RestatedFromNow`].
     pub(super) first_joins: FirstJoins,
     /// For mistakes with members.
@@ -68,7 +68,7 @@ impl Serving {
             orders: HashMap::new(),
             links: BTreeMap::new(),
             windows: Windows::default(),
-            unanswered: Unanswered::default(),
+            unanswered: UnansweredPublishes::default(),
             first_joins: FirstJoins::default(),
             statements: Statements::default(),
         }

@@ -18,13 +18,13 @@ use crate::workload::kept_by_all;
 const CLOCKS_PERCENT: u32 = 3;
 
 /// The position of each subscription, and the entry that set it.
-type Standing = HashMap<(Connection, Channel), (Position, usize)>;
+type Positions = HashMap<(Connection, Channel), (Position, usize)>;
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut placed: HashMap<Order, (Channel, usize)> = HashMap::new();
     let mut first: HashMap<Order, Order> = HashMap::new();
     let mut acknowledged: HashMap<(Channel, Position), (Order, usize)> = HashMap::new();
-    let mut standing = Standing::new();
+    let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
     for (entry, fact) in trace.facts() {
         match fact {
@@ -37,7 +37,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 placed.insert(*order, (*channel, entry));
                 placed_at.insert(*position, trace.entries[entry].at);
             }
-            Fact::Asked {
+            Fact::PublishRequested {
                 order,
                 repeats: Some(repeated),
                 ..
@@ -52,14 +52,14 @@ pub fn check(trace: &Trace) -> Verdict {
                     acknowledged.insert((*channel, *position), (*order, *at));
                 }
             }
-            Fact::Settled => return settled(entry, &acknowledged, &standing),
+            Fact::Settled => return settled(entry, &acknowledged, &positions),
             Fact::Gap {
                 connection,
                 channel,
                 gap,
             } => {
                 let now = trace.entries[entry].at;
-                let before = standing.get(&(*connection, *channel));
+                let before = positions.get(&(*connection, *channel));
                 let needless = before.is_some_and(|(at, _)| {
                     let missed = Position {
                         epoch: at.epoch,
@@ -73,9 +73,9 @@ pub fn check(trace: &Trace) -> Verdict {
                         "a gap was announced for publications that the owner still has",
                     );
                 }
-                stand(entry, fact, &mut standing);
+                track(entry, fact, &mut positions);
             }
-            _ => stand(entry, fact, &mut standing),
+            _ => track(entry, fact, &mut positions),
         }
     }
     Ok(())
@@ -100,7 +100,7 @@ fn is_kept(
     missed <= u64::from(limits.publications) && is_young
 }
 
-fn stand(entry: usize, fact: &Fact, standing: &mut Standing) {
+fn track(entry: usize, fact: &Fact, positions: &mut Positions) {
     match fact {
         Fact::Attached {
             connection,
@@ -113,22 +113,22 @@ fn stand(entry: usize, fact: &Fact, standing: &mut Standing) {
             position,
             ..
         } => {
-            standing.insert((*connection, *channel), (*position, entry));
+            positions.insert((*connection, *channel), (*position, entry));
         }
         Fact::Gap {
             connection,
             channel,
             gap,
         } => {
-            standing.insert((*connection, *channel), (gap.latest, entry));
+            positions.insert((*connection, *channel), (gap.latest, entry));
         }
         Fact::Unsubscribed {
             connection,
             channel,
         } => {
-            standing.remove(&(*connection, *channel));
+            positions.remove(&(*connection, *channel));
         }
-        Fact::Closed { connection } => standing.retain(|(of, _), _| of != connection),
+        Fact::Closed { connection } => positions.retain(|(of, _), _| of != connection),
         _ => {}
     }
 }
@@ -136,10 +136,10 @@ fn stand(entry: usize, fact: &Fact, standing: &mut Standing) {
 fn settled(
     entry: usize,
     acknowledged: &HashMap<(Channel, Position), (Order, usize)>,
-    standing: &Standing,
+    positions: &Positions,
 ) -> Verdict {
     for ((channel, position), (order, placed_at)) in acknowledged {
-        for ((connection, of), (at, since)) in standing {
+        for ((connection, of), (at, since)) in positions {
             // Offsets of different epochs cannot be compared. But a publication that was
             // placed after the subscription last moved cannot have been covered by that
             // move.

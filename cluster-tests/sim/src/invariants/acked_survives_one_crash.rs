@@ -16,13 +16,13 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut latest: BTreeMap<Channel, (Epoch, u64)> = BTreeMap::new();
     for (entry, fact) in trace.facts() {
         match fact {
-            Fact::Forsaken { shard, standby } => {
+            Fact::StandbyIgnored { shard, standby } => {
                 return broken(
                     entry,
                     format!("shard {shard} starts empty, although n{standby} has all of it"),
                 );
             }
-            Fact::Afresh { shard, fence } => {
+            Fact::StartedEmpty { shard, fence } => {
                 afresh.insert((*shard, *fence));
             }
             Fact::Published {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_standby_that_is_passed_over_is_noticed() {
-        let facts = [Fact::Forsaken {
+        let facts = [Fact::StandbyIgnored {
             shard: 1,
             standby: 2,
         }];
@@ -81,7 +81,7 @@ mod tests {
             }
             fact
         };
-        let empty = Fact::Afresh { shard: 0, fence: 4 };
+        let empty = Fact::StartedEmpty { shard: 0, fence: 4 };
         let good = [under(1, 3), empty, under(2, 4), under(2, 5)];
         assert_eq!(check(&Trace::of(good)), Ok(()));
         let lost = [under(1, 3), under(2, 4)];

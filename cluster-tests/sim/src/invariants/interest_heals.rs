@@ -17,7 +17,7 @@ const SLACK: Duration = Duration::from_millis(500);
 const AGREEMENT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-struct Reading {
+struct Checker {
     differs: HashMap<(u8, Channel), Moment>,
     faults: usize,
     known: BTreeSet<Process>,
@@ -25,7 +25,7 @@ struct Reading {
     calm_since: Moment,
 }
 
-impl Reading {
+impl Checker {
     /// A difference that has lasted too long.
     fn overdue(&self, now: Moment) -> Option<(u8, Channel)> {
         if self.faults > 0 || self.running.len() < self.known.len() {
@@ -41,10 +41,10 @@ impl Reading {
 }
 
 pub fn check(trace: &Trace) -> Verdict {
-    let mut reading = Reading::default();
+    let mut checker = Checker::default();
     for (entry, fact) in trace.facts() {
         let at = trace.entries[entry].at;
-        if let Some((gateway, channel)) = reading.overdue(at) {
+        if let Some((gateway, channel)) = checker.overdue(at) {
             return broken(
                 entry,
                 format!(
@@ -56,26 +56,26 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::Differs {
                 gateway, channel, ..
             } => {
-                reading.differs.entry((*gateway, *channel)).or_insert(at);
+                checker.differs.entry((*gateway, *channel)).or_insert(at);
             }
             Fact::Agrees { gateway, channel } => {
-                reading.differs.remove(&(*gateway, *channel));
+                checker.differs.remove(&(*gateway, *channel));
             }
-            Fact::Begins(_) => reading.faults += 1,
+            Fact::Begins(_) => checker.faults += 1,
             Fact::Ends(_) => {
-                reading.faults = reading.faults.saturating_sub(1);
-                reading.calm_since = at;
+                checker.faults = checker.faults.saturating_sub(1);
+                checker.calm_since = at;
             }
             Fact::Started { process, .. } => {
-                reading.known.insert(*process);
-                reading.running.insert(*process);
-                reading.calm_since = at;
+                checker.known.insert(*process);
+                checker.running.insert(*process);
+                checker.calm_since = at;
             }
             Fact::Ended { process } => {
-                reading.running.remove(process);
+                checker.running.remove(process);
             }
             Fact::Settled => {
-                if let Some((gateway, channel)) = reading.differs.keys().next() {
+                if let Some((gateway, channel)) = checker.differs.keys().next() {
                     return broken(
                         entry,
                         format!("g{gateway} and the owner of channel {channel} still disagree"),

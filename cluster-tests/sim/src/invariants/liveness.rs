@@ -9,7 +9,7 @@ use super::{Verdict, broken};
 use crate::trace::{Answer, Channel, Connection, Fact, Order, Process, Trace};
 
 #[derive(Default)]
-struct Reading {
+struct Checker {
     /// Whether each subscription has received its position.
     subscriptions: BTreeMap<(Connection, Channel), bool>,
     /// Orders without an answer, and their gateways.
@@ -22,18 +22,18 @@ struct Reading {
 }
 
 pub fn check(trace: &Trace) -> Verdict {
-    let mut reading = Reading::default();
+    let mut checker = Checker::default();
     for (entry, fact) in trace.facts() {
-        reading.read(entry, fact)?;
+        checker.read(entry, fact)?;
     }
-    if reading.ended {
+    if checker.ended {
         Ok(())
     } else {
         broken(trace.entries.len(), "the run does not end")
     }
 }
 
-impl Reading {
+impl Checker {
     fn read(&mut self, entry: usize, fact: &Fact) -> Verdict {
         match fact {
             Fact::Subscribed {
@@ -62,7 +62,7 @@ impl Reading {
             Fact::Ended {
                 process: Process::Gateway(ended),
             } => self.open.retain(|_, gateway| gateway != ended),
-            Fact::Asked {
+            Fact::PublishRequested {
                 order,
                 gateway,
                 channel,

@@ -12,7 +12,7 @@ use crate::trace::{Channel, Connection, Fact, Trace};
 
 /// The state of a subscription.
 #[derive(Debug, Clone, Copy)]
-enum Standing {
+enum Subscription {
     /// Not attached yet. Contains the cursor of a client that resumes.
     Waits(Option<Position>),
     /// Attached, and has everything up to this position.
@@ -20,7 +20,7 @@ enum Standing {
 }
 
 pub fn check(trace: &Trace) -> Verdict {
-    let mut subscriptions: HashMap<(Connection, Channel), Standing> = HashMap::new();
+    let mut subscriptions: HashMap<(Connection, Channel), Subscription> = HashMap::new();
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Subscribed {
@@ -28,7 +28,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 cursor,
             } => {
-                let waits = Standing::Waits(*cursor);
+                let waits = Subscription::Waits(*cursor);
                 subscriptions
                     .entry((*connection, *channel))
                     .or_insert(waits);
@@ -44,7 +44,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 position,
             } => match subscriptions.get_mut(&(*connection, *channel)) {
-                Some(Standing::Waits(Some(cursor))) if cursor != position => {
+                Some(Subscription::Waits(Some(cursor))) if cursor != position => {
                     return broken(
                         entry,
                         format!(
@@ -52,13 +52,13 @@ pub fn check(trace: &Trace) -> Verdict {
                         ),
                     );
                 }
-                Some(Standing::At(at)) if at != position => {
+                Some(Subscription::At(at)) if at != position => {
                     return broken(
                         entry,
                         format!("attached at {position}, although it is already at {at}"),
                     );
                 }
-                Some(standing) => *standing = Standing::At(*position),
+                Some(subscription) => *subscription = Subscription::At(*position),
                 None => return broken(entry, "attached without a subscription"),
             },
             Fact::Delivered {
@@ -67,7 +67,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 position,
                 ..
             } => match subscriptions.get_mut(&(*connection, *channel)) {
-                Some(Standing::At(at))
+                Some(Subscription::At(at))
                     if (at.epoch, at.offset.next()) == (position.epoch, position.offset) =>
                 {
                     *at = *position;
@@ -86,12 +86,14 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 gap,
             } => match subscriptions.get_mut(&(*connection, *channel)) {
-                Some(Standing::At(at))
+                Some(Subscription::At(at))
                     if at.epoch != gap.latest.epoch || at.offset <= gap.latest.offset =>
                 {
                     *at = gap.latest;
                 }
-                Some(standing @ Standing::Waits(Some(_))) => *standing = Standing::At(gap.latest),
+                Some(subscription @ Subscription::Waits(Some(_))) => {
+                    *subscription = Subscription::At(gap.latest)
+                }
                 at => {
                     return broken(
                         entry,

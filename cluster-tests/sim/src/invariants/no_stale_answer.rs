@@ -16,7 +16,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 let head = heads.entry(position.epoch).or_insert(position.offset);
                 *head = position.offset.max(*head);
             }
-            Fact::Told { node, position, .. } => {
+            Fact::PositionSent { node, position, .. } => {
                 let head = heads.get(&position.epoch).copied();
                 if head.is_some_and(|head| position.offset < head) {
                     return broken(
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn an_answer_that_is_behind_is_noticed() {
-        let reported = |epoch, offset| Fact::Told {
+        let reported = |epoch, offset| Fact::PositionSent {
             node: 1,
             fence: 2,
             position: at(epoch, offset),

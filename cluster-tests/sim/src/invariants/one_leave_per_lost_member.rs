@@ -78,7 +78,7 @@ pub fn check(trace: &Trace) -> Verdict {
                     return broken(entry, what);
                 }
             }
-            Fact::Came {
+            Fact::MemberAdded {
                 connection,
                 channel,
                 user,
@@ -92,7 +92,7 @@ pub fn check(trace: &Trace) -> Verdict {
                     return broken(entry, what);
                 }
             }
-            Fact::Went {
+            Fact::MemberRemoved {
                 connection,
                 channel,
                 user,

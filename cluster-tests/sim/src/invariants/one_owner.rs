@@ -27,7 +27,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 }
                 (*channel, *fence)
             }
-            Fact::Told {
+            Fact::PositionSent {
                 fence, position, ..
             } => match channels.get(&position.epoch) {
                 Some(channel) => (*channel, *fence),
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn an_earlier_owner_that_answers_is_noticed() {
-        let reported = |fence| Fact::Told {
+        let reported = |fence| Fact::PositionSent {
             node: 1,
             fence,
             position: at(1, 1),

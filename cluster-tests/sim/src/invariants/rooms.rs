@@ -107,7 +107,7 @@ impl Rooms {
                     member.view = Some(users);
                 }
             }
-            Fact::Came {
+            Fact::MemberAdded {
                 connection,
                 channel,
                 user,
@@ -116,7 +116,7 @@ impl Rooms {
                     *view |= 1 << user;
                 }
             }
-            Fact::Went {
+            Fact::MemberRemoved {
                 connection,
                 channel,
                 user,

@@ -19,7 +19,7 @@ pub fn check(trace: &Trace) -> Verdict {
         match fact {
             // A repetition may come before the original, if that waits in a process that
             // hangs.
-            Fact::Asked {
+            Fact::PublishRequested {
                 order,
                 gateway,
                 repeats: Some(original),
@@ -29,7 +29,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 repeated.insert(*original);
                 gateways.entry(*original).or_insert(*gateway);
             }
-            Fact::Asked { order, gateway, .. } => {
+            Fact::PublishRequested { order, gateway, .. } => {
                 gateways.insert(*order, *gateway);
             }
             Fact::Published {

@@ -21,7 +21,9 @@ pub fn check(trace: &Trace) -> Verdict {
         match *fact {
             Fact::Begins(Fault::BusSplit { .. }) => split_at = Some(now),
             Fact::Begins(_) | Fact::Ends(_) => break,
-            Fact::Asked { order, .. } if split_at.is_some_and(|at| now.since(at) >= HEALS) => {
+            Fact::PublishRequested { order, .. }
+                if split_at.is_some_and(|at| now.since(at) >= HEALS) =>
+            {
                 must_succeed.insert(order);
             }
             Fact::Answered {
@@ -48,7 +50,7 @@ mod tests {
             second: 1,
             nodes_switch: true,
         };
-        let asked = Fact::Asked {
+        let asked = Fact::PublishRequested {
             order: 1,
             gateway: 0,
             channel: 0,

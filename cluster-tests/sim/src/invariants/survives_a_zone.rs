@@ -8,7 +8,9 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut last_empty = None;
     for (entry, fact) in trace.facts() {
         match fact {
-            Fact::Afresh { shard, .. } => last_empty = Some((trace.entries[entry].at, *shard)),
+            Fact::StartedEmpty { shard, .. } => {
+                last_empty = Some((trace.entries[entry].at, *shard))
+            }
             Fact::ZoneDied { unserved: 1.., .. } => return broken(entry, fact.to_string()),
             Fact::ZoneDied { at, .. } => {
                 if let Some((_, shard)) = last_empty.filter(|(when, _)| when >= at) {
@@ -38,7 +40,7 @@ mod tests {
     fn shards_that_are_not_served_or_start_empty_are_noticed() {
         assert_eq!(broken_at(check, [died(0)]), None);
         assert_eq!(broken_at(check, [died(3)]), Some(0));
-        let empty = Fact::Afresh { shard: 0, fence: 4 };
+        let empty = Fact::StartedEmpty { shard: 0, fence: 4 };
         assert_eq!(broken_at(check, [empty, died(0)]), Some(1));
     }
 }

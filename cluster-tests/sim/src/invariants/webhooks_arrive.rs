@@ -29,7 +29,7 @@ pub fn check(trace: &Trace) -> Verdict {
                     Hook::Removed(user) => *users &= !(1 << user),
                 }
             }
-            Fact::Afresh { shard, .. } => {
+            Fact::StartedEmpty { shard, .. } => {
                 let lost = owed.extract_if(.., |channel, _| {
                     trace.shards[usize::from(*channel)] == shard
                 });

@@ -21,11 +21,11 @@ use proto::position::Position;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
-use super::{AtNode, Mistake};
+use super::{Mistake, NodeMistake};
 use crate::trace::Trace;
 use crate::workload;
 
-impl AtNode {
+impl NodeMistake {
     /// Changes the agreed state that a shard worker receives.
     pub fn known(&self, me: &NodeRef, agreed: Arc<Agreed>, shards: &Shards) -> Arc<Agreed> {
         match self.mistake {
@@ -83,7 +83,7 @@ impl AtNode {
 }
 
 /// Mistakes with channels that have no standby.
-impl AtNode {
+impl NodeMistake {
     pub(super) fn note_mentioned(&mut self, batch: &Batch) {
         let records = batch.parts.iter().flat_map(|part| &part.records);
         for record in records {

@@ -110,7 +110,7 @@ impl Node {
         out: &mut Outgoing,
     ) -> Vec<Notice> {
         // The task waits for the shard workers.
-        let is_blocked = self.workers.iter().any(|worker| worker.stands);
+        let is_blocked = self.workers.iter().any(|worker| worker.is_paused);
         let Some(mut subscriber) = self.subscriber.as_mut().filter(|_| !is_blocked) else {
             return Vec::new();
         };

@@ -26,7 +26,7 @@ impl Node {
         if around != *self.around {
             self.around = Arc::new(around);
             let around = Arc::clone(&self.around);
-            self.tell_all(|| Input::LiveGateways(Arc::clone(&around)));
+            self.send_to_all(|| Input::LiveGateways(Arc::clone(&around)));
         }
         self.run(now, trace, out);
     }
@@ -84,7 +84,7 @@ impl Node {
                 }
             }
         }
-        self.tell(mail);
+        self.send_mail(mail);
         self.effects.push_back(answers);
     }
 
@@ -116,7 +116,7 @@ impl Node {
             let from = beat.from.clone();
             mail[usize::from(interest.shard.0) % WORKERS].push(Input::Beat { from, interest });
         }
-        self.tell(mail);
+        self.send_mail(mail);
     }
 
     pub(super) fn node_beat(&mut self, now: Timestamp, beat: &NodeBeat) -> Result<(), Superseded> {
@@ -142,7 +142,7 @@ impl Node {
         match heard {
             gateways::SenderState::Known => true,
             gateways::SenderState::New => {
-                self.tell_all(|| Input::Met(from.clone()));
+                self.send_to_all(|| Input::Met(from.clone()));
                 self.forget(now);
                 true
             }
@@ -164,11 +164,11 @@ impl Node {
 
     fn forget(&mut self, now: Timestamp) {
         while let Some(gateway) = self.gateways.forget(now) {
-            self.tell_all(|| Input::Forget(gateway.clone()));
+            self.send_to_all(|| Input::Forget(gateway.clone()));
         }
     }
 
-    fn tell(&mut self, mail: [Vec<Input>; WORKERS]) {
+    fn send_mail(&mut self, mail: [Vec<Input>; WORKERS]) {
         for (worker, inputs) in self.workers.iter_mut().zip(mail) {
             if !inputs.is_empty() {
                 worker.mail.push_back(inputs);
@@ -176,7 +176,7 @@ impl Node {
         }
     }
 
-    fn tell_all(&mut self, input: impl Fn() -> Input) {
+    fn send_to_all(&mut self, input: impl Fn() -> Input) {
         for worker in &mut self.workers {
             worker.mail.push_back(vec![input()]);
         }

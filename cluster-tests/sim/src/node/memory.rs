@@ -58,7 +58,7 @@ impl Node {
         let Some(memory) = &mut self.memory else {
             return;
         };
-        for worker in self.workers.iter_mut().filter(|worker| !worker.stands) {
+        for worker in self.workers.iter_mut().filter(|worker| !worker.is_paused) {
             memory.published += 1;
             let number = memory.published;
             let count = worker.shards.served().count().max(1);
@@ -191,7 +191,7 @@ impl Node {
     /// Counts the memory again. `None`: the node has no budget, or one of its workers is paused.
     pub fn sample_memory(&self, is_disturbed: bool) -> Option<MemorySample> {
         let memory = self.memory.as_ref()?;
-        if self.workers.iter().any(|worker| worker.stands) {
+        if self.workers.iter().any(|worker| worker.is_paused) {
             return None;
         }
         let (mut counted, mut found) = (Usage::default(), Usage::default());

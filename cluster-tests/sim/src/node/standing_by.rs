@@ -31,11 +31,11 @@ impl Node {
         self.hurry_reports();
         let mut effects = Vec::new();
         self.pairs.tick(now, &mut effects);
-        self.obey_pairs(effects, out);
+        self.perform_pairs(effects, out);
         let mut effects = Vec::new();
         self.replicas.begin(now, &mut effects);
-        self.obey_replicas(now, effects, trace, out);
-        self.tell_leases();
+        self.perform_replicas(now, effects, trace, out);
+        self.send_leases();
         self.run(now, trace, out);
     }
 
@@ -60,7 +60,7 @@ impl Node {
         out: &mut Outgoing,
     ) {
         self.lease.granted(grant.renewal, grant.applied);
-        self.tell_leases();
+        self.send_leases();
         self.run(now, trace, out);
     }
 
@@ -88,8 +88,8 @@ impl Node {
     pub fn opened(&mut self, now: Timestamp, to: &NodeRef, trace: &mut Trace, out: &mut Outgoing) {
         let mut effects = Vec::new();
         self.pairs.opened(now, to, &mut effects);
-        self.obey_pairs(effects, out);
-        self.tell_leases();
+        self.perform_pairs(effects, out);
+        self.send_leases();
         self.run(now, trace, out);
     }
 
@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// A batch of an owner has arrived.
-    pub fn hear_batch(
+    pub fn receive_batch(
         &mut self,
         now: Timestamp,
         bytes: &[u8],
@@ -116,11 +116,11 @@ impl Node {
         self.mistake.batch(&mut batch);
         let mut effects = Vec::new();
         self.replicas.batch(now, batch, &mut effects);
-        self.obey_replicas(now, effects, trace, out);
+        self.perform_replicas(now, effects, trace, out);
     }
 
     /// An echo of a standby has arrived.
-    pub fn hear_echo(
+    pub fn receive_echo(
         &mut self,
         now: Timestamp,
         bytes: &[u8],
@@ -131,8 +131,8 @@ impl Node {
         self.mistake.echo(now, &mut echo);
         let mut effects = Vec::new();
         self.pairs.echo(now, echo, &mut effects);
-        self.obey_pairs(effects, out);
-        self.tell_leases();
+        self.perform_pairs(effects, out);
+        self.send_leases();
         self.run(now, trace, out);
     }
 
@@ -145,7 +145,7 @@ impl Node {
     /// The shards for which the node could act as the owner now.
     pub fn acting(&self, now: Timestamp) -> impl Iterator<Item = ShardId> {
         let awake = self.workers.iter();
-        let awake = awake.filter(|worker| !worker.stands && worker.agreed.is_none());
+        let awake = awake.filter(|worker| !worker.is_paused && worker.agreed.is_none());
         let acting = awake.flat_map(move |worker| worker.shards.acting(now));
         acting.map(|(shard, _)| shard)
     }
@@ -173,7 +173,7 @@ impl Node {
         }
     }
 
-    pub(super) fn tell_leases(&mut self) {
+    pub(super) fn send_leases(&mut self) {
         self.leases = self.wakes.valid(&Arc::new(self.leases()));
         if self.workers_lag {
             return;
@@ -184,7 +184,7 @@ impl Node {
         }
     }
 
-    pub(super) fn obey_pairs(&mut self, effects: Vec<pairs::Effect>, out: &mut Outgoing) {
+    pub(super) fn perform_pairs(&mut self, effects: Vec<pairs::Effect>, out: &mut Outgoing) {
         for effect in effects {
             let shard = match &effect {
                 pairs::Effect::Send(batch) => {
@@ -208,7 +208,7 @@ impl Node {
         }
     }
 
-    pub(super) fn obey_replicas(
+    pub(super) fn perform_replicas(
         &mut self,
         now: Timestamp,
         effects: Vec<replicas::Effect>,
@@ -257,7 +257,7 @@ impl Node {
     }
 
     /// By mistake: treats a proposal as committed.
-    fn haste(&mut self, proposal: &Proposal) {
+    fn assume_committed(&mut self, proposal: &Proposal) {
         let shard = proposal.shard;
         let worker = &mut self.workers[usize::from(shard.0) % WORKERS];
         if self.mistake.is(Mistake::DroppedAlone) {
@@ -337,7 +337,7 @@ impl Node {
                 self.pairs.push(now, to, part);
             }
             ToReplicator::Propose(proposal) => {
-                self.haste(&proposal);
+                self.assume_committed(&proposal);
                 out.proposals.push(proposal);
             }
         }

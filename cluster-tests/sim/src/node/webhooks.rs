@@ -67,13 +67,15 @@ impl Webhooks {
         }
         for effect in effects {
             match effect {
-                Effect::Settle(it) => inputs.push((it.shard, shards::Input::Settle(vec![it]))),
+                Effect::Settle(settlement) => {
+                    inputs.push((settlement.shard, shards::Input::Settle(vec![settlement])))
+                }
                 Effect::Lost { loss, .. } => panic!("a job was given up: {loss:?}"),
                 Effect::Send(request) => {
                     let fails = trace.now() < FAULTS_END && self.random.chance(100);
                     // A request can also fail after the endpoint has processed it.
                     if !fails || self.random.chance(500) {
-                        for (channel, hook) in request.events.iter().map(|it| hook(it)) {
+                        for (channel, hook) in request.events.iter().map(|event| hook(event)) {
                             trace.add(Fact::HookReceived { channel, hook });
                         }
                     }

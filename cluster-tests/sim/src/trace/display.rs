@@ -40,7 +40,7 @@ impl fmt::Display for Fact {
                 incarnation,
                 needlessly,
             } => {
-                let why = if *needlessly { " for nothing" } else { "" };
+                let why = if *needlessly { " needlessly" } else { "" };
                 write!(
                     f,
                     "g{gateway}, incarnation {incarnation}, is declared gone{why}"
@@ -63,16 +63,13 @@ impl fmt::Display for Fact {
                     nodes[0], nodes[1]
                 )
             }
-            Self::Told {
+            Self::PositionSent {
                 node,
                 fence,
                 position,
-            } => write!(
-                f,
-                "n{node} says that it stands at {position}, fence {fence}"
-            ),
-            Self::Afresh { shard, fence } => {
-                write!(f, "shard {shard} begins anew under fence {fence}")
+            } => write!(f, "n{node} reports the position {position}, fence {fence}"),
+            Self::StartedEmpty { shard, fence } => {
+                write!(f, "shard {shard} starts empty under fence {fence}")
             }
             Self::Voters { nodes } => {
                 f.write_str("the voters are")?;
@@ -82,10 +79,10 @@ impl fmt::Display for Fact {
             Self::ZoneDied { unserved, .. } => {
                 write!(f, "{unserved} shards are not served 5 s after a zone died")
             }
-            Self::Forsaken { shard, standby } => {
-                write!(f, "shard {shard} begins anew without n{standby}")
+            Self::StandbyIgnored { shard, standby } => {
+                write!(f, "shard {shard} starts empty without n{standby}")
             }
-            Self::Asked {
+            Self::PublishRequested {
                 order,
                 gateway,
                 channel,
@@ -161,7 +158,7 @@ impl fmt::Display for Fact {
                 gap,
             } => write!(
                 f,
-                "connection {connection} is told of a gap in channel {channel}: {}, earliest {}, on after {}",
+                "connection {connection} gets a gap in channel {channel}: {}, earliest {}, on after {}",
                 gap.reason.as_str(),
                 gap.earliest,
                 gap.latest
@@ -218,21 +215,21 @@ impl fmt::Display for Fact {
                 f,
                 "connection {connection} is in channel {channel} with users {users:#b}"
             ),
-            Self::Came {
+            Self::MemberAdded {
                 connection,
                 channel,
                 user,
             } => write!(
                 f,
-                "connection {connection} is told that user {user} has come into channel {channel}"
+                "connection {connection} learns that user {user} has entered channel {channel}"
             ),
-            Self::Went {
+            Self::MemberRemoved {
                 connection,
                 channel,
                 user,
             } => write!(
                 f,
-                "connection {connection} is told that user {user} has gone from channel {channel}"
+                "connection {connection} learns that user {user} has left channel {channel}"
             ),
             Self::Differs {
                 gateway,

@@ -66,7 +66,7 @@ pub enum Fact {
         order: Order,
     },
     /// The cluster has decided that a shard starts empty, if the entry applies.
-    Afresh {
+    StartedEmpty {
         /// The shard.
         shard: u16,
         /// The fence.
@@ -74,7 +74,7 @@ pub enum Fact {
     },
     /// The cluster has decided that a shard starts empty, although a running standby has
     /// all of it.
-    Forsaken {
+    StandbyIgnored {
         /// The shard.
         shard: u16,
         /// The standby.
@@ -100,7 +100,7 @@ pub enum Fact {
         nodes: [u8; 2],
     },
     /// An owner has sent the position of a channel to a gateway.
-    Told {
+    PositionSent {
         /// The owner.
         node: u8,
         /// Its fence.
@@ -109,7 +109,7 @@ pub enum Fact {
         position: Position,
     },
     /// A publisher sends a request to a gateway.
-    Asked {
+    PublishRequested {
         /// The request.
         order: Order,
         /// The gateway.
@@ -239,7 +239,7 @@ pub enum Fact {
         users: Users,
     },
     /// A member has received that a user has joined.
-    Came {
+    MemberAdded {
         /// The connection.
         connection: Connection,
         /// The channel.
@@ -248,7 +248,7 @@ pub enum Fact {
         user: User,
     },
     /// A member has received that a user has left.
-    Went {
+    MemberRemoved {
         /// The connection.
         connection: Connection,
         /// The channel.

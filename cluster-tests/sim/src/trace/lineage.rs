@@ -43,7 +43,7 @@ impl Lineage {
         }
         match &mut fact {
             Fact::Published { position, .. }
-            | Fact::Told { position, .. }
+            | Fact::PositionSent { position, .. }
             | Fact::Attached { position, .. }
             | Fact::Delivered { position, .. }
             | Fact::Subscribed {

@@ -151,7 +151,7 @@ impl World {
                 entries.extend(self.moves(at, cluster));
                 let entries = entries.into_iter().map(Command::Assign);
                 entries
-                    .chain(self.bury(at, cluster))
+                    .chain(self.declare_dead(at, cluster))
                     .chain(self.judge_disks(at, cluster))
                     .collect()
             }
@@ -257,7 +257,7 @@ impl World {
                 .and_then(|standby| self.place_of(standby))
                 .or_else(saved)
             {
-                self.trace.add(Fact::Forsaken {
+                self.trace.add(Fact::StandbyIgnored {
                     shard: assignment.shard.0,
                     standby: standby as u8,
                 });
@@ -325,7 +325,7 @@ impl World {
         let fence = self.agreement.length() as u64 + 1;
         for assignment in assignments {
             if assignment.how == AssignmentKind::Fresh {
-                self.trace.add(Fact::Afresh {
+                self.trace.add(Fact::StartedEmpty {
                     shard: assignment.shard.0,
                     fence,
                 });
@@ -335,7 +335,7 @@ impl World {
 
     pub(super) fn decide(&mut self, command: Command) -> Outcome {
         self.judge_assignments(&command);
-        self.judge_burial(&command);
+        self.record_deaths(&command);
         self.kill_next_owners(&command);
         self.strike_promoted(&command);
         let outcome = self.agreement.decide(command);
@@ -379,9 +379,10 @@ impl World {
         if let Some(known) = known.filter(|known| known.registration.raft_id != raft_id) {
             let known = known.registration.raft_id;
             let is_seen = match &self.slots[leader].program {
-                Program::Node(leader) => {
-                    leader.rumours.get(&known).is_some_and(GossipState::is_seen)
-                }
+                Program::Node(leader) => leader
+                    .gossip_states
+                    .get(&known)
+                    .is_some_and(GossipState::is_seen),
                 _ => false,
             };
             // This node answers at the address of the earlier one.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Event, Program, World};
 use crate::client::{Command, Handshake};
 use crate::clock::Moment;
-use crate::gateway::{self, Action, Asked, Wish};
+use crate::gateway::{self, Action, ClientInput, PublishRequest};
 use crate::trace::{Answer, Channel, Connection, Fact, Order};
 use crate::workload::{CHANNELS, Move, Place, ROOMS};
 use crate::{payloads, workload};
@@ -15,20 +15,20 @@ use crate::{payloads, workload};
 const REOPENING: Duration = Duration::from_millis(20);
 
 impl World {
-    pub(super) fn wish(&mut self, at: usize, wish: Wish) {
+    pub(super) fn submit(&mut self, at: usize, input: ClientInput) {
         let now = self.timestamp(at);
         let slot = &mut self.slots[at];
         if let Some(pause) = &mut slot.pause {
-            pause.wishes.push_back(wish);
+            pause.inputs.push_back(input);
             return;
         }
         let Program::Gateway(gateway) = &mut slot.program else {
             return;
         };
-        if let Wish::Publish(Asked { order, first }, publish) = &wish
+        if let ClientInput::Publish(PublishRequest { order, first }, publish) = &input
             && gateway.serves()
         {
-            self.trace.add(Fact::Asked {
+            self.trace.add(Fact::PublishRequested {
                 order: *order,
                 gateway: gateway.number,
                 channel: workload::channel_of(&publish.key),
@@ -36,14 +36,14 @@ impl World {
                 repeats: (first != order).then_some(*first),
             });
         }
-        gateway.wish(now, wish, &mut self.trace, &mut self.gateway_out);
+        gateway.submit(now, input, &mut self.trace, &mut self.gateway_out);
         self.perform_gateway(at);
     }
 
     /// A client does something with its connection.
     pub(super) fn act(&mut self, place: Place, action: Action) {
         let at = self.nodes() + usize::from(place.gateway);
-        self.wish(at, Wish::Client(place, action));
+        self.submit(at, ClientInput::Client(place, action));
     }
 
     fn reads_event_stream(&self, client: usize) -> bool {
@@ -289,7 +289,10 @@ impl World {
             false => payloads::text(first),
         };
         let publish = workload::publish(key, first, content, accepted_at);
-        self.wish(at, Wish::Publish(Asked { order, first }, publish));
+        self.submit(
+            at,
+            ClientInput::Publish(PublishRequest { order, first }, publish),
+        );
     }
 
     /// A publisher receives an answer. After a success it does not repeat the request, but

@@ -50,7 +50,7 @@ impl World {
 
     /// Gateways that a leader declares dead, and nodes that it considers disconnected from
     /// the bus.
-    pub(super) fn bury(&mut self, at: usize, cluster: &Cluster) -> Vec<Command> {
+    pub(super) fn declare_dead(&mut self, at: usize, cluster: &Cluster) -> Vec<Command> {
         let now = self.timestamp(at);
         let dead = match &self.slots[at].program {
             Program::Node(node) => self.out(at, node, cluster).dead,
@@ -69,7 +69,7 @@ impl World {
 
     /// Records which gateways are declared dead, and whether they were running all the
     /// time.
-    pub(super) fn judge_burial(&mut self, command: &Command) {
+    pub(super) fn record_deaths(&mut self, command: &Command) {
         let Command::GatewaysGone(gateways) = command else {
             return;
         };

@@ -273,7 +273,7 @@ impl World {
                     .disk
                     .append(self.now, self.namespaces.durable_digest(), &[entry]);
                 // The shard does not start empty, but its channels lose their epochs as if it did.
-                self.trace.add(Fact::Afresh {
+                self.trace.add(Fact::StartedEmpty {
                     shard: copy.label.shard.0,
                     fence: incarnation,
                 });

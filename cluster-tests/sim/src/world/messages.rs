@@ -27,14 +27,14 @@ impl World {
         match &mut self.slots[at].program {
             Program::Node(node) => {
                 let out = &mut self.node_out;
-                let heard = node.hear(now, &bytes, &mut self.trace, out);
+                let heard = node.receive(now, &bytes, &mut self.trace, out);
                 self.perform_node(at);
                 if heard.is_err() {
                     self.end_by_itself(at);
                 }
             }
             Program::Gateway(gateway) => {
-                gateway.hear(now, subject, bytes, &mut self.gateway_out);
+                gateway.receive(now, subject, bytes, &mut self.gateway_out);
                 self.perform_gateway(at);
             }
             // These have no subscriptions.

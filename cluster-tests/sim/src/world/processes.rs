@@ -197,20 +197,20 @@ impl World {
             let waiting: Vec<usize> = (0..SUBJECTS)
                 .filter(|subject| !pause.unread[*subject].is_empty())
                 .collect();
-            if waiting.is_empty() && pause.wishes.is_empty() {
+            if waiting.is_empty() && pause.inputs.is_empty() {
                 break;
             }
             let turn = self
                 .random
-                .index(waiting.len() + usize::from(!pause.wishes.is_empty()));
+                .index(waiting.len() + usize::from(!pause.inputs.is_empty()));
             for _ in 0..self.random.between(1, 65) {
                 if let Some(subject) = waiting.get(turn) {
                     let Some(bytes) = pause.unread[*subject].pop_front() else {
                         break;
                     };
                     self.arrive(at, SUBJECT_BY_NUMBER[*subject], bytes);
-                } else if let Some(wish) = pause.wishes.pop_front() {
-                    self.wish(at, wish);
+                } else if let Some(input) = pause.inputs.pop_front() {
+                    self.submit(at, input);
                 }
             }
         }
@@ -284,7 +284,7 @@ impl World {
                 if ticker == Ticker::Pairs {
                     self.look_for_two_owners();
                     self.make_ways(at);
-                    if std::mem::take(&mut self.slots[at].stands_after_beat) {
+                    if std::mem::take(&mut self.slots[at].pauses_after_beat) {
                         self.pause(at);
                     }
                 }

@@ -87,7 +87,7 @@ impl World {
             silent: node.beats.missed(now, cluster),
         };
         if let Some(voters) = self.votes.rules[at].next(now, cluster, &seen) {
-            let places = (0..self.nodes()).filter(|it| voters.contains(&self.slots[*it].raft_id));
+            let places = (0..self.nodes()).filter(|at| voters.contains(&self.slots[*at].raft_id));
             self.votes.agreed = places.collect();
             self.votes.learn(at);
             let places = self.votes.agreed.iter();

@@ -215,9 +215,9 @@ impl World {
         let out = &mut self.node_out;
         if let Program::Node(node) = &mut slot.program {
             if passage.back {
-                node.hear_echo(now, &passage.bytes, &mut self.trace, out);
+                node.receive_echo(now, &passage.bytes, &mut self.trace, out);
             } else {
-                node.hear_batch(now, &passage.bytes, &mut self.trace, out);
+                node.receive_batch(now, &passage.bytes, &mut self.trace, out);
             }
             self.perform_node(at);
         }

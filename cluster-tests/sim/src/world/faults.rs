@@ -6,7 +6,7 @@ use node_core::cluster::Command;
 
 use super::{Event, Program, SUBSCRIPTION, World};
 use crate::faults::Fault;
-use crate::network::Weather;
+use crate::network::BusFaults;
 use crate::trace::{Fact, Process};
 
 impl World {
@@ -89,11 +89,11 @@ impl World {
                     self.schedule(later, Event::Stand(window));
                 } else if begins && at < self.nodes() && self.random.chance(500) {
                     // The answers of its standbys arrive while it is paused.
-                    self.slots[at].stands_after_beat = true;
+                    self.slots[at].pauses_after_beat = true;
                 } else if begins {
                     self.pause(at);
                 } else {
-                    self.slots[at].stands_after_beat = false;
+                    self.slots[at].pauses_after_beat = false;
                     self.resume(at, life);
                     self.perform_held(at);
                 }
@@ -116,13 +116,13 @@ impl World {
                 self.network.bus_is_up = !away;
                 self.network.bus_life += u32::from(begins);
             }
-            _ => self.change_weather(),
+            _ => self.apply_faults(),
         }
     }
 
     /// Applies the combined effect of all current faults.
-    pub(super) fn change_weather(&mut self) {
-        let mut weather = Weather::default();
+    pub(super) fn apply_faults(&mut self) {
+        let mut faults = BusFaults::default();
         let nodes = self.options.nodes;
         self.network.lines.fill_with(Default::default);
         self.network.peer_loss = 0;
@@ -142,17 +142,17 @@ impl World {
         let open: Vec<Fault> = self.open_faults().collect();
         for fault in open {
             match fault {
-                Fault::Loss(permille) => weather.loss = weather.loss.max(permille),
+                Fault::Loss(permille) => faults.loss = faults.loss.max(permille),
                 Fault::Duplicates(permille) => {
-                    weather.duplicates = weather.duplicates.max(permille);
+                    faults.duplicates = faults.duplicates.max(permille);
                 }
                 Fault::Reordering(permille, ms) => {
-                    weather.reordered = weather.reordered.max(permille);
-                    weather.reordered_ms = weather.reordered_ms.max(ms);
+                    faults.reordered = faults.reordered.max(permille);
+                    faults.reordered_ms = faults.reordered_ms.max(ms);
                 }
-                Fault::Delay(ms) => weather.delay_ms = weather.delay_ms.max(ms),
+                Fault::Delay(ms) => faults.delay_ms = faults.delay_ms.max(ms),
                 Fault::Stragglers(permille) => {
-                    weather.stragglers = weather.stragglers.max(permille);
+                    faults.stragglers = faults.stragglers.max(permille);
                 }
                 Fault::ShortQueues(bound) => {
                     self.subscription_bound = self.subscription_bound.min(bound);
@@ -202,7 +202,7 @@ impl World {
                 | Fault::BusAway => {}
             }
         }
-        self.network.weather = weather;
+        self.network.faults = faults;
         self.agreement.suspended = suspended;
         for (node, lags) in lags.into_iter().enumerate() {
             self.slots[node].lags = lags;
@@ -227,11 +227,11 @@ impl World {
         }
     }
 
-    pub(super) fn stall(&mut self, at: usize, task: usize, stands: bool) {
+    pub(super) fn stall(&mut self, at: usize, task: usize, is_paused: bool) {
         let now = self.timestamp(at);
         let paused = self.slots[at].pause.is_some();
         if let Program::Node(node) = &mut self.slots[at].program {
-            node.stall(task, stands);
+            node.stall(task, is_paused);
             if !paused {
                 node.run(now, &mut self.trace, &mut self.node_out);
                 self.perform_node(at);
