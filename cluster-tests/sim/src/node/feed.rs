@@ -3,15 +3,22 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
-use node_core::feed::envelope::Message;
-use node_core::feed::{Fed, Feed, Input, Notice};
+use node_core::feed::{Feed, FeedItem, Input, Message, Notice, Source};
 use node_core::serving::shards;
 use node_core::shard::effect::ToWorker;
+use proto::mastodon;
 use proto::time::Timestamp;
 
 use super::{Node, Outgoing, WORKERS};
 use crate::mistakes::Mistake;
 use crate::trace::Trace;
+
+/// The names that Mastodon uses in its Redis.
+const REDIS: Source = Source {
+    topic: mastodon::redis_name,
+    has_key: |key| !mastodon::is_system(&key.channel),
+    begins_within: mastodon::BEGINS_WITHIN,
+};
 
 /// A feed, and what Redis keeps for its connection.
 #[derive(Debug)]
@@ -33,7 +40,7 @@ impl Subscriber {
     pub(super) fn new(id: u64, now: Timestamp) -> Self {
         Self {
             id,
-            feed: Feed::new(id),
+            feed: Feed::new(id, REDIS),
             mail: VecDeque::new(),
             unread: VecDeque::new(),
             topics: BTreeSet::new(),
@@ -138,10 +145,10 @@ impl Node {
     fn publish_fed(
         &mut self,
         now: Timestamp,
-        all: Vec<Fed>,
+        all: Vec<FeedItem>,
         trace: &mut Trace,
         out: &mut Outgoing,
-    ) -> Vec<Fed> {
+    ) -> Vec<FeedItem> {
         let mut returned = Vec::new();
         for fed in all {
             let worker = &mut self.workers[usize::from(fed.shard.0) % WORKERS];

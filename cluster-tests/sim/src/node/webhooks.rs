@@ -8,7 +8,7 @@ use std::time::Duration;
 use node_core::serving::shards;
 use node_core::webhooks::dispatcher::{Dispatcher, Effect, Input};
 use node_core::webhooks::endpoints::Endpoints;
-use node_core::webhooks::{Event, Offer, What};
+use node_core::webhooks::{ChannelEvent, Event, Offer};
 use proto::catalog::{Catalog, Entry};
 use proto::shard::ShardId;
 use proto::time::Timestamp;
@@ -96,10 +96,10 @@ impl Webhooks {
 fn hook(event: &Event) -> (Channel, Hook) {
     let user = |id: &str| id.parse().expect("our users are numbers");
     let hook = match &event.what {
-        What::Occupied => Hook::Occupied,
-        What::Vacated => Hook::Vacated,
-        What::Added(id) => Hook::Added(user(id)),
-        What::Removed(id) => Hook::Removed(user(id)),
+        ChannelEvent::Occupied => Hook::Occupied,
+        ChannelEvent::Vacated => Hook::Vacated,
+        ChannelEvent::Added(id) => Hook::Added(user(id)),
+        ChannelEvent::Removed(id) => Hook::Removed(user(id)),
         other => panic!("the endpoint has not asked for {other:?}"),
     };
     (channel_of(&event.key), hook)

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node_core::feed::Notice;
-use node_core::feed::envelope::Message;
+use node_core::feed::{Message, Notice};
 use proto::time::UnixTime;
 
 use super::{Program, Slot, World};
