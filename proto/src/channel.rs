@@ -269,6 +269,21 @@ mod tests {
     }
 
     #[test]
+    fn the_wide_alphabet_is_printable_ascii_and_needs_format_2() {
+        let wide = |text: &str| ChannelName::new(text, Alphabet::Wide).map(|name| name.format());
+        for text in ["chat:7", "$a/b #1", &"x".repeat(255)] {
+            assert_eq!(wide(text), Ok(Format::Two), "{text}");
+            assert!(text.parse::<ChannelName>().is_err(), "{text}");
+        }
+        for text in ["news", "#server-to-user-é:1"] {
+            assert_eq!(wide(text), Ok(Format::One), "{text}");
+        }
+        for text in ["", "a\nb", "é", "#server-to-user-", &"x".repeat(256)] {
+            assert!(wide(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn the_longest_prefix_tells_the_kind() {
         assert_eq!(name("room").kind(), ChannelKind::Public);
         assert_eq!(name("privateroom").kind(), ChannelKind::Public);

@@ -79,3 +79,60 @@ impl Namespaces {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_decides_access_presence_and_cache() {
+        let namespaces = Namespaces::default();
+        for (name, access, presence, is_cache, has_roster) in [
+            ("news", ChannelKind::Public, None, false, false),
+            ("private-cache-a", ChannelKind::Private, None, true, false),
+            (
+                "presence-a",
+                ChannelKind::Presence,
+                Some(Presence::List),
+                false,
+                true,
+            ),
+            (
+                "#server-to-user-cache-a",
+                ChannelKind::User,
+                None,
+                false,
+                true,
+            ),
+        ] {
+            let rules = namespaces.rules(&ChannelKey {
+                app: "a".parse().unwrap(),
+                channel: name.parse().unwrap(),
+            });
+            assert_eq!(
+                (
+                    rules.access,
+                    rules.presence,
+                    rules.is_cache,
+                    rules.has_roster()
+                ),
+                (access, presence, is_cache, has_roster),
+                "{name}"
+            );
+            assert_eq!(rules.source, Source::Publishers);
+        }
+    }
+
+    #[test]
+    fn timelines_come_from_a_feed_and_have_no_history() {
+        let namespaces = Namespaces::default();
+        for (timeline, is_on_demand) in [("1", true), ("public", false), ("system:1", false)] {
+            let rules = namespaces.rules(&ChannelKey {
+                app: mastodon::app(),
+                channel: mastodon::channel(timeline).unwrap(),
+            });
+            assert_eq!(rules.source, Source::Feed { is_on_demand });
+            assert_eq!(rules.history.publications, 0);
+        }
+    }
+}

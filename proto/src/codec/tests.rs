@@ -135,6 +135,122 @@ fn golden_publish_with_a_key() {
 }
 
 #[test]
+fn commands_have_a_request_of_their_own_only_in_format_2() {
+    let probe = crate::probe::key().clone();
+    let cases = [
+        (
+            CommandKind::Disconnect,
+            key(),
+            "dunlin:terminate",
+            "",
+            "aa646973636f6e6e656374",
+        ),
+        (
+            CommandKind::CacheMiss,
+            key(),
+            "dunlin:cache_miss",
+            "",
+            "aa63616368655f6d697373",
+        ),
+        (
+            CommandKind::Probe(7),
+            probe,
+            "dunlin:cache_miss",
+            "7",
+            "81a570726f626507",
+        ),
+    ];
+    for (kind, key, event, data, golden) in cases {
+        let (place, accepted_at) = (place(), UnixTime(1));
+        let publish = requests(Request::Publish(Publish {
+            place,
+            key: key.clone(),
+            content: Content::new(event, data),
+            accepted_at,
+            idempotency: None,
+        }));
+        let command = requests(Request::Command(Command {
+            place,
+            key,
+            kind,
+            accepted_at,
+        }));
+        let [first, second] = [Format::One, Format::Two].map(|format| encode(format, &command));
+        assert_eq!(first, encode(Format::One, &publish));
+        assert!(hex::encode(&second).ends_with(&format!("{golden}01")));
+        for bytes in [first, second] {
+            assert_eq!(decode(&bytes).unwrap(), command);
+        }
+    }
+}
+
+#[test]
+fn bytes_tags_and_a_publisher_need_format_2_and_arrive_whole() {
+    let publisher = Publisher {
+        connection: Some(member().connection),
+        user: Some("u".into()),
+        info: Some("{}".into()),
+    };
+    let cases = [
+        (
+            Content::new("e", Bytes::from_static(&[0xff, 0])),
+            "93c402ff0080c0",
+        ),
+        (
+            Content::new("e", "d").with_tags([("k".into(), "v".into())].into()),
+            "93c081a16ba176c0",
+        ),
+        (
+            Content::new("e", "d").with_publisher(publisher),
+            "93c08093920c22a175a27b7d",
+        ),
+    ];
+    for (content, golden) in cases {
+        assert_eq!(content.format(), Format::Two);
+        let entry = Entry {
+            shard: ShardId(9),
+            fence: Fence(4),
+            key: key(),
+            epoch: position().epoch,
+            publication: Arc::new(Publication {
+                body: Body::Message(content.clone()),
+                ..*publication()
+            }),
+        };
+        let publish = requests(Request::Publish(Publish {
+            place: place(),
+            key: key(),
+            content,
+            accepted_at: UnixTime(1),
+            idempotency: None,
+        }));
+        let (of_entry, of_publish) = (encode_entry(&entry), encode(Format::Two, &publish));
+        assert!(hex::encode(&of_entry).ends_with(golden));
+        assert!(hex::encode(&of_publish).ends_with(golden));
+        assert_eq!(decode_entry(&of_entry).unwrap(), entry);
+        assert_eq!(decode(&of_publish).unwrap(), publish);
+    }
+}
+
+#[test]
+fn format_1_names_a_disconnect_and_a_client_by_the_event() {
+    let read = |event: &str, data: &str| {
+        let wire = (5, event, data, Some((12, 34)), 1);
+        rmp_serde::from_slice::<Publication>(&rmp_serde::to_vec(&wire).unwrap()).unwrap()
+    };
+    assert_eq!(read("dunlin:terminate", "").body, Body::Disconnect);
+    assert_eq!(read("", "").body, Body::Blank);
+    assert!(read("message", "d").is_cached());
+    let of_client = read("client-typing", "d");
+    let content = of_client.content().unwrap();
+    assert_eq!(
+        content.publisher().unwrap().connection,
+        Some(member().connection)
+    );
+    assert_eq!(content.format(), Format::One);
+}
+
+#[test]
 fn golden_skip() {
     check(
         &requests(Request::Skip(place())),
@@ -846,6 +962,37 @@ fn golden_queries() {
 }
 
 #[test]
+fn members_are_read_by_connection_only_in_format_2() {
+    let question = QueryKind::Members {
+        key: key(),
+        after: Some(member().connection),
+    };
+    assert_eq!(question.format(), Format::Two);
+    let answer = queried(QueryAnswer::Members(crate::presence::MembersPage {
+        fence: Fence(4),
+        position: None,
+        members: vec![member()],
+        count: 1,
+        has_more: false,
+        is_complete: true,
+    }));
+    for (message, golden) in [
+        (
+            query(question),
+            "81a76d656d626572739292a66170702d6964a4726f6f6d920c22",
+        ),
+        (
+            answer,
+            "81a76d656d626572739604c09192920c2292a175a27b7d01c2c3",
+        ),
+    ] {
+        let bytes = encode(Format::Two, &message);
+        assert!(hex::encode(&bytes).ends_with(golden));
+        assert_eq!(decode(&bytes).unwrap(), message);
+    }
+}
+
+#[test]
 fn golden_caches_and_lists() {
     let cached = || {
         Some(Cached {
@@ -1120,7 +1267,7 @@ fn ids_and_names_are_checked_when_they_arrive() {
             is_unanswered: true,
         })),
     );
-    let forged = replace(&bytes, b"room", b"ro m");
+    let forged = replace(&bytes, b"room", b"ro\nm");
     assert!(matches!(decode(&forged), Err(Error::Malformed(_))));
     let forged = replace(&bytes, b"gw-1", b"gw.1");
     assert!(matches!(decode(&forged), Err(Error::Malformed(_))));
