@@ -26,7 +26,7 @@ use serde_json::json;
 
 use super::inspect::{Which, answer, respond};
 use super::watcher::VIEWERS_MAX;
-use super::{Admin, Role, problem};
+use super::{Admin, problem};
 
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
@@ -96,27 +96,18 @@ async fn channel(
         Answer::Channel(info) => info,
         other => return respond(other),
     };
-    let judged = admin.look(|seen| {
-        // An owner without vitals may be of a release that does not know the next question.
-        let is_current = matches!(admin.role, Role::Dev | Role::Server)
-            || seen.board.nodes.contains_key(&info.owner.id);
-        (
-            ChannelFindings::of(seen.board, &key, &info.owner.id),
-            is_current,
-        )
-    });
-    let (findings, is_current) = judged.await;
+    let findings = admin.look(|seen| ChannelFindings::of(seen.board, &key, &info.owner.id));
+    let findings = findings.await;
     admin.watcher.board().open(Timestamp::now(), key.clone());
     let may_read = holder.may(Scope::ContentRead);
-    let mut latest = None;
-    if is_current && let Answer::Latest(excerpts) = answer(&admin, Question::Latest { key }).await {
-        let now = UnixTime::now();
-        let rows = excerpts.into_iter();
-        latest = Some(
-            rows.map(|excerpt| Latest::of(excerpt, now, may_read))
-                .collect::<Vec<_>>(),
-        );
-    }
+    let latest = match answer(&admin, Question::Latest { key }).await {
+        Answer::Latest(excerpts) => {
+            let now = UnixTime::now();
+            let row = |excerpt| Latest::of(excerpt, now, may_read);
+            Some(excerpts.into_iter().map(row).collect::<Vec<_>>())
+        }
+        _ => None,
+    };
     let members = info
         .members
         .take()

@@ -30,8 +30,8 @@ pub(super) struct Applied {
 }
 
 impl Applied {
-    /// The snapshot. The destinations of shards follow as a second value, which the previous
-    /// release ignores, and the catalog of apps as a third.
+    /// The snapshot. The destinations of shards follow as a second value and the catalog of apps
+    /// as a third. Empty values at the end are left out.
     pub(super) fn encode(&self) -> Vec<u8> {
         let expected = "our types always encode into memory";
         let mut bytes = rmp_serde::to_vec(self).expect(expected);
@@ -46,7 +46,7 @@ impl Applied {
         bytes
     }
 
-    /// Decodes a snapshot of this release or the previous one.
+    /// Decodes a snapshot with one, two or three values.
     ///
     /// # Errors
     /// If the bytes are no snapshot.

@@ -99,7 +99,7 @@ pub(crate) fn mean_us(timing: &Timing) -> Option<u32> {
 impl Board {
     /// Takes a report.
     pub fn hear(&mut self, now: Timestamp, mut report: Report) {
-        crate::older::add_conditions(&mut report);
+        crate::compat::add_conditions(&mut report);
         match report {
             Report::Node(name, vitals) => keep(&mut self.nodes, now, name, vitals),
             Report::Gateway(name, mut vitals) => {

@@ -20,7 +20,7 @@ pub mod journal;
 pub mod messages;
 pub mod meter;
 pub mod notices;
-mod older;
+mod compat;
 pub mod outages;
 pub mod outcomes;
 pub mod overview;

@@ -222,7 +222,7 @@ async fn an_older_snapshot_does_not_replace_a_later_one() {
     assert_eq!(restarted.last, Some(id(10)));
 }
 
-/// The previous release reads only the first value of a snapshot, and writes no second one.
+/// Stored snapshots without destinations have only the first value.
 #[test]
 fn destinations_of_shards_are_in_snapshots_of_this_release_only() {
     let scratch = Scratch::new("snapshot-destinations");

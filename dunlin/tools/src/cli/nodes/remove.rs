@@ -131,7 +131,7 @@ impl Remove {
             return Ok(None);
         }
         reasons.dedup();
-        // The previous release has only one exit code for one name.
+        // Scripts rely on a single exit code for a single name.
         let is_simple = self.names.len() == 1 && self.wait_s == 0;
         let exit = if is_decided && !is_simple {
             Exit::Data

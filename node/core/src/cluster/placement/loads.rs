@@ -69,7 +69,7 @@ impl Loads {
         });
     }
 
-    /// Whether a node has reported lately.
+    /// Whether a node has reported within [`SILENCE`].
     pub(super) fn knows(&self, now: Timestamp, node: &NodeRef) -> bool {
         let last = self.nodes.get(node);
         last.is_some_and(|last| now.since(*last) < SILENCE)
