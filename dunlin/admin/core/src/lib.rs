@@ -12,6 +12,7 @@
 pub mod api;
 pub mod board;
 pub mod channel;
+mod compat;
 mod delays;
 pub mod escape;
 pub mod findings;
@@ -20,7 +21,6 @@ pub mod journal;
 pub mod messages;
 pub mod meter;
 pub mod notices;
-mod compat;
 pub mod outages;
 pub mod outcomes;
 pub mod overview;

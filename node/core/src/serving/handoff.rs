@@ -21,11 +21,12 @@
 //! a next owner that is not released waits until the leases have expired, and sends
 //! a standby the whole shard.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::id::NodeRef;
-use proto::shard::{Fence, ShardId};
+use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::Timestamp;
 
 use crate::shard::effect::{Effect, ToEgress};
@@ -170,6 +171,45 @@ impl Handoff {
             self.stage
         );
         self.stage = next;
+    }
+}
+
+/// The shards that a worker has served, until their next owners have begun.
+#[derive(Debug, Default)]
+pub(super) struct Handoffs(BTreeMap<ShardId, Handoff>);
+
+impl Handoffs {
+    pub(super) fn insert(&mut self, handoff: Handoff) {
+        self.0.insert(handoff.shard, handoff);
+    }
+
+    pub(super) fn get_mut(&mut self, shard: ShardId) -> Option<&mut Handoff> {
+        self.0.get_mut(&shard)
+    }
+
+    /// Applies an input to all hand-offs, and drops those that are done.
+    pub(super) fn all(
+        &mut self,
+        now: Timestamp,
+        input: impl Fn() -> Input,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.0.retain(|_, handoff| {
+            handoff.handle(now, input(), effects);
+            !handoff.is_done()
+        });
+    }
+
+    /// Gives each hand-off the next owner, if the map names one.
+    pub(super) fn follow(&mut self, now: Timestamp, map: &ShardMap, effects: &mut Vec<Effect>) {
+        self.0.retain(|shard, handoff| {
+            if let Some((owner, fence)) = map.owner(*shard)
+                && fence > handoff.fence
+            {
+                handoff.handle(now, Input::Agreed(owner.clone()), effects);
+            }
+            !handoff.is_done()
+        });
     }
 }
 

@@ -2,7 +2,7 @@
 
 use proto::channel::ChannelKey;
 use proto::id::GatewayRef;
-use proto::inspection::{Answer, ShardInfo, ShardState};
+use proto::inspection::{Answer, ChannelInfo, Question, ShardInfo, ShardState};
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
@@ -10,6 +10,40 @@ use super::Shards;
 use crate::shard::replication::Leases;
 
 impl Shards {
+    /// Answers an operator's question about a channel or shard. `None`: the question
+    /// concerns something else.
+    pub(super) fn inspect(&self, now: Timestamp, question: &Question) -> Option<Answer> {
+        match question {
+            Question::Channel { key } => Some(self.describe(key)),
+            Question::Latest { key } => Some(self.latest(now, key)),
+            Question::Shard { shard } => Some(self.describe_shard(now, *shard)),
+            _ => None,
+        }
+    }
+
+    /// The state of a channel, for operators.
+    pub fn describe(&self, key: &ChannelKey) -> Answer {
+        let map = &self.agreed.map;
+        if map.rows.is_empty() {
+            return Answer::Unavailable("this node has no shard map yet".into());
+        }
+        let shard = map.sharding.shard_of(key);
+        match (self.served.get(&shard), map.owner(shard)) {
+            (Some(served), _) => Answer::Channel(ChannelInfo {
+                key: key.clone(),
+                shard,
+                owner: self.me.clone(),
+                fence: served.fence(),
+                state: served.describe(key),
+                members: served.describe_members(key).map(Box::new),
+            }),
+            (None, Some((owner, _))) if *owner != self.me => Answer::NotOwner {
+                owner: owner.clone(),
+            },
+            (None, _) => Answer::Unavailable(format!("shard {shard} is not served by any node")),
+        }
+    }
+
     /// The gateways that follow a channel.
     pub fn followers(&self, shard: ShardId, key: &ChannelKey) -> impl Iterator<Item = &GatewayRef> {
         let served = self.served.get(&shard).into_iter();

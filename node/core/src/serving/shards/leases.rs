@@ -3,13 +3,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proto::shard::ShardId;
+use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::Shards;
 use crate::shard::effect::Effect;
 use crate::shard::replication::Leases;
 use crate::shard::{Input, Shard};
+
+/// A lease that an owner lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lease {
+    /// The lease of the cluster's leader.
+    Node,
+    /// The lease of a standby.
+    Pair,
+}
 
 /// The shards that may wait for a lease or for time to pass.
 #[derive(Debug, Default)]
@@ -31,6 +40,31 @@ fn is_settled(shard: &Shard) -> bool {
 }
 
 impl Shards {
+    /// The shards for which this node may act as the owner now, with their fences.
+    pub fn acting(&self, now: Timestamp) -> impl Iterator<Item = (ShardId, Fence)> {
+        let acts = move |shard: &Shard| shard.replication().acts(now, &self.leases);
+        let served = self.served.iter();
+        let acting = served.filter(move |(_, shard)| acts(shard));
+        acting.map(|(id, shard)| (*id, shard.fence()))
+    }
+
+    /// The lease without which this node may not act as the owner of a shard that it
+    /// serves. `None`: it has all leases.
+    pub fn lacks(&self, now: Timestamp) -> Option<Lease> {
+        if self.served.is_empty() {
+            return None;
+        }
+        if now >= self.leases.node {
+            return Some(Lease::Node);
+        }
+        // Usually all leases hold, and the shards need not be checked.
+        let mut pairs = self.leases.pairs.values();
+        let are_all_held = pairs.all(|pair| pair.holds(now));
+        let mut served = self.served.values();
+        let waits = |shard: &Shard| !shard.replication().acts(now, &self.leases);
+        (!are_all_held && served.any(waits)).then_some(Lease::Pair)
+    }
+
     pub(super) fn set_leases(
         &mut self,
         now: Timestamp,

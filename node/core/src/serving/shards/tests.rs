@@ -1,11 +1,17 @@
 use super::*;
 use crate::cluster::agreed::Replicas;
+use crate::cluster::gone::Gone;
 use crate::cluster::lease::PairLease;
+use crate::serving::checkpoint::ShardCheckpoint;
+use crate::shard::Tenure;
+use crate::shard::effect::{Count, ToEgress};
+use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::{ClusterUuid, Incarnation};
-use proto::inspection::{ReplicaState, ShardState};
+use proto::inspection::{Answer, Question, ReplicaState, ShardState};
 use proto::message::{
-    InterestDigest, Join, JoinResult, Publish, Published, Refusal, RestateEnd, Sequenced, Since,
+    InterestDigest, Join, JoinResult, Publish, Published, Refusal, Reply, RestateEnd, Sequenced,
+    Since,
 };
 use proto::position::Epoch;
 use proto::shard::{Row, ShardMap, Sharding};

@@ -1,0 +1,177 @@
+//! Starts and stops the shards of a worker.
+//!
+//! A shard without earlier state starts when the map names this node. A shard with state starts
+//! when its [`Succession`] arrives, which may be before or after the map.
+
+use std::sync::Arc;
+
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+
+use super::Shards;
+use crate::cluster::agreed::Agreed;
+use crate::serving::checkpoint::ShardCheckpoint;
+use crate::serving::handoff::Handoff;
+use crate::serving::replicas::Succession;
+use crate::shard::effect::{Effect, ToEgress, ToWorker};
+use crate::shard::{Input, Shard, Tenure};
+
+impl Shards {
+    /// Applies a new agreed state.
+    pub(super) fn follow(
+        &mut self,
+        now: Timestamp,
+        agreed: Arc<Agreed>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let before = std::mem::replace(&mut self.agreed, agreed);
+        if before.format != self.agreed.format {
+            for shard in self.served.values_mut() {
+                shard.write_in(self.agreed.format);
+            }
+        }
+        self.remove_dead_gateways(now, &before.gone, effects);
+        for id in self.superseded() {
+            self.stop(now, id, effects);
+        }
+        self.handoffs.follow(now, &self.agreed.map, effects);
+        self.start_assigned(now, effects);
+        self.retry_backlog(now, effects);
+    }
+
+    /// The served shards whose tenure the map has ended. A shard whose fence is higher than the
+    /// map's stays, because the map is older.
+    fn superseded(&self) -> Vec<ShardId> {
+        let is_over = |(id, shard): &(ShardId, &Shard)| match self.agreed.map.owner(*id) {
+            Some((owner, fence)) if *owner == self.me => shard.fence() < fence,
+            Some((_, fence)) => shard.fence() <= fence,
+            None => true,
+        };
+        self.served().filter(is_over).map(|(id, _)| id).collect()
+    }
+
+    /// Starts the shards that the map gives to this node without state, and passes the agreed
+    /// standbys to all its shards.
+    fn start_assigned(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        for id in self.part.shards(self.agreed.map.rows.len()) {
+            let Some(fence) = self.agreed.fence_of(id, &self.me) else {
+                continue;
+            };
+            let awaits_state = self.agreed.replicas(id).is_some_and(|row| row.promoted);
+            if !self.served.contains_key(&id) && !awaits_state {
+                let tenure = Tenure {
+                    shard: id,
+                    fence,
+                    owner: self.me.clone(),
+                    cluster: self.agreed.map.cluster,
+                };
+                let shard = Shard::new(tenure, Arc::clone(&self.namespaces));
+                self.served.insert(id, shard);
+                self.begin_log(now, id, false, effects);
+                self.configure(now, id, effects);
+                effects.push(Effect::Worker(ToWorker::Started(id)));
+            }
+            self.set_standbys(now, id, effects);
+        }
+    }
+
+    /// Starts a shard with the state of its previous owner, unless a later owner is known.
+    pub(super) fn begin(
+        &mut self,
+        now: Timestamp,
+        succession: Succession,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Succession {
+            tenure,
+            shard,
+            is_released,
+            is_on_disk,
+            ..
+        } = succession;
+        let (id, fence) = (tenure.shard, tenure.fence);
+        let is_over = self.agreed.map.owner(id).is_some_and(|(owner, agreed)| {
+            agreed > fence || (agreed == fence && *owner != self.me)
+        });
+        if is_over || self.fence(id) >= Some(fence) {
+            return;
+        }
+        let mut shard = shard.unwrap_or_else(|| {
+            let mut shard = Shard::new(tenure.clone(), Arc::clone(&self.namespaces));
+            shard.succeed(now, tenure, None);
+            shard
+        });
+        shard.set_released(is_released);
+        if self.served.insert(id, shard).is_none() {
+            effects.push(Effect::Worker(ToWorker::Started(id)));
+        }
+        self.begin_log(now, id, is_on_disk, effects);
+        // The state may contain gateways that were declared dead since.
+        let gone = Arc::clone(&self.agreed.gone);
+        self.one(now, id, Input::Gone(gone), effects);
+        self.configure(now, id, effects);
+        self.set_standbys(now, id, effects);
+        for request in self.backlog.take(id) {
+            self.request(now, id, request, effects);
+        }
+    }
+
+    /// Gives a shard that has just started the settings of the worker, and what is known about
+    /// gateways.
+    fn configure(&mut self, now: Timestamp, id: ShardId, effects: &mut Vec<Effect>) {
+        let Some(shard) = self.served.get_mut(&id) else {
+            return;
+        };
+        shard.share_from(self.followers_min);
+        shard.mint_from(self.epoch_seed);
+        shard.write_in(self.agreed.format);
+        let refusals = Input::Refusals(Arc::clone(&self.refusals));
+        shard.handle(now, refusals, &mut self.decisions);
+        shard.listen(now, Arc::clone(&self.live_gateways));
+        let endpoints = Input::Endpoints(Arc::clone(&self.endpoints));
+        shard.handle(now, endpoints, &mut self.decisions);
+        if !self.decisions.is_empty() {
+            shard.gate(now, &self.leases, &mut self.decisions, effects);
+        }
+        self.unsettled.update(id, shard);
+        for gateway in self.member_reports.without_members_in(id, shard.fence()) {
+            self.one(now, id, Input::WithoutMembers(gateway), effects);
+        }
+    }
+
+    /// Stops serving a shard, and begins to hand it over.
+    pub(super) fn stop(&mut self, now: Timestamp, id: ShardId, effects: &mut Vec<Effect>) {
+        let Some(shard) = self.served.remove(&id) else {
+            return;
+        };
+        let fence = shard.fence();
+        report_stop(id, effects);
+        self.end_log(id, fence, effects);
+        if let Some(handoff) = Handoff::stop(now, (id, fence), shard.stop(now)) {
+            self.handoffs.insert(handoff);
+        }
+    }
+
+    /// Stops serving, and returns the state of all shards. Later requests and held
+    /// decisions are not answered. Gateways repeat these requests, and the changes
+    /// that they have already made are in the state.
+    pub fn rest(&mut self, now: Timestamp, effects: &mut Vec<Effect>) -> Vec<ShardCheckpoint> {
+        self.rests = true;
+        let served = std::mem::take(&mut self.served).into_iter();
+        let kept = served.map(|(id, shard)| {
+            report_stop(id, effects);
+            ShardCheckpoint {
+                shard: id,
+                fence: shard.fence(),
+                waits: false,
+                records: shard.checkpoint(now),
+            }
+        });
+        kept.collect()
+    }
+}
+
+fn report_stop(id: ShardId, effects: &mut Vec<Effect>) {
+    effects.push(Effect::Worker(ToWorker::Stopped(id)));
+    effects.push(Effect::Egress(ToEgress::Stopped(id)));
+}
