@@ -124,11 +124,17 @@ impl Budget {
 
     /// Takes the present usage of a task.
     pub fn report(&mut self, task: usize, usage: Usage) -> Pressure {
+        debug_assert!(usage.is_consistent(), "task {task} reports {usage:?}");
         self.reports.insert(task, usage);
         self.sum = Usage::default();
         for usage in self.reports.values() {
             self.sum.merge(usage);
         }
+        debug_assert_eq!(
+            self.sum.total(),
+            self.reports.values().map(Usage::total).sum::<usize>(),
+            "the usage of the node differs from that of its tasks"
+        );
         let pinned = self.sum.pinned();
         self.refused = self.largest_users(pinned);
         let is_over = self.level.is_some() || self.sum.total() > self.limit;

@@ -414,10 +414,10 @@ impl Cluster {
                     continue;
                 };
                 if let Some(row) = rows::given_back(self, row, owner, fence, index) {
-                    self.rows[at] = Some(row);
+                    self.set_row(at, row);
                     self.map_version = index;
                 } else if let Some(row) = rows::restored(self, row, owner, fence, index) {
-                    self.rows[at] = Some(row);
+                    self.set_row(at, row);
                     self.replicas_version = index;
                 }
             }
@@ -437,7 +437,7 @@ impl Cluster {
             // Otherwise the state has changed since the decision, and the leader decides
             // again.
             if let Some(row) = rows::assigned(self, row.as_ref(), assignment, index) {
-                self.rows[at] = Some(row);
+                self.set_row(at, row);
                 self.map_version = index;
             }
         }
@@ -452,11 +452,25 @@ impl Cluster {
             };
             // As above, but the owner decides again.
             if let Some(row) = rows::replicated(self, row, set, index) {
-                self.rows[at] = Some(row);
+                self.set_row(at, row);
                 self.replicas_version = index;
             }
         }
         Outcome::Done
+    }
+
+    /// Replaces a row. The checks run only in debug builds: all nodes apply the same log, so a panic
+    /// here would end all of them, and again at each start.
+    fn set_row(&mut self, at: usize, row: Row) {
+        debug_assert!(row.has_distinct_nodes(), "a node has two roles in {row:?}");
+        debug_assert!(
+            self.rows[at]
+                .as_ref()
+                .is_none_or(|earlier| earlier.fence <= row.fence && earlier.version <= row.version),
+            "the fence or version of shard {at} falls from {:?} to {row:?}",
+            self.rows[at]
+        );
+        self.rows[at] = Some(row);
     }
 
     fn with_member(&mut self, node: &NodeRef, change: impl FnOnce(&mut Member)) -> Outcome {

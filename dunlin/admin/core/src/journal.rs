@@ -189,6 +189,10 @@ impl Journal {
         let is_once = entry.is(EventKind::Started) || entry.of_gateway().is_some();
         let is_same = |other: &Entry| other.what == entry.what && (other.at == entry.at || is_once);
         if !self.0.iter().any(is_same) {
+            debug_assert!(
+                self.0.is_sorted_by_key(|entry| entry.at),
+                "the journal is out of order"
+            );
             let place = self.0.partition_point(|other| other.at <= entry.at);
             self.0.insert(place, entry);
             self.0.drain(..self.0.len().saturating_sub(ENTRIES_MAX));

@@ -114,6 +114,12 @@ impl Mirror {
         } else {
             &mut self.coming
         }) = Some(coming);
+        let version_of =
+            |catalog: &Option<Catalog>| catalog.as_ref().map(|catalog| catalog.version);
+        assert!(
+            self.coming.is_none() || version_of(&self.complete) < version_of(&self.coming),
+            "pages are collected for a catalog that is out of date"
+        );
         is_complete
     }
 

@@ -34,6 +34,10 @@ impl Eviction {
         let mut eviction = Self::default();
         for (app, account) in own.accounts() {
             let (here, all) = (account.evictable(), node.of(app).evictable());
+            assert!(
+                here <= all,
+                "a task has more bytes of {app:?} than its node"
+            );
             if here == 0 || all <= level {
                 continue;
             }

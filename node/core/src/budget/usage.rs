@@ -183,6 +183,13 @@ impl Usage {
         self.total
     }
 
+    /// Whether the total equals the accounts, and no app has two accounts.
+    pub(super) fn is_consistent(&self) -> bool {
+        let sum: usize = self.accounts().map(|(_, account)| account.total()).sum();
+        let apps = self.accounts().map(|(app, _)| app);
+        sum == self.total && apps.is_sorted_by(|one, next| one < next)
+    }
+
     /// The bytes of all accounts that cannot be evicted.
     pub fn pinned(&self) -> usize {
         self.accounts().map(|(_, account)| account.pinned()).sum()

@@ -104,6 +104,15 @@ impl Plan {
         self.promotions.is_empty() && self.afresh.is_empty()
     }
 
+    /// Whether each shard gets at most one owner, which is a member that can own shards.
+    fn is_valid_for(&self, cluster: &Cluster) -> bool {
+        let mut shards = BTreeSet::new();
+        let mut assignments = self.promotions.iter().chain(&self.afresh);
+        assignments.all(|assignment| {
+            shards.insert(assignment.shard) && cluster.may_hold(&assignment.owner)
+        })
+    }
+
     /// The entries to propose, in this order. None is empty.
     pub fn entries(self) -> impl Iterator<Item = Vec<Assignment>> {
         let entries = [self.promotions, self.afresh];
@@ -144,6 +153,7 @@ pub fn plan(cluster: &Cluster, seen: &LeaderView<'_>) -> Plan {
             _ => {}
         }
     }
+    debug_assert!(plan.is_valid_for(cluster), "an invalid plan: {plan:?}");
     plan
 }
 

@@ -4,6 +4,8 @@
 //! for a first owner, the version of the row. Of two decisions about the same row, only the
 //! first counts.
 
+use std::collections::BTreeSet;
+
 use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId};
 use serde::{Deserialize, Serialize};
@@ -130,6 +132,15 @@ impl Row {
     /// that has stayed or was promoted has an earlier fence until the new owner proposes something.
     fn is_present_copy(&self, fence: Fence) -> bool {
         fence == self.fence || (fence < self.fence && self.promoted && !self.earlier.is_empty())
+    }
+
+    /// Whether the owner and all standbys are different nodes, and the owner does not wait for
+    /// itself.
+    pub(super) fn has_distinct_nodes(&self) -> bool {
+        let mut names = BTreeSet::from([&self.owner.id]);
+        let mut standbys = self.standbys.iter();
+        standbys.all(|standby| names.insert(&standby.node.id))
+            && !self.earlier.contains(&self.owner)
     }
 
     /// The `InSync` standbys.

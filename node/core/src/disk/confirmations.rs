@@ -63,6 +63,12 @@ impl Confirmations {
 
     /// All writes up to this one are on disk. Returns the echoes to send.
     pub fn synced(&mut self, number: u64) -> Vec<Echo> {
+        assert!(
+            (self.synced..=self.written).contains(&number),
+            "write {number} is synced after {}, of {}",
+            self.synced,
+            self.written
+        );
         (self.synced, self.is_stalled) = (number, false);
         let due = self.held.partition_point(|(write, ..)| *write <= number);
         self.held.drain(..due).map(|(.., echo)| echo).collect()

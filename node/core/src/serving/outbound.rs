@@ -19,6 +19,7 @@
 //! since the shard released its effects: see `late`.
 
 mod late;
+mod numbering;
 mod shared;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -42,6 +43,7 @@ use crate::shard::interest::Recipients;
 use crate::shard::record::Changes;
 use crate::shard::replication::Leases;
 use late::Late;
+use numbering::Numbering;
 use shared::SharedLink;
 
 /// A message to be published.
@@ -122,6 +124,7 @@ const REPAIR_BYTES: usize = 1_024 * 1_024;
 #[derive(Debug)]
 struct Peer {
     link: link::Sender,
+    sent: Numbering,
     replies: Vec<Reply>,
     touched: bool,
     /// Bytes of repairs that this link may still send in this tick.
@@ -306,6 +309,14 @@ impl Outbound {
     /// Time has passed: sends beats of quiet links and the next repairs, and drops old
     /// messages.
     pub fn tick(&mut self, now: Timestamp, parcels: &mut Vec<Parcel>) {
+        debug_assert_eq!(
+            self.direct_only,
+            self.peers
+                .values()
+                .filter(|peer| !peer.reads_shared)
+                .count(),
+            "the number of gateways without the shared link is stale"
+        );
         self.repair_room = REPAIR_BYTES;
         for peer in self.peers.values_mut() {
             peer.repair_room = LINK_REPAIR_BYTES;
@@ -464,6 +475,11 @@ impl Outbound {
         }
         self.flush(now, parcels);
         if let Some(peer) = self.peers.remove(&gateway.id) {
+            assert_eq!(
+                peer.sent.0,
+                peer.link.next(),
+                "a link ends with unsent entries"
+            );
             let ended = (peer.link.to(), peer.link.next());
             self.ended.insert(gateway.id.clone(), ended);
             self.count_direct_only();
@@ -492,6 +508,7 @@ impl Outbound {
             };
             let peer = Peer {
                 link: link::Sender::continuing(self.from.clone(), to.incarnation, next, now),
+                sent: Numbering(next),
                 replies: Vec::new(),
                 touched: false,
                 repair_room: LINK_REPAIR_BYTES,
@@ -512,6 +529,7 @@ impl Outbound {
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.touched) {
             peer.touched = false;
             peer.link.seal(now, |batch| {
+                peer.sent.advance(&batch);
                 let to = Address::Gateway(id.clone());
                 parcels.push(Parcel {
                     to,

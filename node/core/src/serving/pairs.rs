@@ -225,6 +225,10 @@ impl Pairs {
                 loop {
                     let mut parts = rest;
                     rest = parts.split_off(fitting(&parts));
+                    assert!(
+                        rest.is_empty() || !parts.is_empty(),
+                        "a batch takes no part"
+                    );
                     effects.push(Effect::Send(Batch {
                         from: self.me.clone(),
                         to: to.clone(),

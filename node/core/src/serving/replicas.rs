@@ -281,6 +281,11 @@ impl Replicas {
             owner: self.me.clone(),
             cluster: self.agreed.map.cluster,
         };
+        assert_eq!(
+            self.begun.get(&id),
+            Some(&coming.fence),
+            "shard {id} is taken over under a fence that is not its latest"
+        );
         let after = now.since(coming.since);
         self.coming.remove(&id);
         let shard = self.replicas.remove(&id).map(|replica| {
@@ -437,6 +442,10 @@ impl Replicas {
         if (replica.fence, replica.fill) != (fence, fill) {
             return;
         }
+        assert!(
+            !is_new || replica.received == 0,
+            "a new copy of shard {shard} does not begin with the first record"
+        );
         let (mut durable, before) = (Vec::new(), replica.shard.memory());
         for (number, record) in (first..=u64::MAX).zip(records) {
             if replica.received.checked_add(1) == Some(number) {

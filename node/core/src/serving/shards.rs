@@ -134,6 +134,10 @@ impl Part {
         let numbers = (0..count as u16).skip(self.index);
         numbers.step_by(self.of.max(1)).map(ShardId)
     }
+
+    fn contains(self, shard: ShardId) -> bool {
+        usize::from(shard.0) % self.of.max(1) == self.index
+    }
 }
 
 /// The shards that one worker serves, is about to serve, or hands over.
@@ -281,6 +285,10 @@ impl Shards {
                 self.backlog.expire(now);
             }
         }
+        assert!(
+            self.decisions.is_empty(),
+            "a decision has not passed its gate"
+        );
     }
 
     /// The shards that this node serves.

@@ -115,11 +115,20 @@ impl LeaseTable {
         let Some(applied) = read_index else {
             return Vec::new();
         };
+        assert!(
+            asking.is_empty() || self.elected.is_some(),
+            "a node that does not lead grants leases"
+        );
         let mut grants = Vec::new();
         for (node, Asked { renewal, received }) in asking {
             if !cluster.is_living(&node) {
                 continue;
             }
+            // The shards of such a node are being given away, because its leases have ended.
+            assert!(
+                !self.withheld.contains(&node),
+                "{node:?} gets a lease that is withheld"
+            );
             let until = received + NODE_LEASE_AT_LEADER;
             let lasting = self.granted.entry(node.clone()).or_default();
             lasting.retain(|other| other.until > received);

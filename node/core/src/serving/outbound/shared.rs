@@ -17,6 +17,7 @@ use proto::message::{Batch, Message, SharedBatch, Span};
 use proto::subject::Address;
 use proto::time::Timestamp;
 
+use super::numbering::Numbering;
 use super::{Kind, Parcel};
 
 /// How long requests are collected if several gateways ask.
@@ -29,6 +30,7 @@ const SHARE_OF_ALL: usize = 4;
 pub(super) struct SharedLink {
     pub(super) format: Format,
     link: Sender,
+    sent: Numbering,
     /// Gateways that have asked for repairs, and wait for the others.
     asked: BTreeMap<GatewayId, Wanted>,
     /// When the collected requests are answered.
@@ -46,9 +48,11 @@ struct Turn {
 
 impl SharedLink {
     pub(super) fn new(from: NodeRef) -> Self {
+        let link = Sender::shared(from, Timestamp(0));
         Self {
             format: Format::One,
-            link: Sender::shared(from, Timestamp(0)),
+            sent: Numbering(link.next()),
+            link,
             asked: BTreeMap::new(),
             due: None,
             turns: VecDeque::new(),
@@ -75,6 +79,7 @@ impl SharedLink {
     /// Sends the pending entries.
     pub(super) fn seal(&mut self, now: Timestamp, cluster: ClusterUuid, out: &mut Vec<Parcel>) {
         self.link.seal(now, |batch| {
+            self.sent.advance(&batch);
             out.push(parcel(
                 self.format,
                 Kind::SharedBatch,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use proto::shard::ShardId;
+use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::Shards;
@@ -36,6 +36,10 @@ impl Shards {
         }
         self.handoffs.follow(now, &self.agreed.map, effects);
         self.start_assigned(now, effects);
+        debug_assert!(
+            self.superseded().is_empty(),
+            "a shard is served although the map names a later owner"
+        );
         self.retry_backlog(now, effects);
     }
 
@@ -66,7 +70,7 @@ impl Shards {
                     cluster: self.agreed.map.cluster,
                 };
                 let shard = Shard::new(tenure, Arc::clone(&self.namespaces));
-                self.served.insert(id, shard);
+                self.insert(id, shard);
                 self.begin_log(now, id, false, effects);
                 self.configure(now, id, effects);
                 effects.push(Effect::Worker(ToWorker::Started(id)));
@@ -102,7 +106,7 @@ impl Shards {
             shard
         });
         shard.set_released(is_released);
-        if self.served.insert(id, shard).is_none() {
+        if self.insert(id, shard).is_none() {
             effects.push(Effect::Worker(ToWorker::Started(id)));
         }
         self.begin_log(now, id, is_on_disk, effects);
@@ -114,6 +118,21 @@ impl Shards {
         for request in self.backlog.take(id) {
             self.request(now, id, request, effects);
         }
+    }
+
+    /// Serves a shard. Returns the fence under which it was served until now.
+    fn insert(&mut self, id: ShardId, shard: Shard) -> Option<Fence> {
+        assert!(
+            self.part.contains(id),
+            "shard {id} belongs to another worker"
+        );
+        let fence = shard.fence();
+        let earlier = self.served.insert(id, shard).as_ref().map(Shard::fence);
+        assert!(
+            earlier < Some(fence),
+            "the fence of shard {id} goes from {earlier:?} to {fence:?}"
+        );
+        earlier
     }
 
     /// Gives a shard that has just started the settings of the worker, and what is known about
