@@ -12,10 +12,10 @@ const OTHERS_MAX: usize = 256;
 
 /// Shared by everything that calls other nodes. Clones share the addresses.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Addresses(Arc<Mutex<Known>>);
+pub(crate) struct Addresses(Arc<Mutex<AddressTable>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct AddressTable {
     members: BTreeMap<RaftId, String>,
     /// In the order of their last message.
     others: VecDeque<(RaftId, String)>,
@@ -36,7 +36,7 @@ impl Addresses {
         match known.members.get_mut(&node) {
             Some(member) if member == address => {}
             Some(member) => address.clone_into(member),
-            None => known.hear(node, address.to_owned()),
+            None => known.insert_other(node, address.to_owned()),
         }
     }
 
@@ -51,17 +51,17 @@ impl Addresses {
             known.members.insert(node, address);
         }
         for (node, address) in before {
-            known.hear(node, address);
+            known.insert_other(node, address);
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, AddressTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Known {
-    fn hear(&mut self, other: RaftId, address: String) {
+impl AddressTable {
+    fn insert_other(&mut self, other: RaftId, address: String) {
         if self.forget(other).is_none() && self.others.len() >= OTHERS_MAX {
             self.others.pop_front();
         }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_said_counts_more_than_where_it_registered() {
+    fn announced_address_overrides_the_registered_one() {
         let addresses = Addresses::default();
         addresses.set(1, "moved");
         addresses.set_members([(1, "old"), (2, "there")].into_iter());
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn of_others_the_last_heard_are_known_and_members_are_always() {
+    fn addresses_of_members_and_recent_callers_are_kept() {
         let addresses = Addresses::default();
         addresses.set_members([(1, "member")].into_iter());
         let first = 2;

@@ -138,7 +138,7 @@ impl MapWatch {
         let Some(consensus) = self.host.consensus() else {
             return;
         };
-        let another_leads = consensus.another_leads();
+        let another_leads = consensus.leader_changed();
         let proposing = self.host.propose(&consensus, Command::Replicas(sets));
         let within = PROPOSE + consensus.disk_delay();
         let why = tokio::select! {
@@ -178,8 +178,8 @@ impl MapWatch {
     }
 
     /// Sets the receiver of streams that owners open to this node.
-    pub(crate) fn welcome(&self, ways: mpsc::Sender<(NodeId, Stream)>) {
-        self.host.welcome_with(ways);
+    pub(crate) fn accept_stream(&self, ways: mpsc::Sender<(NodeId, Stream)>) {
+        self.host.set_stream_receiver(ways);
     }
 
     /// Why the previous owner of a shard has lost it.
@@ -204,8 +204,10 @@ impl MapWatch {
     pub(crate) fn expected_on_bus(&self, me: &NodeRef) -> BTreeSet<NodeId> {
         let known = Arc::clone(&self.snapshot.borrow());
         let member = known.cluster.members().get(&me.id);
-        if member.is_some_and(|it| known.voters.contains(&it.registration.raft_id)) {
-            neighbours::expected_by_voter(&known.cluster, me, |it| self.host.monitor.silence(it))
+        if member.is_some_and(|member| known.voters.contains(&member.registration.raft_id)) {
+            neighbours::expected_by_voter(&known.cluster, me, |node| {
+                self.host.monitor.silence(node)
+            })
         } else {
             neighbours::expected_by_learner(&known.cluster, me, &known.members)
         }

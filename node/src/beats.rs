@@ -70,7 +70,7 @@ impl Beats {
             for mut signal in [shutdown.clone(), leaves.clone()] {
                 let thread = std::thread::current();
                 runtime.spawn(async move {
-                    let _ = signal.wait_for(|it| *it).await;
+                    let _ = signal.wait_for(|is_set| *is_set).await;
                     thread.unpark();
                 });
             }

@@ -29,17 +29,17 @@ use writer::Writer;
 
 /// A group takes no further entries beyond this size.
 const GROUP_BYTES: u64 = 1_024 * 1_024;
-/// What a write takes in the queue besides its records.
+/// What a write takes in the queue in addition to its records.
 const WRITE_BYTES: u64 = 128;
 
 /// Called on the writer's thread when entries are on disk.
-type Then = Box<dyn FnOnce(&mut Segments) + Send>;
+type SyncCallback = Box<dyn FnOnce(&mut Segments) + Send>;
 
 /// An item of the writer's queue.
 struct Write {
     entries: Vec<Entry>,
     bytes: u64,
-    then: Then,
+    then: SyncCallback,
 }
 
 /// The way to the writer.
@@ -152,7 +152,7 @@ impl Log {
         answered.await.map_err(std::io::Error::other)?
     }
 
-    fn send(&self, entries: Vec<Entry>, then: Then) {
+    fn send(&self, entries: Vec<Entry>, then: SyncCallback) {
         let bytes = WRITE_BYTES + entries.iter().map(Entry::bytes).sum::<u64>();
         self.progress.enqueue(bytes);
         // Without the writer nothing is confirmed, which is safe.

@@ -49,7 +49,7 @@ pub(crate) async fn run(
     metrics.map_version.set(map.version as i64);
     let mut outbound = Outbound::new(config.node.clone(), config.namespaces.digest(), map);
     if let Some(budget) = config.memory_budget {
-        outbound.fit_into(budget);
+        outbound.limit_to_budget(budget);
     }
     let mut clock = LeaseClock::new(Arc::clone(&leases));
     outbound.lease(leases);

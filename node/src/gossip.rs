@@ -82,7 +82,7 @@ impl Gossip {
             gossip.handle(now, input, &mut effects);
             for effect in &effects {
                 if let Effect::States(states) = effect {
-                    let suspicions = freshness.hear(now, states);
+                    let suspicions = freshness.observe(now, states);
                     self.metrics.suspicions.inc_by(suspicions);
                     let oldest = freshness.oldest(now, states).as_secs_f64();
                     self.metrics.convergence.set(oldest);

@@ -51,7 +51,7 @@ pub(crate) struct Inboxes {
     pub(crate) questions: mpsc::Receiver<inspect::Mail>,
 }
 
-/// See the [module](self).
+/// The task that receives the messages of the bus, and routes them to the workers.
 pub(crate) struct Ingress {
     config: Arc<Config>,
     namespaces: Arc<Namespaces>,
@@ -75,7 +75,7 @@ pub(crate) struct Ingress {
     metrics: Arc<Metrics>,
 }
 
-enum Next {
+enum Wakeup {
     Tick,
     Report,
     Snapshot,
@@ -148,27 +148,27 @@ impl Ingress {
         loop {
             let next = tokio::select! {
                 () = &mut stopped => return Ok(()),
-                _ = tick.tick() => Next::Tick,
-                _ = report.tick() => Next::Report,
-                () = View::changed(&mut snapshot) => Next::Snapshot,
-                payload = inboxes.requests.next() => Next::Payload(payload),
-                payload = inboxes.gateway_beats.next() => Next::Payload(payload),
-                payload = inboxes.node_beats.next() => Next::Payload(payload),
-                Some(mail) = inboxes.questions.recv() => Next::Question(mail),
+                _ = tick.tick() => Wakeup::Tick,
+                _ = report.tick() => Wakeup::Report,
+                () = View::changed(&mut snapshot) => Wakeup::Snapshot,
+                payload = inboxes.requests.next() => Wakeup::Payload(payload),
+                payload = inboxes.gateway_beats.next() => Wakeup::Payload(payload),
+                payload = inboxes.node_beats.next() => Wakeup::Payload(payload),
+                Some(mail) = inboxes.questions.recv() => Wakeup::Question(mail),
             };
             let done = match next {
-                Next::Tick => self.tick().await,
-                Next::Report => {
+                Wakeup::Tick => self.tick().await,
+                Wakeup::Report => {
                     self.report();
                     Ok(())
                 }
-                Next::Snapshot => {
+                Wakeup::Snapshot => {
                     let gone = Arc::clone(&snapshot.borrow_and_update().agreed.gone);
-                    self.lose(&gone);
+                    self.remove_dead_gateways(&gone);
                     Ok(())
                 }
-                Next::Payload(payload) => self.hear(payload).await,
-                Next::Question(mail) => self.question(mail).await,
+                Wakeup::Payload(payload) => self.receive(payload).await,
+                Wakeup::Question(mail) => self.question(mail).await,
             };
             match done {
                 Ok(()) => {}
@@ -178,7 +178,7 @@ impl Ingress {
         }
     }
 
-    async fn hear(&mut self, payload: Option<Bytes>) -> Result<(), End> {
+    async fn receive(&mut self, payload: Option<Bytes>) -> Result<(), End> {
         let payload = payload.ok_or(End::Stopped)?;
         match codec::decode(&payload) {
             Ok(Message::Requests(requests)) => {
@@ -232,7 +232,7 @@ impl Ingress {
         } = requests;
         let now = Timestamp::now();
         let heard = self.gateways.asked(now, &from, map_version);
-        if !self.met(now, &from, heard).await? {
+        if !self.admit(now, &from, heard).await? {
             return Ok(());
         }
         let map = self.map();
@@ -258,7 +258,7 @@ impl Ingress {
                 }
             }
         }
-        self.tell(mail).await?;
+        self.send_to_worker(mail).await?;
         self.send(answers).await
     }
 
@@ -276,7 +276,7 @@ impl Ingress {
                 self.report_stranger(&format!("gateway {}", beat.from.id), beat.cluster);
             }
         }
-        if !self.met(now, &beat.from, heard).await? {
+        if !self.admit(now, &beat.from, heard).await? {
             return Ok(());
         }
         let mut mail: Vec<Vec<Input>> = self.workers.iter().map(|_| Vec::new()).collect();
@@ -284,7 +284,7 @@ impl Ingress {
             let from = beat.from.clone();
             mail[self.worker(interest.shard)].push(Input::Beat { from, interest });
         }
-        self.tell(mail).await
+        self.send_to_worker(mail).await
     }
 
     async fn deliveries(&self, report: GatewayDeliveries) -> Result<(), End> {
@@ -311,7 +311,7 @@ impl Ingress {
 
     /// Acts on what the registry knows about a gateway. Returns whether to process its
     /// message.
-    async fn met(
+    async fn admit(
         &mut self,
         now: Timestamp,
         from: &GatewayRef,
@@ -320,7 +320,7 @@ impl Ingress {
         match heard {
             gateways::SenderState::Known => Ok(true),
             gateways::SenderState::New => {
-                self.tell_all(|| Input::Met(from.clone())).await?;
+                self.send_to_workers(|| Input::Met(from.clone())).await?;
                 self.forget(now).await?;
                 Ok(true)
             }
@@ -372,7 +372,7 @@ impl Ingress {
     }
 
     /// Removes gateways that the cluster has declared dead. Workers do this themselves.
-    fn lose(&mut self, gone: &Arc<Gone>) {
+    fn remove_dead_gateways(&mut self, gone: &Arc<Gone>) {
         for gateway in self.gateways.lose(gone) {
             self.metrics.gateways_gone.inc();
             tracing::info!(gateway = %gateway.id, incarnation = gateway.incarnation.0, "gateway declared dead by the cluster; dropping its subscriptions");
@@ -431,7 +431,7 @@ impl Ingress {
         if live != *self.live_gateways {
             self.live_gateways = Arc::new(live);
             let live = Arc::clone(&self.live_gateways);
-            self.tell_all(|| Input::LiveGateways(Arc::clone(&live)))
+            self.send_to_workers(|| Input::LiveGateways(Arc::clone(&live)))
                 .await?;
         }
         Ok(())
@@ -440,7 +440,8 @@ impl Ingress {
     async fn forget(&mut self, now: Timestamp) -> Result<(), End> {
         while let Some(gateway) = self.gateways.forget(now) {
             tracing::info!(gateway = %gateway.id, "gateway silent for too long; dropping its subscriptions");
-            self.tell_all(|| Input::Forget(gateway.clone())).await?;
+            self.send_to_workers(|| Input::Forget(gateway.clone()))
+                .await?;
         }
         Ok(())
     }
@@ -499,7 +500,11 @@ impl Ingress {
     fn list_busiest(&self, map: &ShardMap, node: &NodeId) -> Answer {
         let me = &self.config.node;
         if *node == me.id {
-            let periods: Vec<_> = self.busiest.iter().map(|it| it.borrow().clone()).collect();
+            let periods: Vec<_> = self
+                .busiest
+                .iter()
+                .map(|period| period.borrow().clone())
+                .collect();
             let owns = |shard| map.owner(shard).is_some_and(|(owner, _)| owner == me);
             return busiest::answer(me.clone(), periods.iter().map(Arc::as_ref), owns);
         }
@@ -552,7 +557,7 @@ impl Ingress {
     }
 
     /// Keeps the order per worker, and so per shard.
-    async fn tell(&self, mail: Vec<Vec<Input>>) -> Result<(), End> {
+    async fn send_to_worker(&self, mail: Vec<Vec<Input>>) -> Result<(), End> {
         for (worker, inputs) in self.workers.iter().zip(mail) {
             if !inputs.is_empty() {
                 let mail = worker::Mail::Inputs(inputs);
@@ -562,8 +567,8 @@ impl Ingress {
         Ok(())
     }
 
-    async fn tell_all(&self, input: impl Fn() -> Input) -> Result<(), End> {
-        self.tell(self.workers.iter().map(|_| vec![input()]).collect())
+    async fn send_to_workers(&self, input: impl Fn() -> Input) -> Result<(), End> {
+        self.send_to_worker(self.workers.iter().map(|_| vec![input()]).collect())
             .await
     }
 

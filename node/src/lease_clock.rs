@@ -13,7 +13,7 @@ use crate::core::shard::replication::Leases;
 /// between, and the clocks appear to differ.
 const READ: Duration = Duration::from_millis(1);
 
-/// See the [module](self).
+/// The clock by which one task checks its leases.
 #[derive(Debug)]
 pub(crate) struct LeaseClock {
     wakes: Wakes,

@@ -86,7 +86,7 @@ pub use inspect::Inspector;
 pub use membership::recover::Recovery;
 pub use membership::single::Single;
 pub use membership::tenants::Tenants;
-pub use membership::{Membership, NotDecided, NotPlaced, PlacedShard};
+pub use membership::{Membership, NotDecided, PlacedShard, PlacementError};
 pub use metrics::{ClusterMetrics, MemoryMetrics, MemoryReading, Metrics};
 pub use node_core as core;
 pub use peers::tls;
@@ -211,13 +211,13 @@ impl Workers {
         // step.
         if let Some(to_standbys) = &self.to_standbys {
             let ask = |answer| vec![replicator::Mail::Rest(answer)];
-            match rested(to_standbys, ask).await {
+            match stop_task(to_standbys, ask).await {
                 Some(coming) => kept.extend(coming),
                 None => lost += 1,
             }
         }
         for mailbox in &self.mailboxes {
-            match rested(mailbox, worker::Mail::Rest).await {
+            match stop_task(mailbox, worker::Mail::Rest).await {
                 Some(served) => kept.extend(served),
                 None => lost += 1,
             }
@@ -233,7 +233,7 @@ impl Workers {
 }
 
 /// Stops a task, and returns its shards; `None`: it does not answer.
-async fn rested<T>(
+async fn stop_task<T>(
     mailbox: &mpsc::Sender<T>,
     ask: impl FnOnce(oneshot::Sender<Vec<ShardCheckpoint>>) -> T,
 ) -> Option<Vec<ShardCheckpoint>> {
@@ -374,9 +374,14 @@ async fn start_tasks(
             (jobs.clone(), Arc::clone(&metrics), memory.reporter()),
         );
         worker.feed = config.feed.is_some().then(|| to_feed.clone());
-        let own = restored.extract_if(.., |it| usize::from(it.tenure.shard.0) % of == index);
+        let own = restored.extract_if(.., |succession| {
+            usize::from(succession.tenure.shard.0) % of == index
+        });
         let disk = log.clone().map(|log| (log, pairs[index].clone()));
-        worker.begin(disk, own.map(|it| Input::Begin(Box::new(it))));
+        worker.begin(
+            disk,
+            own.map(|succession| Input::Begin(Box::new(succession))),
+        );
         busiest.push(worker.busiest());
         let ears = worker::Inboxes { mail, news, turned };
         let mouths = worker::Outputs {
@@ -463,7 +468,7 @@ fn start_log(
         saved
             .recovered
             .iter_mut()
-            .for_each(|it| it.is_on_disk = false);
+            .for_each(|recovered| recovered.is_on_disk = false);
         segments
             .discard()
             .map_err(|error| proto_bus::permissions::explain(segments.folder(), error))?;

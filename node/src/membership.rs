@@ -40,7 +40,7 @@ use crate::View;
 use crate::agreement::{MapSnapshot, MapWatch};
 use crate::core::cluster::Claims;
 use crate::core::cluster::gossip::{GossipStates, NodeReport};
-use crate::core::cluster::placement::{self, FirstBalance, Unprotected};
+use crate::core::cluster::placement::{self, FirstBalance, UnprotectedShards};
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Outcome, Registration};
 use crate::core::disk::recovery::Label;
@@ -56,9 +56,9 @@ pub use config::Config;
 pub use drain::NotDecided;
 use host::Host;
 use identity::Identity;
-pub use place::{NotPlaced, PlacedShard};
+pub use place::{PlacedShard, PlacementError};
 pub use recover::Recovery;
-use shown::Shown;
+use shown::StatePublisher;
 
 /// How often a node checks its state, in addition to when it is notified.
 const TICK: Duration = Duration::from_millis(50);
@@ -176,13 +176,17 @@ impl Membership {
         tokio::spawn(certificates.keep_fresh(peers.clone(), shutdown.clone()));
         let (snapshot, known) = watch::channel(Arc::new(MapSnapshot::unknown()));
         let (phase, phase_seen) = watch::channel(Phase::Starting("it has just begun".into()));
-        let shown = Shown { snapshot, phase };
+        let shown = StatePublisher { snapshot, phase };
         let (end, ended) = watch::channel(false);
         let driver = Driver {
             claims: keep::claims(&saved),
             has_lost_end: saved.has_lost_end(),
             follows_planned_stop: saved.checkpoint.is_found && !is_forced,
-            labels: saved.recovered.iter().map(|it| it.label).collect(),
+            labels: saved
+                .recovered
+                .iter()
+                .map(|recovered| recovered.label)
+                .collect(),
             host: Arc::clone(&host),
             peers,
             shown,
@@ -260,8 +264,8 @@ impl Membership {
     /// the shards have been balanced since this node started.
     ///
     /// # Errors
-    /// [`Unprotected`], for the readiness probe.
-    pub fn protection(&self) -> Result<(), Unprotected> {
+    /// [`UnprotectedShards`], for the readiness probe.
+    pub fn protection(&self) -> Result<(), UnprotectedShards> {
         let known = Arc::clone(&self.view.snapshot.borrow());
         placement::protection(&known.cluster, &known.given_up)?;
         let unsettled = placement::unsettled(&known.cluster, &known.targets);
@@ -311,7 +315,7 @@ struct Driver {
     follows_planned_stop: bool,
     host: Arc<Host>,
     peers: Peers,
-    shown: Shown,
+    shown: StatePublisher,
 }
 
 impl Driver {
@@ -492,18 +496,18 @@ impl Driver {
             // Here, because this loop never waits for a decision: the proposals of an
             // isolated leader may never be decided.
             consensus.mute(self.host.monitor.is_isolated(&agreed, &status));
-            let sight = Sight {
+            let sight = Observation {
                 cluster: Arc::clone(&agreed),
                 status,
                 gossip: Arc::clone(&gossip.borrow_and_update()),
                 is_registered: matches!(*self.shown.phase.borrow(), Phase::Registered(_)),
             };
             if checks.allows(Timestamp::now()) {
-                conditions::observe(&self.host, &sight, consensus.hang());
+                conditions::observe(&self.host, &sight, consensus.hanging_write());
             }
             // Only after a change, because publishing looks at every shard.
             if shown.as_ref() != Some(&sight) {
-                self.show(&sight);
+                self.publish(&sight);
                 shown = Some(sight);
             }
             if let Phase::Registered(node) = &*self.shown.phase.borrow()
@@ -514,7 +518,7 @@ impl Driver {
             tokio::select! {
                 changed = cluster.changed() => {
                     if changed.is_err() {
-                        return Error::Failed(consensus.why_ended().await);
+                        return Error::Failed(consensus.end_reason().await);
                     }
                 }
                 _ = gossip.changed() => {}
@@ -541,8 +545,8 @@ impl Driver {
         }
     }
 
-    fn show(&self, sight: &Sight) {
-        let Sight {
+    fn publish(&self, sight: &Observation) {
+        let Observation {
             cluster,
             status,
             gossip,
@@ -552,15 +556,15 @@ impl Driver {
         let members = members.map(|member| (member.raft_id, member.address.as_str()));
         self.host.addresses.set_members(members);
         self.host.update_gossip(cluster);
-        self.shown.show(cluster, status, gossip);
+        self.shown.publish(cluster, status, gossip);
         let targets = Arc::clone(&self.shown.snapshot.borrow().targets);
         self.host.metrics.observe(cluster, &targets, status, gossip);
     }
 }
 
-/// The inputs of [`Driver::show`].
+/// The inputs of [`Driver::publish`].
 #[derive(PartialEq, Eq)]
-struct Sight {
+struct Observation {
     cluster: Arc<Cluster>,
     status: RaftStatus,
     gossip: Arc<GossipStates>,

@@ -24,10 +24,10 @@ const SHOW_EVERY: Duration = Duration::from_millis(500);
 
 /// The budget of a node. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Memory(Arc<Shared>);
+pub(crate) struct Memory(Arc<SharedBudget>);
 
 #[derive(Debug)]
-struct Shared {
+struct SharedBudget {
     state: Mutex<State>,
     /// Whether the node evicts or refuses, so that all tasks report at each turn.
     is_short: AtomicBool,
@@ -48,7 +48,7 @@ struct State {
 /// The reports of one task.
 #[derive(Debug)]
 pub(crate) struct Reporter {
-    shared: Arc<Shared>,
+    shared: Arc<SharedBudget>,
     task: usize,
     schedule: Schedule,
     /// Whether memory was short at the last report, so that the task learns of the end at once.
@@ -66,7 +66,7 @@ impl Memory {
             raise_evictions: Pace::new(RAISE_EVERY),
             raise_refusals: Pace::new(RAISE_EVERY),
         };
-        Self(Arc::new(Shared {
+        Self(Arc::new(SharedBudget {
             state: Mutex::new(state),
             is_short: AtomicBool::new(false),
             metrics,

@@ -79,7 +79,7 @@ pub struct Metrics {
     /// Time from sending records to a standby until it has confirmed them.
     pub replication_lag: Histogram,
     /// Seconds in which workers could not act as owners, by the missing lease.
-    pub paused: Paused,
+    pub paused: PauseCounters,
     /// Acknowledged publishes, by the number of processes with the publication.
     pub acks: Acks,
     /// Beats of gateways of another cluster.
@@ -90,7 +90,7 @@ pub struct Metrics {
 
 /// Why a standby on this node becomes the owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Begun {
+pub enum TakeoverReason {
     /// A planned move: the previous owner drains.
     Drained,
     /// A planned move: the previous owner had more than its share.
@@ -101,7 +101,7 @@ pub enum Begun {
 
 /// Time without a lease.
 #[derive(Debug)]
-pub struct Paused {
+pub struct PauseCounters {
     /// From the leader.
     pub node: Counter,
     /// From a standby.
@@ -345,7 +345,7 @@ impl Metrics {
                     .buckets(LAG_SECONDS.into()),
                 )?,
             )?,
-            paused: Paused {
+            paused: PauseCounters {
                 node: paused.with_label_values(&["node"]),
                 pair: paused.with_label_values(&["pair"]),
             },
@@ -359,14 +359,14 @@ impl Metrics {
     }
 
     /// This node begins to own a shard as its former standby.
-    pub fn begun(&self, after: Duration, why: Begun) {
+    pub fn record_takeover(&self, after: Duration, why: TakeoverReason) {
         let reason = match why {
-            Begun::Drained => "drain",
-            Begun::Balanced => "balance",
-            Begun::TakenOver(_) => "failover",
+            TakeoverReason::Drained => "drain",
+            TakeoverReason::Balanced => "balance",
+            TakeoverReason::TakenOver(_) => "failover",
         };
         match why {
-            Begun::TakenOver(cause) => self.failovers.by(cause).inc(),
+            TakeoverReason::TakenOver(cause) => self.failovers.by(cause).inc(),
             _ => self.moves.with_label_values(&[reason]).inc(),
         }
         let took = self.handoffs.with_label_values(&[reason]);
@@ -514,7 +514,8 @@ impl ClusterMetrics {
                 )?,
             )?,
             certificate_expiry: expiry.with_label_values(&["node"]),
-            certificate_reloads: ["ok", "failed"].map(|it| reloads.with_label_values(&[it])),
+            certificate_reloads: ["ok", "failed"]
+                .map(|result| reloads.with_label_values(&[result])),
             leader: std::sync::Mutex::new(None),
         })
     }

@@ -63,7 +63,7 @@ const CONNECTIONS_MAX: usize = 512;
 const HELLO_BYTES_MAX: usize = 4_096;
 
 /// The node that answers other nodes.
-pub(crate) trait Serve: Send + Sync + 'static {
+pub(crate) trait PeerHandler: Send + Sync + 'static {
     /// The present hello of this node.
     fn hello(&self) -> Hello;
 
@@ -72,16 +72,16 @@ pub(crate) trait Serve: Send + Sync + 'static {
 
     /// Whether this node and another one can be in the same cluster. Called at both ends of
     /// every connection.
-    fn meet(&self, other: &Hello) -> Result<(), Refusal>;
+    fn check_hello(&self, other: &Hello) -> Result<(), Refusal>;
 
     /// Answers a call.
     fn serve(self: Arc<Self>, from: Hello, call: Call) -> BoxFuture<'static, Reply>;
 
     /// An owner has opened a stream to this node.
-    fn welcome(&self, from: Hello, way: streams::Stream);
+    fn accept_stream(&self, from: Hello, way: streams::Stream);
 
     /// A node has sent a beat.
-    fn heard(&self, from: &Hello, beat: &[u8]);
+    fn receive_beat(&self, from: &Hello, beat: &[u8]);
 }
 
 /// A received datagram.
@@ -124,16 +124,16 @@ pub(crate) struct Peers {
     transport: Arc<TransportConfig>,
     /// For connections that this node makes. The endpoint has the one for all others.
     client: Arc<Mutex<ClientConfig>>,
-    node: Arc<dyn Serve>,
+    node: Arc<dyn PeerHandler>,
     ways: Arc<Mutex<HashMap<String, Route>>>,
-    complaints: Arc<Mutex<Complaints>>,
+    complaints: Arc<Mutex<RecentErrors>>,
 }
 
 /// Problems that were logged recently, so that repeated attempts do not fill the log.
 #[derive(Debug, Default)]
-struct Complaints(HashMap<(IpAddr, String), Instant>);
+struct RecentErrors(HashMap<(IpAddr, String), Instant>);
 
-impl Complaints {
+impl RecentErrors {
     /// Whether to log this now.
     fn is_due(&mut self, of: IpAddr, reason: &str, now: Instant) -> bool {
         let key = (of, reason.to_owned());
@@ -165,7 +165,7 @@ impl Peers {
         address: SocketAddr,
         tls: Tls,
         reset_key: &[u8; 32],
-        node: Arc<dyn Serve>,
+        node: Arc<dyn PeerHandler>,
         datagrams: mpsc::Sender<Datagram>,
     ) -> std::io::Result<Self> {
         let mut acks = quinn::AckFrequencyConfig::default();
@@ -249,7 +249,7 @@ impl Peers {
     /// Sends a datagram if there is a connection. If not, it is dropped, and a connection
     /// is made for the next one.
     pub(crate) fn datagram(&self, address: &str, bytes: Bytes) {
-        let way = self.way(address);
+        let way = self.connection_to(address);
         if let ConnectionState::Up(connection) = &*way.borrow() {
             // An error means that the datagram is too large or not supported. Ours are
             // small, and their senders repeat them.
@@ -268,15 +268,15 @@ impl Peers {
         // It waits while the other end allows no more streams.
         let opened = timeout(CONNECT, opening).await;
         let opened =
-            opened.unwrap_or_else(|_| Err(Failed(format!("no stream within {CONNECT:?}"))));
-        opened.map_err(|Failed(reason)| Error::Unreachable {
+            opened.unwrap_or_else(|_| Err(TransportError(format!("no stream within {CONNECT:?}"))));
+        opened.map_err(|TransportError(reason)| Error::Unreachable {
             address: address.to_owned(),
             reason,
         })
     }
 
     async fn connection(&self, address: &str) -> Result<Connection, Error> {
-        let mut way = self.way(address);
+        let mut way = self.connection_to(address);
         let state = way
             .wait_for(|way| !matches!(way, ConnectionState::Connecting))
             .await
@@ -292,7 +292,7 @@ impl Peers {
     }
 
     /// The connection to an address. A broken one is made again.
-    fn way(&self, address: &str) -> watch::Receiver<ConnectionState> {
+    fn connection_to(&self, address: &str) -> watch::Receiver<ConnectionState> {
         let mut ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Route { way, .. }) = ways.get(address)
             && is_usable(way)
@@ -348,7 +348,7 @@ impl Peers {
     }
 
     /// The node at this address has connected to this one, so it can be reached.
-    fn hear_of(&self, address: &str) {
+    fn mark_reachable(&self, address: &str) {
         let ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(route) = ways.get(address) {
             route.heard.notify_waiters();
@@ -390,7 +390,7 @@ impl Peers {
             send.finish()?;
             Ok(receive.read_to_end(HELLO_BYTES_MAX).await?)
         };
-        let bytes = greet.await.map_err(|error: Failed| {
+        let bytes = greet.await.map_err(|error: TransportError| {
             // The server rejects client certificates after the client has completed the
             // handshake.
             unreachable(
@@ -404,7 +404,7 @@ impl Peers {
             Greeting::Welcome(hello) => {
                 check_certificate(&connection, &hello.name)
                     .map_err(|why| refused(Refusal::because(why)))?;
-                self.node.meet(&hello).map_err(refused)?;
+                self.node.check_hello(&hello).map_err(refused)?;
                 Ok(connection)
             }
         }
@@ -420,10 +420,10 @@ impl Peers {
             let from = incoming.remote_address();
             tokio::spawn(async move {
                 match incoming.await {
-                    Ok(connection) => peers.attend(connection, datagrams).await,
+                    Ok(connection) => peers.serve_connection(connection, datagrams).await,
                     Err(error) => {
                         let reason = tls::explain_handshake(&error);
-                        if peers.is_to_complain(from, &reason) {
+                        if peers.should_log(from, &reason) {
                             tracing::warn!(%from, %reason, "rejected a connection from another node");
                         }
                     }
@@ -432,7 +432,7 @@ impl Peers {
         }
     }
 
-    fn is_to_complain(&self, of: SocketAddr, reason: &str) -> bool {
+    fn should_log(&self, of: SocketAddr, reason: &str) -> bool {
         report_rejection(&of.ip().to_string(), reason);
         let mut complaints = self
             .complaints
@@ -442,12 +442,12 @@ impl Peers {
     }
 
     /// Serves an accepted connection until it ends.
-    async fn attend(self, connection: Connection, datagrams: mpsc::Sender<Datagram>) {
+    async fn serve_connection(self, connection: Connection, datagrams: mpsc::Sender<Datagram>) {
         let other = match timeout(CONNECT, self.greet(&connection)).await {
             Ok(Ok(other)) => other,
-            Ok(Err(Failed(reason))) => {
+            Ok(Err(TransportError(reason))) => {
                 let from = connection.remote_address();
-                if self.is_to_complain(from, &reason) {
+                if self.should_log(from, &reason) {
                     tracing::warn!(%from, %reason, "rejected another node");
                 }
                 return;
@@ -464,7 +464,7 @@ impl Peers {
                 datagram = connection.read_datagram() => {
                     let Ok(bytes) = datagram else { return };
                     if let Some(beat) = bytes.strip_prefix(&wire::BEAT) {
-                        self.node.heard(&other, beat);
+                        self.node.receive_beat(&other, beat);
                         continue;
                     }
                     // If the queue is full, the datagram is dropped.
@@ -474,13 +474,13 @@ impl Peers {
         }
     }
 
-    async fn greet(&self, connection: &Connection) -> Result<Hello, Failed> {
+    async fn greet(&self, connection: &Connection) -> Result<Hello, TransportError> {
         let (mut send, mut receive) = connection.accept_bi().await?;
         let bytes = receive.read_to_end(HELLO_BYTES_MAX).await?;
         let checked = decode::<Hello>(&bytes)
             .and_then(|other| check_certificate(connection, &other.name).map(|()| other))
             .map_err(Refusal::because)
-            .and_then(|other| self.node.meet(&other).map(|()| other));
+            .and_then(|other| self.node.check_hello(&other).map(|()| other));
         let greeting = match &checked {
             Ok(_) => Greeting::Welcome(self.node.hello()),
             Err(refusal) => Greeting::Refused(refusal.clone()),
@@ -489,11 +489,11 @@ impl Peers {
             .await?;
         send.finish()?;
         match &checked {
-            Ok(other) => self.hear_of(&other.address),
+            Ok(other) => self.mark_reachable(&other.address),
             // The connection is dropped after the other end has read the answer.
             Err(_) => drop(send.stopped().await),
         }
-        checked.map_err(|refusal| Failed(refusal.reason))
+        checked.map_err(|refusal| TransportError(refusal.reason))
     }
 }
 
@@ -524,11 +524,11 @@ async fn connected<F: Future>(
 }
 
 /// Why a stream or connection broke, as text.
-struct Failed(String);
+struct TransportError(String);
 
 macro_rules! failed_from {
     ($($error:ty),+) => {
-        $(impl From<$error> for Failed {
+        $(impl From<$error> for TransportError {
             fn from(error: $error) -> Self {
                 Self(error.to_string())
             }
@@ -547,13 +547,15 @@ failed_from!(
 /// Reads the rest of a message that begins with `message`. The chunks are read in order,
 /// because quinn 0.11 returns repeated data twice if a stream is first read in order and
 /// then out of order, as `read_to_end` does.
-async fn to_the_end(
+async fn read_to_end(
     mut message: Vec<u8>,
     receive: &mut quinn::RecvStream,
-) -> Result<Vec<u8>, Failed> {
+) -> Result<Vec<u8>, TransportError> {
     while let Some(chunk) = receive.read_chunk(BYTES_MAX, true).await? {
         if message.len() + chunk.bytes.len() > BYTES_MAX {
-            return Err(Failed(format!("more than {BYTES_MAX} bytes were sent")));
+            return Err(TransportError(format!(
+                "more than {BYTES_MAX} bytes were sent"
+            )));
         }
         message.extend_from_slice(&chunk.bytes);
     }
@@ -567,13 +569,13 @@ async fn ask(connection: &Connection, call: &Call) -> Result<Reply, String> {
         send.finish()?;
         Ok(receive.read_to_end(BYTES_MAX).await?)
     };
-    let bytes = asked.await.map_err(|Failed(reason)| reason)?;
+    let bytes = asked.await.map_err(|TransportError(reason)| reason)?;
     decode(&bytes)
 }
 
 /// The first byte says whether a stream stays open or is a call.
 async fn attend_stream(
-    node: Arc<dyn Serve>,
+    node: Arc<dyn PeerHandler>,
     from: Hello,
     send: quinn::SendStream,
     mut receive: quinn::RecvStream,
@@ -585,7 +587,7 @@ async fn attend_stream(
     // An empty stream is a call too, and is answered with an error.
     let first = &first[..read.unwrap_or(0)];
     if first == [streams::TAG] {
-        node.welcome(from, streams::Stream { send, receive });
+        node.accept_stream(from, streams::Stream { send, receive });
         return;
     }
     // The caller repeats a broken call, and has given up one that takes too long.
@@ -593,13 +595,13 @@ async fn attend_stream(
 }
 
 async fn answer(
-    node: Arc<dyn Serve>,
+    node: Arc<dyn PeerHandler>,
     from: Hello,
     first: &[u8],
     mut send: quinn::SendStream,
     mut receive: quinn::RecvStream,
-) -> Result<(), Failed> {
-    let bytes = to_the_end(first.to_vec(), &mut receive).await?;
+) -> Result<(), TransportError> {
+    let bytes = read_to_end(first.to_vec(), &mut receive).await?;
     let reply = match decode(&bytes) {
         Ok(call) => node.serve(from, call).await,
         Err(reason) => Reply::Refused(reason),
@@ -615,7 +617,7 @@ fn check_certificate(connection: &Connection, name: &NodeId) -> Result<(), Strin
         .peer_identity()
         .and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
     let own = chain.as_ref().and_then(|chain| chain.first());
-    if own.is_some_and(|own| tls::holds_for(own, name)) {
+    if own.is_some_and(|own| tls::is_valid_for(own, name)) {
         Ok(())
     } else {
         Err(format!(

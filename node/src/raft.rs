@@ -185,7 +185,7 @@ impl Consensus {
         let replication = metrics.replication.iter().flatten();
         let (now, activity) = (Timestamp::now(), self.activity.lock());
         // The metrics stand still while Raft waits for the disk.
-        let later = Some(activity.latest_leader).filter(|it| *it > metrics.vote.leader_id);
+        let later = Some(activity.latest_leader).filter(|leader| *leader > metrics.vote.leader_id);
         let leads = metrics.state == ServerState::Leader && later.is_none();
         // A leader considers itself the leader, even after a restart, until it learns of
         // another.
@@ -195,11 +195,13 @@ impl Consensus {
         let mut acked = confirmed.into_iter().chain(metrics.millis_since_quorum_ack);
         let has_quorum = acked.any(|ago| ago < RaftStatus::QUORUM_SILENCE_MS);
         let in_vain = leads && (!has_quorum || activity.disk.hangs(now));
-        let leader = later.map(|it| it.node_id).or(metrics.current_leader);
+        let leader = later
+            .map(|leader| leader.node_id)
+            .or(metrics.current_leader);
         RaftStatus {
             leader: leader.filter(|_| !in_vain),
             leads,
-            term: later.map_or(metrics.current_term, |it| it.term),
+            term: later.map_or(metrics.current_term, |leader| leader.term),
             voters: membership.voter_ids().collect(),
             unfinished: match &membership.get_joint_config()[..] {
                 [_, .., goal] => Some(goal.clone()),
@@ -241,7 +243,7 @@ impl Consensus {
     }
 
     /// Why Raft has ended on this node. It must have ended, or be about to.
-    pub(crate) async fn why_ended(&self) -> String {
+    pub(crate) async fn end_reason(&self) -> String {
         let mut metrics = self.raft.metrics();
         let ended = metrics.wait_for(|metrics| metrics.running_state.is_err());
         let why = match tokio::time::timeout(SAYS_WHY, ended).await {
@@ -297,7 +299,7 @@ impl Consensus {
 
     /// Returns when the leader or its term has changed, as far as this node knows. Requests
     /// to the previous leader may be lost.
-    pub(crate) fn another_leads(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn leader_changed(&self) -> impl Future<Output = ()> + use<> {
         let mut metrics = self.raft.metrics();
         let now = {
             let metrics = metrics.borrow();

@@ -43,7 +43,7 @@ use crate::core::wire;
 use crate::disk::Log;
 use crate::disk::compactor::Visit;
 use crate::memory::Reporter;
-use crate::metrics::{Begun, Metrics};
+use crate::metrics::{Metrics, TakeoverReason};
 use crate::peers::streams::Stream;
 use crate::saved::Saved;
 
@@ -102,21 +102,21 @@ impl ShardAssignment {
 }
 
 /// A stream to a standby, which may still be opening.
-struct Outgoing {
+struct StandbyStream {
     number: u64,
     /// Set when the stream is open.
     frames: Option<Frames>,
 }
 
 /// The latest stream from an owner.
-struct Incoming {
+struct OwnerStream {
     number: u64,
     /// Whether a batch has arrived on it.
     begun: bool,
     frames: Frames,
 }
 
-/// See the [module](self).
+/// The task that exchanges batches and echoes with other nodes.
 pub(crate) struct Replicator {
     me: NodeRef,
     agreement: MapWatch,
@@ -134,8 +134,8 @@ pub(crate) struct Replicator {
     leases_at: Timestamp,
     /// The number of streams so far.
     streams: u64,
-    outgoing: BTreeMap<NodeRef, Outgoing>,
-    incoming: BTreeMap<NodeId, Incoming>,
+    outgoing: BTreeMap<NodeRef, StandbyStream>,
+    incoming: BTreeMap<NodeId, OwnerStream>,
     proposals: BTreeMap<ShardId, Proposal>,
     is_proposing: bool,
     workers: Vec<mpsc::UnboundedSender<Input>>,
@@ -171,7 +171,7 @@ impl Replicator {
             watch::channel(ShardAssignment::before_any_lease(Arc::clone(&known)));
         let (events, inbox) = mpsc::channel(EVENTS);
         let (welcome, welcomes) = mpsc::channel(WELCOMES);
-        agreement.welcome(welcome);
+        agreement.accept_stream(welcome);
         let replicator = Self {
             pairs: Pairs::new(me.clone()),
             replicas,
@@ -328,19 +328,19 @@ impl Replicator {
             let number = self.streams;
             let frames = None;
             self.outgoing
-                .insert(to.clone(), Outgoing { number, frames });
+                .insert(to.clone(), StandbyStream { number, frames });
             let (agreement, events) = (self.agreement.clone(), self.events.clone());
-            tokio::spawn(ways::make(agreement, to.clone(), number, events));
+            tokio::spawn(ways::open(agreement, to.clone(), number, events));
         }
     }
 
     /// An owner has opened a stream to this node.
     fn take(&mut self, from: NodeId, way: Stream) {
         self.streams += 1;
-        let frames = ways::attend(way, from.clone(), self.streams, self.events.clone());
+        let frames = ways::accept(way, from.clone(), self.streams, self.events.clone());
         self.incoming.insert(
             from,
-            Incoming {
+            OwnerStream {
                 number: self.streams,
                 begun: false,
                 frames,
@@ -453,7 +453,7 @@ impl Replicator {
                     continue;
                 }
             };
-            self.tell_worker(shard, Input::Pair(effect));
+            self.send_to_worker(shard, Input::Pair(effect));
         }
     }
 
@@ -478,14 +478,14 @@ impl Replicator {
                     *counted += 1;
                     let shard = tenure.shard;
                     let why = if !succession.is_released {
-                        Begun::TakenOver(self.agreement.cause(shard))
+                        TakeoverReason::TakenOver(self.agreement.cause(shard))
                     } else if self.agreement.is_drained(shard) {
-                        Begun::Drained
+                        TakeoverReason::Drained
                     } else {
-                        Begun::Balanced
+                        TakeoverReason::Balanced
                     };
-                    self.metrics.begun(succession.after, why);
-                    self.tell_worker(tenure.shard, Input::Begin(succession));
+                    self.metrics.record_takeover(succession.after, why);
+                    self.send_to_worker(tenure.shard, Input::Begin(succession));
                 }
             }
         }
@@ -505,7 +505,7 @@ impl Replicator {
         }
     }
 
-    fn tell_worker(&self, shard: ShardId, input: Input) {
+    fn send_to_worker(&self, shard: ShardId, input: Input) {
         let worker = &self.workers[usize::from(shard.0) % self.workers.len()];
         // The worker has ended if the node stops.
         let _ = worker.send(input);

@@ -47,7 +47,7 @@ impl Saved {
         let (log, recovered) = Segments::open(data, &by.node, namespaces)?;
         Ok(Self {
             checkpoint: read_checkpoint(data, store, by),
-            has_other_rules: recovered.iter().any(|it| !it.is_on_disk),
+            has_other_rules: recovered.iter().any(|recovered| !recovered.is_on_disk),
             recovered,
             log: Some(log),
         })
@@ -67,7 +67,7 @@ impl Saved {
         let kept: BTreeMap<ShardId, Fence> = kept.map(|kept| (kept.shard, kept.fence)).collect();
         // The log has a later copy only if a task did not answer when the checkpoint was made.
         self.recovered
-            .retain(|it| kept.get(&it.label.shard) < Some(&it.label.fence));
+            .retain(|recovered| kept.get(&recovered.label.shard) < Some(&recovered.label.fence));
         self
     }
 
@@ -123,13 +123,13 @@ impl Saved {
             shard.close_epochs(agreed.format);
             Some(Succession::alone(now, tenure, shard, false))
         });
-        let logged = self.recovered.into_iter().filter_map(|mut it| {
-            it.shard.close_epochs(agreed.format);
+        let logged = self.recovered.into_iter().filter_map(|mut recovered| {
+            recovered.shard.close_epochs(agreed.format);
             Some(Succession::alone(
                 now,
-                tenure(it.label.shard)?,
-                it.shard,
-                it.is_on_disk,
+                tenure(recovered.label.shard)?,
+                recovered.shard,
+                recovered.is_on_disk,
             ))
         });
         kept.chain(logged).collect()

@@ -155,7 +155,7 @@ impl Webhooks {
             .workers
             .iter()
             .zip(settled)
-            .filter(|(_, it)| !it.is_empty())
+            .filter(|(_, settlements)| !settlements.is_empty())
         {
             // The worker has ended if the node stops.
             let _ = worker.send(shards::Input::Settle(settled));

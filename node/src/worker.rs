@@ -238,7 +238,7 @@ impl Worker {
                 mail = mail.recv() => match mail {
                     Some(Mail::Inputs(inputs)) => self.handle(inputs),
                     Some(Mail::Feed(mut all, answer)) => {
-                        let late = all.extract_if(.., |it| self.shards.fence(it.shard).is_none());
+                        let late = all.extract_if(.., |message| self.shards.fence(message.shard).is_none());
                         let _ = answer.send(late.collect());
                         self.handle(all.into_iter().map(Input::Feed))
                     }
@@ -330,7 +330,7 @@ impl Worker {
         let _ = self.jobs.send(webhooks::Mail::Input(input));
     }
 
-    fn tell_feed(&self, input: feed::Input) {
+    fn send_to_feed(&self, input: feed::Input) {
         static COMPLAINT: std::sync::Once = std::sync::Once::new();
         match (&self.feed, input) {
             // The receiver has ended if the node stops.
@@ -348,7 +348,7 @@ impl Worker {
         let now = Timestamp::now();
         let since = now.since(self.checked_at).as_secs_f64();
         self.checked_at = now;
-        match self.shards.lacks(now) {
+        match self.shards.missing_lease(now) {
             Some(Lease::Node) => self.metrics.paused.node.inc_by(since),
             Some(Lease::Pair) => self.metrics.paused.pair.inc_by(since),
             None => {}
@@ -548,15 +548,15 @@ impl Worker {
         match effect {
             ToWorker::Write(entry, receipt) => self.for_disk.extend([(entry, receipt)]),
             ToWorker::Offer(offer) => self.dispatch(dispatcher::Input::Offer(offer)),
-            ToWorker::Demand(demand) => self.tell_feed(feed::Input::Demand(demand)),
-            ToWorker::Dropped(fed) => self.tell_feed(feed::Input::Dropped(fed)),
+            ToWorker::Demand(demand) => self.send_to_feed(feed::Input::Demand(demand)),
+            ToWorker::Dropped(fed) => self.send_to_feed(feed::Input::Dropped(fed)),
             ToWorker::Started(shard) => {
-                self.tell_feed(feed::Input::Started(shard));
+                self.send_to_feed(feed::Input::Started(shard));
                 self.by_shard.insert(shard, self.metrics.shard(shard));
                 self.metrics.shards_owned.inc();
             }
             ToWorker::Stopped(shard) => {
-                self.tell_feed(feed::Input::Stopped(shard));
+                self.send_to_feed(feed::Input::Stopped(shard));
                 self.dispatch(dispatcher::Input::Stopped(shard));
                 self.by_shard.remove(&shard);
                 self.metrics.remove_shard(shard);

@@ -117,14 +117,14 @@ impl Running {
     /// Waits for a snapshot.
     async fn wait_for(&self, what: impl Fn(&MapSnapshot) -> bool) -> Arc<MapSnapshot> {
         let mut snapshot = self.membership.view.snapshot.clone();
-        let found = timeout(PATIENCE, snapshot.wait_for(|it| what(it))).await;
+        let found = timeout(PATIENCE, snapshot.wait_for(|known| what(known))).await;
         let found = found.unwrap_or_else(|_| panic!("{:?}", self.snapshot().members));
         Arc::clone(&found.expect("the node runs"))
     }
 
     /// Waits for a map.
     async fn map(&self, what: impl Fn(&ShardMap) -> bool) -> Arc<ShardMap> {
-        Arc::clone(self.wait_for(|it| what(it.map())).await.map())
+        Arc::clone(self.wait_for(|known| what(known.map())).await.map())
     }
 
     /// Waits for a map in which every shard has an owner. Returns the shards by owner.
@@ -263,7 +263,7 @@ async fn a_leader_without_a_majority_says_that_it_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_node_gets_its_shards_back_in_a_new_life() {
+async fn restarted_node_gets_its_shards_back_with_a_new_incarnation() {
     let scratch = Scratch::new("restart");
     let ports = ports(3);
     let one = |name: &str, at: usize| start(config(&scratch, name, ports[at], &ports), Some(3));
@@ -305,7 +305,7 @@ async fn a_restarted_node_gets_its_shards_back_in_a_new_life() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn six_nodes_told_to_found_with_three_make_one_cluster() {
+async fn six_nodes_that_expect_three_found_one_cluster() {
     let scratch = Scratch::new("six");
     let ports = ports(6);
     let names = ["a", "b", "c", "d", "e", "f"];
@@ -338,7 +338,7 @@ async fn six_nodes_told_to_found_with_three_make_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_belong_is_refused_and_told_why() {
+async fn foreign_node_is_refused_with_the_reason() {
     let scratch = Scratch::new("refused");
     let free = ports(2);
     let one = start(config(&scratch, "a", free[0], &[]), Some(1));
@@ -496,7 +496,7 @@ async fn nodes_that_all_moved_find_each_other_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_may_be_among_those_that_it_is_to_join() {
+async fn join_list_may_contain_the_node_itself() {
     let scratch = Scratch::new("itself");
     let ports = ports(2);
     let mut own = config(&scratch, "a", ports[0], &ports);

@@ -273,7 +273,7 @@ async fn shards_come_and_go_while_requests_flow() {
 }
 
 #[tokio::test]
-async fn what_is_counted_of_a_shard_goes_with_it() {
+async fn metrics_of_a_shard_are_removed_when_it_leaves() {
     let (me, other) = (node_ref("n", 5), node_ref("other", 1));
     let mut mesh = Mesh::start(map(1, me.clone(), me.clone())).await;
     let exported = |registry: &Registry| {
@@ -384,7 +384,7 @@ async fn a_difference_about_interest_is_found_by_beats_and_healed() {
 }
 
 #[tokio::test]
-async fn a_beat_of_a_new_life_ends_the_old_one() {
+async fn beat_of_a_new_incarnation_ends_the_old_one() {
     let me = node_ref("n", 5);
     let mut mesh = Mesh::start(map(1, me.clone(), me)).await;
     mesh.ask(gateway(1), join(1, 1));
@@ -415,7 +415,7 @@ async fn a_beat_of_a_new_life_ends_the_old_one() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_been_replaced_ends_and_says_so() {
+async fn replaced_node_ends_with_the_reason() {
     let me = node_ref("n", 5);
     let mesh = Mesh::start(map(1, me.clone(), me)).await;
     let beat = |cluster, incarnation, namespaces| {

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use admin_core::journal::{Entry, Happening};
+use admin_core::journal::{Entry, EventDetails};
 use admin_core::messages::Order;
 use admin_core::plans::{Action, Preview};
 use apps_core::edit::Settings;
@@ -81,7 +81,7 @@ impl Change {
         let Self { admin, body, by } = self;
         if body.plan || body.expect.is_some() {
             let preview = preview(admin, &action).await;
-            let plan = admin.look(|seen| action.plan(seen, preview)).await;
+            let plan = admin.with_view(|seen| action.plan(seen, preview)).await;
             let Some(expect) = body.expect.as_ref().filter(|_| !body.plan) else {
                 return Json(plan).into_response();
             };
@@ -93,7 +93,7 @@ impl Change {
         // Before its consequences.
         let entry = Entry {
             at: UnixTime::now(),
-            what: action.done_by(by),
+            what: action.journal_entry(by),
         };
         let response = perform.await;
         if response.status().is_success() {
@@ -105,13 +105,13 @@ impl Change {
 }
 
 /// A request for a change whose body is a JSON object, or empty.
-pub(super) struct Submitted {
+pub(super) struct ChangeRequest {
     pub(super) admin: Admin,
     pub(super) body: Settings,
     by: String,
 }
 
-impl FromRequest<Admin> for Submitted {
+impl FromRequest<Admin> for ChangeRequest {
     type Rejection = Response;
 
     async fn from_request(request: Request, admin: &Admin) -> Result<Self, Response> {
@@ -131,11 +131,11 @@ impl FromRequest<Admin> for Submitted {
     }
 }
 
-impl Submitted {
+impl ChangeRequest {
     /// Records what the sender has done.
     pub(super) fn record(&self, did: String) {
         tracing::info!(by = self.by, "an operator has {did}");
-        let what = Happening::Acted {
+        let what = EventDetails::Acted {
             by: self.by.clone(),
             did,
             subject: String::new(),

@@ -12,7 +12,7 @@ use proto::catalog::{Catalog, Change, Entry};
 use proto::id::AppId;
 use serde_json::{Value, json};
 
-use super::actions::Submitted;
+use super::actions::ChangeRequest;
 use super::{Admin, NOT_A_NODE, problem};
 
 /// How often a change is made again because another one came first.
@@ -43,7 +43,7 @@ async fn list(State(admin): State<Admin>) -> Response {
     Json(json!(listed)).into_response()
 }
 
-async fn add(request: Submitted) -> Response {
+async fn add(request: ChangeRequest) -> Response {
     let id = match request.body.get("id") {
         Some(Value::String(id)) => id.clone(),
         Some(Value::Number(id)) => id.to_string(),
@@ -52,7 +52,7 @@ async fn add(request: Submitted) -> Response {
     change(Path((id, "add".into())), request).await
 }
 
-async fn change(Path((id, verb)): Path<(String, String)>, request: Submitted) -> Response {
+async fn change(Path((id, verb)): Path<(String, String)>, request: ChangeRequest) -> Response {
     match perform(&id, &verb, &request).await {
         Ok(answer) => Json(answer).into_response(),
         Err((status, why)) => problem(
@@ -62,7 +62,7 @@ async fn change(Path((id, verb)): Path<(String, String)>, request: Submitted) ->
     }
 }
 
-async fn perform(id: &str, verb: &str, request: &Submitted) -> Result<Value, Refusal> {
+async fn perform(id: &str, verb: &str, request: &ChangeRequest) -> Result<Value, Refusal> {
     let tenants = request
         .admin
         .tenants
@@ -78,9 +78,10 @@ async fn perform(id: &str, verb: &str, request: &Submitted) -> Result<Value, Ref
             .apps
             .iter()
             .flat_map(|listed| listed.borrow().apps.clone());
-        let is_overridden = own.any(|it| {
-            it.source != CLUSTER
-                && (it.app.id == id || app.as_ref().is_some_and(|app| app.key == it.app.key))
+        let is_overridden = own.any(|listed| {
+            listed.source != CLUSTER
+                && (listed.app.id == id
+                    || app.as_ref().is_some_and(|app| app.key == listed.app.key))
         }) || change.entry.declared.is_some();
         if tenants.change(change).await.map_err(|why| (503, why))? {
             request.record(format!("{} app {id}", edit.done()));
@@ -114,12 +115,13 @@ fn prepare(
         .transpose()
         .map_err(|why| (400, why))?;
     if let Some(app) = &app
-        && let Some(other) = stored(catalog).find(|it| it.id != app.id && it.key == app.key)
+        && let Some(other) =
+            stored(catalog).find(|other| other.id != app.id && other.key == app.key)
     {
         return Err((409, format!("app {} has this key already", other.id)));
     }
     let store = |entry: &mut Entry| {
-        entry.settings = settings.map(|it| it.to_string().as_str().into());
+        entry.settings = settings.map(|settings| settings.to_string().as_str().into());
         entry.webhooks = app.as_ref().and_then(AppConfig::webhooks);
     };
     Ok((catalog.edit(id, store).map_err(|why| (413, why))?, app))

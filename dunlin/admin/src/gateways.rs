@@ -67,7 +67,7 @@ async fn disconnect(change: Change) -> Response {
     };
     let task = Task::Disconnect(user.clone());
     let perform = async {
-        match change.admin.look(plans::messenger).await {
+        match change.admin.with_view(plans::publishing_gateway).await {
             Some(gateway) => {
                 order(
                     &change.admin,

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use admin_core::api::inspect::{Busiest, Channel, Events, Gateways, Nodes, OneShard, Shards};
+use admin_core::api::inspect::{
+    BusiestChannels, Channel, Events, Gateways, Nodes, ShardDetails, Shards,
+};
 use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -47,12 +49,12 @@ pub(super) fn routes() -> Router<Admin> {
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Which {
+pub(super) struct ChannelQuery {
     app: Option<String>,
     name: Option<String>,
 }
 
-impl Which {
+impl ChannelQuery {
     pub(super) fn key(self) -> Result<ChannelKey, Box<Response>> {
         let (Some(app), Some(name)) = (self.app, self.name) else {
             let error = "expected the query ?app=ID&name=NAME".to_owned();
@@ -71,7 +73,7 @@ impl Which {
     }
 }
 
-async fn channel(State(admin): State<Admin>, Query(which): Query<Which>) -> Response {
+async fn channel(State(admin): State<Admin>, Query(which): Query<ChannelQuery>) -> Response {
     match which.key() {
         Ok(key) => ask(&admin, Question::Channel { key }).await,
         Err(problem) => *problem,
@@ -79,13 +81,13 @@ async fn channel(State(admin): State<Admin>, Query(which): Query<Which>) -> Resp
 }
 
 #[derive(Debug, Deserialize)]
-struct WhichShard {
+struct ShardQuery {
     number: Option<String>,
 }
 
 /// Asks the owner for the state of a shard, then the cluster for its next owner, which
 /// the present owner does not decide.
-async fn shard(State(admin): State<Admin>, Query(which): Query<WhichShard>) -> Response {
+async fn shard(State(admin): State<Admin>, Query(which): Query<ShardQuery>) -> Response {
     let number = which.number.map(|number| number.parse::<u16>());
     let Some(Ok(number)) = number else {
         let error = "expected /admin/inspect/shard?number=N".to_owned();
@@ -103,9 +105,9 @@ async fn shard(State(admin): State<Admin>, Query(which): Query<WhichShard>) -> R
             .and_then(|known| Some(known.moves_to?.to_string())),
         _ => None,
     };
-    Json(OneShard {
+    Json(ShardDetails {
         moves_to,
-        ..OneShard::from(info)
+        ..ShardDetails::from(info)
     })
     .into_response()
 }
@@ -124,12 +126,12 @@ async fn shards(admin: &Admin) -> Response {
 }
 
 #[derive(Debug, Deserialize)]
-struct WhichNode {
+struct NodeQuery {
     node: Option<String>,
 }
 
 /// Asks all nodes that own shards, or one of them, for their busiest channels.
-async fn busiest(State(admin): State<Admin>, Query(which): Query<WhichNode>) -> Response {
+async fn busiest(State(admin): State<Admin>, Query(which): Query<NodeQuery>) -> Response {
     let map = match answer(&admin, Question::Shards).await {
         Answer::Shards(map) => map,
         other => return respond(other),
@@ -151,13 +153,13 @@ fn owners(map: &MapUpdate) -> BTreeSet<NodeId> {
     owners.map(|owner| owner.id.clone()).collect()
 }
 
-async fn busiest_of(admin: &Admin, nodes: BTreeSet<NodeId>) -> Busiest {
+async fn busiest_of(admin: &Admin, nodes: BTreeSet<NodeId>) -> BusiestChannels {
     let answers = nodes.into_iter().map(async |node| {
         let question = Question::Busiest { node: node.clone() };
         (node, answer(admin, question).await)
     });
     let answers = stream::iter(answers).buffered(ASKED_MAX).collect();
-    Busiest::of(answers.await)
+    BusiestChannels::of(answers.await)
 }
 
 async fn ask(admin: &Admin, question: Question) -> Response {
@@ -187,7 +189,7 @@ pub(super) fn respond(answer: Answer) -> Response {
         }
         Answer::Events(events) => Json(Events::from(events)).into_response(),
         Answer::Channel(info) => Json(Channel::from(info)).into_response(),
-        Answer::Shard(info) => Json(OneShard::from(info)).into_response(),
+        Answer::Shard(info) => Json(ShardDetails::from(info)).into_response(),
         Answer::Jobs(_) => unavailable("the node has answered another question".into()),
     }
 }

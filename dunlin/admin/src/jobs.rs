@@ -1,6 +1,6 @@
 //! `/admin/jobs`: the webhook deliveries of all nodes.
 
-use admin_core::api::jobs::Found;
+use admin_core::api::jobs::JobList;
 use admin_core::plans::Plan;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -12,13 +12,13 @@ use proto::webhook::{JobAction, JobFilter, Jobs};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::actions::Submitted;
+use super::actions::ChangeRequest;
 use super::{Admin, NOT_A_NODE, problem};
 
 /// A request for a change. The filter is required, so that an empty body changes nothing.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+struct JobRequest {
     filter: JobFilter,
     #[serde(default)]
     plan: bool,
@@ -43,20 +43,20 @@ pub(super) fn changing() -> Router<Admin> {
         )
 }
 
-async fn ask(admin: &Admin, action: JobAction, filter: &JobFilter) -> Result<Found, Response> {
+async fn ask(admin: &Admin, action: JobAction, filter: &JobFilter) -> Result<JobList, Response> {
     let tenants = admin
         .tenants
         .as_ref()
         .ok_or_else(|| problem(StatusCode::NOT_FOUND, NOT_A_NODE.into()))?;
     let (jobs, silent) = tenants.jobs(action, filter).await;
-    Ok(Found { jobs, silent })
+    Ok(JobList { jobs, silent })
 }
 
 async fn list(
     State(admin): State<Admin>,
     Extension(holder): Extension<Holder>,
     Query(filter): Query<JobFilter>,
-) -> Result<Json<Found>, Response> {
+) -> Result<Json<JobList>, Response> {
     let mut found = ask(&admin, JobAction::List, &filter).await?;
     if !holder.may(Scope::ContentRead) {
         let Jobs {
@@ -66,25 +66,30 @@ async fn list(
         // Error pages often repeat the request.
         let responses = jobs
             .iter_mut()
-            .map(|it| &mut it.response)
-            .chain(endpoints.iter_mut().map(|it| &mut it.response));
+            .map(|job| &mut job.response)
+            .chain(endpoints.iter_mut().map(|endpoint| &mut endpoint.response));
         responses
             .flatten()
             .filter(|response| response.has_body())
-            .for_each(|it| it.text.clear());
+            .for_each(|response| response.text.clear());
     }
     Ok(Json(found))
 }
 
-async fn change(request: Submitted, action: JobAction, done: &str) -> Result<Response, Response> {
-    let wish: Wish = serde_json::from_value(request.body.clone().into()).map_err(|error| {
-        problem(
-            StatusCode::BAD_REQUEST,
-            format!(r#"expected a body such as {{"filter": {{"state": "failed"}}}}: {error}"#),
-        )
-    })?;
+async fn change(
+    request: ChangeRequest,
+    action: JobAction,
+    done: &str,
+) -> Result<Response, Response> {
+    let wish: JobRequest =
+        serde_json::from_value(request.body.clone().into()).map_err(|error| {
+            problem(
+                StatusCode::BAD_REQUEST,
+                format!(r#"expected a body such as {{"filter": {{"state": "failed"}}}}: {error}"#),
+            )
+        })?;
     let action = if wish.plan { JobAction::List } else { action };
-    let Found { jobs, silent } = ask(&request.admin, action, &wish.filter).await?;
+    let JobList { jobs, silent } = ask(&request.admin, action, &wish.filter).await?;
     let count = format!(
         "{} webhook job{}",
         jobs.found,

@@ -135,7 +135,7 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
                         .roster
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
-                        .lose(gateway)
+                        .declare_dead(gateway)
                 })
                 .collect(),
             has_bus,

@@ -34,7 +34,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use node::core::cluster::gateways::connections::{Connections, Missing};
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
-use node::{NotDecided, NotPlaced, PlacedShard};
+use node::{NotDecided, PlacedShard, PlacementError};
 use proto::format::Format;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
@@ -152,7 +152,7 @@ pub trait Nodes: Send + Sync {
 }
 
 /// The shards that move, with their next owners.
-pub type Placed = Result<Vec<(ShardId, NodeId)>, NotPlaced>;
+pub type Placed = Result<Vec<(ShardId, NodeId)>, PlacementError>;
 
 impl Inspect for gateway::Inspector {
     fn ask(&self, question: Question) -> BoxFuture<'_, Answer> {

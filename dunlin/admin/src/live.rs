@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 
-use admin_core::api::contents::{Latest, Members};
+use admin_core::api::contents::{Members, RecentPublication};
 use admin_core::api::inspect::Channel;
 use admin_core::channel::ChannelFindings;
 use admin_core::findings::Findings;
@@ -24,7 +24,7 @@ use proto::inspection::{Answer, Question};
 use proto::time::{Timestamp, UnixTime};
 use serde_json::json;
 
-use super::inspect::{Which, answer, respond};
+use super::inspect::{ChannelQuery, answer, respond};
 use super::watcher::VIEWERS_MAX;
 use super::{Admin, problem};
 
@@ -33,11 +33,11 @@ pub(super) fn routes() -> Router<Admin> {
         .route("/admin/watch", get(watch))
         .route(
             "/admin/findings",
-            get(async |State(admin): State<Admin>| Json(admin.look(Findings::of).await)),
+            get(async |State(admin): State<Admin>| Json(admin.with_view(Findings::of).await)),
         )
         .route(
             "/admin/overview",
-            get(async |State(admin): State<Admin>| Json(admin.look(Overview::of).await)),
+            get(async |State(admin): State<Admin>| Json(admin.with_view(Overview::of).await)),
         )
         .route("/admin/channel", get(channel))
         .route("/admin/whoami", get(whoami))
@@ -54,7 +54,7 @@ async fn watch(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let events = stream::unfold(
         (frames, None, is_allowed),
         async |(mut frames, last, is_allowed)| {
-            let next = frames.wait_for(|frame| frame.as_ref().map(|it| it.number) > last);
+            let next = frames.wait_for(|frame| frame.as_ref().map(|frame| frame.number) > last);
             let frame = next.await.ok()?.clone().filter(|_| is_allowed())?;
             let text = if last.is_some_and(|last| last + 1 == frame.number) {
                 frame.change.clone()
@@ -86,7 +86,7 @@ async fn whoami(State(admin): State<Admin>, Extension(holder): Extension<Holder>
 async fn channel(
     State(admin): State<Admin>,
     Extension(holder): Extension<Holder>,
-    Query(which): Query<Which>,
+    Query(which): Query<ChannelQuery>,
 ) -> Response {
     let key = match which.key() {
         Ok(key) => key,
@@ -96,14 +96,14 @@ async fn channel(
         Answer::Channel(info) => info,
         other => return respond(other),
     };
-    let findings = admin.look(|seen| ChannelFindings::of(seen.board, &key, &info.owner.id));
+    let findings = admin.with_view(|seen| ChannelFindings::of(seen.board, &key, &info.owner.id));
     let findings = findings.await;
     admin.watcher.board().open(Timestamp::now(), key.clone());
     let may_read = holder.may(Scope::ContentRead);
     let latest = match answer(&admin, Question::Latest { key }).await {
         Answer::Latest(excerpts) => {
             let now = UnixTime::now();
-            let row = |excerpt| Latest::of(excerpt, now, may_read);
+            let row = |excerpt| RecentPublication::of(excerpt, now, may_read);
             Some(excerpts.into_iter().map(row).collect::<Vec<_>>())
         }
         _ => None,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_core::journal::Entry;
 use admin_core::messages::{GatewayNotice, Notice, Outage};
-use admin_core::notices::Sent;
+use admin_core::notices::LastNotice;
 use admin_core::outages::Outages;
 use proto::condition::{Condition, Depth, Impact};
 use proto::subject::Address;
@@ -20,14 +20,14 @@ const SILENCE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Notices {
-    pub(super) sent: Sent,
+    pub(super) sent: LastNotice,
     outages: Outages,
     has_had_gateways: bool,
 }
 
 impl Notices {
     /// Sends the notice of this process, if it is due. `conditions`: the worst first.
-    pub(super) fn tell<'a>(
+    pub(super) fn send_notice<'a>(
         &mut self,
         admin: &Admin,
         mut conditions: impl Iterator<Item = &'a Condition>,
@@ -45,8 +45,8 @@ impl Notices {
         };
         if !admin.relay.is_connected() {
             self.sent.forget();
-            self.hear(admin, notice);
-        } else if self.sent.takes(Timestamp::now(), &notice) {
+            self.receive(admin, notice);
+        } else if self.sent.is_due(Timestamp::now(), &notice) {
             admin
                 .relay
                 .send(Address::Watch, &json!({ "notice": notice }));
@@ -54,14 +54,14 @@ impl Notices {
     }
 
     /// Takes the notice of any process.
-    pub(super) fn hear(&mut self, admin: &Admin, notice: Notice) {
+    pub(super) fn receive(&mut self, admin: &Admin, notice: Notice) {
         if admin.role == Role::Gateway {
             return;
         }
         let at = UnixTime::now();
-        self.outages.hear(at, &notice.from, notice.outage);
+        self.outages.receive(at, &notice.from, notice.outage);
         let mut roster = admin.roster.lock().unwrap_or_else(PoisonError::into_inner);
-        let news = notice.gateway.map(|gateway| roster.hear(gateway));
+        let news = notice.gateway.map(|gateway| roster.receive(gateway));
         drop(roster);
         for what in news.into_iter().flatten() {
             admin
@@ -80,7 +80,7 @@ impl Notices {
             summary: "No gateway can be reached".into(),
             lasted_s: SILENCE.as_secs(),
         });
-        self.outages.hear(now, "", outage);
+        self.outages.receive(now, "", outage);
         admin
             .journal
             .send_if_modified(|journal| self.outages.record(now, journal));

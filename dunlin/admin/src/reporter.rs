@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use admin_core::journal::Entry;
 use admin_core::messages::{
-    APPS_MAX, BUSY_MAX, Clients, GatewayNotice, MemoryVitals, Order, Process, Report, Task, ToAll,
-    Troubles,
+    APPS_MAX, BUSY_MAX, ClientProblems, Clients, GatewayNotice, MemoryVitals, Order, Process,
+    Report, Task, WatchMessage,
 };
 use admin_core::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
@@ -94,7 +94,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
     let announcer = admin
         .tenants
         .clone()
-        .map(|it| Announcer::start(it, admin.relay.clone()));
+        .map(|tenants| Announcer::start(tenants, admin.relay.clone()));
     let mut stops = parts.gateway.as_ref().map(|part| part.stops.clone());
     let mut reporter = Reporter {
         admin,
@@ -119,29 +119,29 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         tokio::select! {
             _ = ticks.tick() => {
                 reporter.measure(Timestamp::now());
-                reporter.tell(Timestamp::now());
+                reporter.send_notice(Timestamp::now());
                 reporter.report(Timestamp::now()).await;
             }
             // The gateway may have ended before the next tick.
             Some(_) = async { stops.as_mut()?.wait_for(|stops| *stops).await.ok().map(drop) } => {
                 stops = None;
-                reporter.tell(Timestamp::now());
+                reporter.send_notice(Timestamp::now());
             }
             message = watches.next() => match message {
-                ToAll::Notice { notice } => reporter.notices.hear(&reporter.admin, notice),
-                ToAll::Watch(watch) => {
+                WatchMessage::Notice { notice } => reporter.notices.receive(&reporter.admin, notice),
+                WatchMessage::Watch(watch) => {
                     let (now, is_first) = (Timestamp::now(), watch.first);
                     reporter.demand.add(now, watch);
                     if is_first {
                         reporter.report(now).await;
                     }
                 }
-                ToAll::Load(announcement) => if let Some(part) = &reporter.parts.gateway {
+                WatchMessage::Load(announcement) => if let Some(part) = &reporter.parts.gateway {
                     part.door.hear(&announcement.load);
                 },
-                ToAll::Apps(envelope) => match envelope.open() {
+                WatchMessage::Apps(envelope) => match envelope.open() {
                     FromGateway::Connections(from, counts) => {
-                        reporter.tell_follower(Mail::Connections(from, counts));
+                        reporter.send_to_follower(Mail::Connections(from, counts));
                     }
                     message => if let Some(announcer) = &announcer {
                         announcer.receive(message);
@@ -149,12 +149,12 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                 },
             },
             order = orders.next() => match order {
-                Order::Apps(page) => reporter.tell_follower(Mail::Page(page)),
+                Order::Apps(page) => reporter.send_to_follower(Mail::Page(page)),
                 order => {
                     if matches!(order, Order::Recall { .. }) {
                         reporter.notices.sent.forget();
                     }
-                    reporter.obey(order);
+                    reporter.perform(order);
                 }
             },
         }
@@ -184,7 +184,7 @@ impl Reporter {
                 clients: reading.clients as u32,
                 delivered: reading.delivered,
                 delay: durations(&reading.delay),
-                troubles: Troubles {
+                troubles: ClientProblems {
                     slow_clients: reading.slow_clients as u32,
                     limited: reading.limited as u32,
                     late_resumes: reading.late_resumes as u32,
@@ -216,7 +216,7 @@ impl Reporter {
     }
 
     /// Tells the nodes what they record as events.
-    fn tell(&mut self, now: Timestamp) {
+    fn send_notice(&mut self, now: Timestamp) {
         if self.ready_at.is_none() && (self.admin.ready)().is_ok() {
             self.ready_at = Some(now);
         }
@@ -250,7 +250,7 @@ impl Reporter {
         let lasting = conditions
             .iter()
             .filter(|condition| is_failing || condition.name != of_clients::REQUESTS_FAIL.name);
-        self.notices.tell(&self.admin, lasting, gateway);
+        self.notices.send_notice(&self.admin, lasting, gateway);
         if let Some(part) = &self.parts.node {
             self.notices
                 .record(&self.admin, part.metrics.gateways.get());
@@ -265,7 +265,10 @@ impl Reporter {
         self.process.memory_mb = (bytes >> 20) as u32;
         if let Some(part) = &self.parts.gateway {
             let mut vitals = self.gateway.vitals.clone();
-            vitals.lacks_postgres = part.mastodon.as_ref().is_some_and(|it| it.lacks_database());
+            vitals.lacks_postgres = part
+                .mastodon
+                .as_ref()
+                .is_some_and(|mastodon| mastodon.lacks_database());
             vitals.probes = Some(part.metrics.evidence(now));
             self.gateway.vitals.timings.clear();
             vitals.conditions = conditions::current();
@@ -289,7 +292,7 @@ impl Reporter {
         if let Some(part) = &self.parts.node {
             self.node.measure_shards(now, &part.metrics.publications());
             let vitals = &mut self.node.vitals;
-            vitals.lacks_redis = part.feed.as_ref().is_some_and(|it| !it.is_connected());
+            vitals.lacks_redis = part.feed.as_ref().is_some_and(|feed| !feed.is_connected());
             (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();
             vitals.process = self.process.clone();
             vitals.conditions = conditions::current();
@@ -307,14 +310,14 @@ impl Reporter {
         }
     }
 
-    fn tell_follower(&self, mail: Mail) {
+    fn send_to_follower(&self, mail: Mail) {
         if let Some(part) = &self.parts.gateway {
             // The bus may lose it as well.
             let _ = part.follower.try_send(mail);
         }
     }
 
-    fn obey(&self, order: Order) {
+    fn perform(&self, order: Order) {
         let Order::Do { id, gateway, task } = order else {
             let me = self.parts.node.as_ref().map(|part| &part.name);
             return journal::receive(&self.admin, me, order);

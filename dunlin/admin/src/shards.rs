@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
-use node::{NotPlaced, PlacedShard};
+use node::{PlacedShard, PlacementError};
 use proto::id::NodeId;
 use proto::shard::ShardId;
 
@@ -93,9 +93,9 @@ fn placed(placed: Placed) -> Response {
         Err(error) => error,
     };
     let status = match &error {
-        NotPlaced::Unplaceable(Unplaceable::Refused(_)) => StatusCode::CONFLICT,
-        NotPlaced::Unplaceable(_) => StatusCode::NOT_FOUND,
-        NotPlaced::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
+        PlacementError::Unplaceable(Unplaceable::Refused(_)) => StatusCode::CONFLICT,
+        PlacementError::Unplaceable(_) => StatusCode::NOT_FOUND,
+        PlacementError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
     };
     problem(status, error.to_string())
 }

@@ -252,7 +252,7 @@ impl Exporter {
         self.text_of(ready, |_| true)
     }
 
-    /// The same without the series of shards, for scrape jobs that were made for a small page.
+    /// The metrics without the series of shards, for scrape jobs that were made for a small page.
     pub fn text_without_shards(&self, ready: bool) -> String {
         self.text_of(ready, |family| {
             let mut labels = family.get_metric().iter().flat_map(Metric::get_label);
@@ -296,7 +296,9 @@ impl Exporter {
         if let Some(lag) = families.get(lag::NAME) {
             let mut percentiles = self.lag.lock().unwrap_or_else(PoisonError::into_inner);
             let percentiles = percentiles.families(lag);
-            let named = percentiles.into_iter().map(|it| (it.name().to_owned(), it));
+            let named = percentiles
+                .into_iter()
+                .map(|family| (family.name().to_owned(), family));
             families.extend(named);
         }
         families

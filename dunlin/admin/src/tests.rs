@@ -229,7 +229,7 @@ impl Nodes for Cluster {
                 }
                 PlacementRequest::Pin(node) | PlacementRequest::Move(node) => match shard.0 {
                     7 => Ok(vec![(shard, node)]),
-                    8 => Err(NotPlaced::Undecided(shard, "no leader".into())),
+                    8 => Err(PlacementError::Undecided(shard, "no leader".into())),
                     _ => Err(Unplaceable::NoShard(shard, 8).into()),
                 },
             }
@@ -277,7 +277,7 @@ async fn nodes_are_drained_by_name_and_not_by_a_page() {
 }
 
 #[tokio::test]
-async fn a_gateway_is_told_to_leave_by_whoever_may_and_a_node_is_not() {
+async fn leave_needs_permission_and_works_only_at_gateways() {
     let (leave, mut told) = mpsc::channel(1);
     let gateway = || Admin {
         leave: Some(leave.clone()),
@@ -304,7 +304,7 @@ async fn a_gateway_is_told_to_leave_by_whoever_may_and_a_node_is_not() {
 }
 
 #[tokio::test]
-async fn nodes_that_have_nothing_are_removed() {
+async fn nodes_without_shards_are_removed() {
     let removed = change(admin(Ok(())), "n/remove", None).await;
     assert_eq!(removed, (200, r#"{"incarnation":4,"node":"n"}"#.into()));
     let (status, body) = change(admin(Ok(())), "busy/remove", None).await;
@@ -368,7 +368,7 @@ async fn inspect(what: &str) -> (u16, Value) {
 }
 
 #[tokio::test]
-async fn to_drain_a_node_takes_the_right_scope() {
+async fn draining_a_node_needs_its_scope() {
     let file = std::env::temp_dir().join(format!("dunlin-drain-tokens-{}", std::process::id()));
     let (reads, changes) = (
         tokens::Token::create().unwrap(),
@@ -396,7 +396,7 @@ async fn to_drain_a_node_takes_the_right_scope() {
 }
 
 #[tokio::test]
-async fn readiness_says_why_not() {
+async fn unready_process_reports_the_reason() {
     let ready = get(admin(Ok(())), "/readyz").await;
     assert_eq!(ready, (200, "ready\n".into()));
     let away = get(admin(Err("the bus is away".into())), "/readyz").await;
@@ -501,7 +501,7 @@ async fn shapes_of_answers_are_pinned() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_told_is_an_error_with_a_reason() {
+async fn unavailable_answer_is_an_error_with_a_reason() {
     for (what, status, word) in [
         ("channel", 400, "name=NAME"),
         ("channel?app=a", 400, "name=NAME"),
@@ -523,7 +523,7 @@ async fn what_cannot_be_told_is_an_error_with_a_reason() {
 }
 
 #[test]
-fn the_list_names_the_nodes_that_are_missing_in_it() {
+fn channel_list_names_nodes_that_did_not_answer() {
     let answer = |channels| BusiestInfo {
         node: node(),
         period_ms: 10_000,
@@ -537,9 +537,14 @@ fn the_list_names_the_nodes_that_are_missing_in_it() {
         ("c", Answer::Busiest(answer(others.collect()))),
     ];
     let answers = answers.map(|(node, answer)| (node.parse().unwrap(), answer));
-    let list = admin_core::api::inspect::Busiest::of(answers.into());
+    let list = admin_core::api::inspect::BusiestChannels::of(answers.into());
     assert_eq!(list.channels.len(), 50);
-    let first: Vec<_> = list.channels.iter().take(3).map(|it| &it.channel).collect();
+    let first: Vec<_> = list
+        .channels
+        .iter()
+        .take(3)
+        .map(|busy| &busy.channel)
+        .collect();
     assert_eq!(first, ["d39", "c39", "d38"]);
     let problems: Vec<_> = list.nodes.iter().map(|node| &node.problem).collect();
     assert!(matches!(problems[..], [None, Some(why), None] if why.contains("did not answer")));

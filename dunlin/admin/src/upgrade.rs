@@ -8,7 +8,7 @@ use axum::response::{Json, Response};
 use axum::routing::{get, post};
 use proto::format::Format;
 
-use super::actions::Submitted;
+use super::actions::ChangeRequest;
 use super::{Admin, NOT_A_NODE, problem};
 
 pub(super) fn reading() -> Router<Admin> {
@@ -29,11 +29,11 @@ impl Admin {
 }
 
 async fn show(State(admin): State<Admin>) -> Result<Json<Upgrade>, Response> {
-    let upgrade = admin.look(Upgrade::of).await;
+    let upgrade = admin.with_view(Upgrade::of).await;
     upgrade.map(Json).map_err(unavailable)
 }
 
-async fn finish(request: Submitted) -> Result<Json<Upgrade>, Response> {
+async fn finish(request: ChangeRequest) -> Result<Json<Upgrade>, Response> {
     let Some(tenants) = &request.admin.tenants else {
         return Err(problem(StatusCode::NOT_FOUND, NOT_A_NODE.into()));
     };
@@ -42,7 +42,11 @@ async fn finish(request: Submitted) -> Result<Json<Upgrade>, Response> {
         let error = "this request takes no body; GET /admin/upgrade shows what it would do";
         return Err(problem(StatusCode::BAD_REQUEST, error.into()));
     }
-    let mut upgrade = request.admin.look(Upgrade::of).await.map_err(unavailable)?;
+    let mut upgrade = request
+        .admin
+        .with_view(Upgrade::of)
+        .await
+        .map_err(unavailable)?;
     if let Some(why) = &upgrade.blocked {
         let error = format!(
             "the upgrade cannot be finished: {why}. Start these processes with this version, or remove them"

@@ -9,7 +9,7 @@ use admin_core::journal::Journal;
 use admin_core::messages::Watch;
 use admin_core::overview::Overview;
 use admin_core::patch;
-use admin_core::seen::{Members, Seen};
+use admin_core::seen::{ClusterView, Members};
 use bytes::Bytes;
 use proto::inspection::{Answer, Question};
 use proto::subject::Address;
@@ -80,7 +80,7 @@ impl Watcher {
     }
 
     /// Whether the task has to end. If so, the next request starts another one.
-    fn ends(&self) -> bool {
+    fn should_end(&self) -> bool {
         let mut wanted_at = self.wanted_at();
         let is_wanted = wanted_at.is_some_and(|at| Timestamp::now().since(at) < LINGER);
         if is_wanted || self.frames.receiver_count() > 0 {
@@ -103,11 +103,11 @@ impl Admin {
     }
 
     /// Computes something from the present state of the cluster.
-    pub(super) async fn look<T>(&self, compute: impl FnOnce(&Seen<'_>) -> T) -> T {
+    pub(super) async fn with_view<T>(&self, compute: impl FnOnce(&ClusterView<'_>) -> T) -> T {
         self.want_vitals();
         let mut is_warm = self.watcher.is_warm.subscribe();
         let _ = timeout(LINGER, is_warm.wait_for(|is_warm| *is_warm)).await;
-        Known::ask(self).await.see(self, compute)
+        NodeAnswers::ask(self).await.compute(self, compute)
     }
 
     pub(super) fn want_vitals(&self) {
@@ -132,9 +132,9 @@ async fn collect(admin: &Admin) {
     let mut first = true;
     loop {
         tokio::select! {
-            report = reports.next() => admin.watcher.board().hear(Timestamp::now(), report),
+            report = reports.next() => admin.watcher.board().receive(Timestamp::now(), report),
             _ = ticks.tick() => {
-                if admin.watcher.ends() {
+                if admin.watcher.should_end() {
                     return;
                 }
                 let channels = admin.watcher.board().tick(Timestamp::now());
@@ -147,9 +147,11 @@ async fn collect(admin: &Admin) {
 
 /// Makes the frames.
 async fn show(admin: &Admin) {
-    let known = Known::ask(admin).await;
+    let known = NodeAnswers::ask(admin).await;
     let all_are_heard = async {
-        while known.see(admin, |seen| seen.has_bus && !seen.unheard().is_empty()) {
+        while known.compute(admin, |seen| {
+            seen.has_bus && !seen.without_current_vitals().is_empty()
+        }) {
             sleep(POLL).await;
         }
     };
@@ -157,7 +159,7 @@ async fn show(admin: &Admin) {
     admin.watcher.is_warm.send_replace(true);
     let mut journal = admin.journal.subscribe();
     for number in 0.. {
-        let state = json!(Known::ask(admin).await.see(admin, Overview::of));
+        let state = json!(NodeAnswers::ask(admin).await.compute(admin, Overview::of));
         admin.watcher.frames.send_modify(|frame| {
             let before = frame.as_ref().map_or(&Value::Null, |frame| &frame.state);
             let change = event("change", &patch::between(before, &state));
@@ -174,12 +176,12 @@ async fn show(admin: &Admin) {
 }
 
 /// What a node has answered. At a node, these questions do not leave the process.
-struct Known {
+struct NodeAnswers {
     members: Result<Members, String>,
     journal: Journal,
 }
 
-impl Known {
+impl NodeAnswers {
     async fn ask(admin: &Admin) -> Self {
         let ask = async |question| {
             let answer = timeout(PATIENCE, admin.inspector.ask(question)).await;
@@ -228,7 +230,7 @@ impl Known {
                     .for_each(|event| journal.add_event(event));
                 let placed = admin.nodes.iter().flat_map(|nodes| nodes.shards());
                 let pins = placed
-                    .filter_map(|it| Some((it.shard, it.pinned?)))
+                    .filter_map(|placed| Some((placed.shard, placed.pinned?)))
                     .collect();
                 Ok(Members {
                     nodes,
@@ -250,8 +252,8 @@ impl Known {
         Self { members, journal }
     }
 
-    fn see<T>(&self, admin: &Admin, compute: impl FnOnce(&Seen<'_>) -> T) -> T {
-        compute(&Seen {
+    fn compute<T>(&self, admin: &Admin, compute: impl FnOnce(&ClusterView<'_>) -> T) -> T {
+        compute(&ClusterView {
             now: UnixTime::now(),
             by: admin.name(),
             has_bus: admin.relay.is_connected(),

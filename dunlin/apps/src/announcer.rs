@@ -65,7 +65,7 @@ impl Declarations {
     }
 }
 
-/// See the [module](self).
+/// Sends the catalog to the gateways, and stores the webhooks that they declare.
 pub struct Announcer {
     wanted: Arc<Notify>,
     declarations: Arc<Declarations>,
@@ -105,7 +105,7 @@ async fn announce(tenants: Tenants, relay: Relay, wanted: Arc<Notify>) {
         }
         let Some(catalog) = tenants
             .catalog()
-            .filter(|_| tenants.speaks() && relay.is_connected())
+            .filter(|_| tenants.announces_catalog() && relay.is_connected())
         else {
             continue;
         };
@@ -126,7 +126,8 @@ async fn store(tenants: Tenants, declarations: Arc<Declarations>) {
     loop {
         let declared = declarations.take().await;
         let catalog = tenants.catalog();
-        let Some(catalog) = catalog.filter(|_| !declared.is_empty() && tenants.speaks()) else {
+        let Some(catalog) = catalog.filter(|_| !declared.is_empty() && tenants.announces_catalog())
+        else {
             continue;
         };
         let (changes, refused) = catalog.declare(declared);

@@ -158,7 +158,7 @@ fn app(
         id => id.to_owned(),
     };
     match row::read(row) {
-        Ok(row::Read { app, import, flaws }) => {
+        Ok(row::ImportedRow { app, import, flaws }) => {
             problems.extend(flaws.into_iter().map(|reason| Problem {
                 id: id.clone(),
                 source: DATABASE,

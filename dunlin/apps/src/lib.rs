@@ -48,7 +48,7 @@ const DECLARATION_TIME: Duration = Duration::from_micros(200);
 
 /// An app with its source, for operators.
 #[derive(Debug, Clone, Serialize)]
-pub struct Listed {
+pub struct ListedApp {
     #[serde(flatten)]
     pub app: AppConfig,
     pub source: &'static str,
@@ -59,7 +59,7 @@ pub struct Listed {
 /// The apps of all sources, for operators.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Listing {
-    pub apps: Vec<Listed>,
+    pub apps: Vec<ListedApp>,
     pub problems: Vec<Problem>,
 }
 
@@ -268,19 +268,23 @@ known.cloned()
             (DATABASE, database),
             (CLUSTER, &self.stored),
         ]);
-        let served = || listed.iter().filter(|it| it.overridden_by.is_none());
+        let served = || {
+            listed
+                .iter()
+                .filter(|listed| listed.overridden_by.is_none())
+        };
         if self.database.is_some() {
-            let own = |it: &Listed| {
+            let own = |listed: &ListedApp| {
                 (
-                    it.app.id.clone(),
-                    it.app.webhooks().filter(|_| it.source != CLUSTER),
+                    listed.app.id.clone(),
+                    listed.app.webhooks().filter(|_| listed.source != CLUSTER),
                 )
             };
             self.mirror.want(served().map(own).collect());
         }
         self.counted = served()
-            .filter(|it| it.app.counts_for_cluster())
-            .map(|it| it.app.id.clone())
+            .filter(|listed| listed.app.counts_for_cluster())
+            .map(|listed| listed.app.id.clone())
             .collect();
         let catalog = self.mirror.catalog();
         let mut apps = Apps::new(served().map(|listed| listed.app.app()));
@@ -341,7 +345,7 @@ pub const CLUSTER: &str = "cluster";
 const DATABASE: &str = "database";
 
 /// The apps of these sources, of which the first has precedence.
-pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<Listed> {
+pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<ListedApp> {
     let (mut ids, mut keys, mut listed) = (HashMap::new(), HashMap::new(), Vec::new());
     for (source, apps) in sources {
         for app in apps {
@@ -350,7 +354,7 @@ pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<L
                 ids.insert(&app.id, source);
                 keys.insert(&app.key, source);
             }
-            listed.push(Listed {
+            listed.push(ListedApp {
                 app: app.clone(),
                 source,
                 overridden_by,

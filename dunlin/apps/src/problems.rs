@@ -7,7 +7,7 @@ use proto::condition::Kind;
 use proto_bus::conditions::{self, of_gateways};
 use serde::Serialize;
 
-use crate::Listed;
+use crate::ListedApp;
 
 /// What is wrong with one app of a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -63,7 +63,7 @@ impl Problem {
     }
 
     /// The problem of an app whose id or key another one has.
-    pub(crate) fn of_duplicate(listed: &Listed) -> Option<Self> {
+    pub(crate) fn of_duplicate(listed: &ListedApp) -> Option<Self> {
         let (state, reason) = match listed.overridden_by? {
             source if source == listed.source => (
                 State::Ignored,

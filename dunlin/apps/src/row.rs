@@ -11,7 +11,7 @@ const FLAGS: [&str; 3] = [
     "enableuserauthentication",
 ];
 
-pub(super) struct Read {
+pub(super) struct ImportedRow {
     pub(super) app: AppConfig,
     pub(super) import: Import,
     /// Why webhooks are left out. No text contains a value.
@@ -19,7 +19,7 @@ pub(super) struct Read {
 }
 
 /// Fails only for a flaw outside the webhooks.
-pub(super) fn read(row: &Value) -> Result<Read, String> {
+pub(super) fn read(row: &Value) -> Result<ImportedRow, String> {
     let (mut columns, mut listed) = (Map::new(), Some(Vec::new()));
     for (name, value) in row.as_object().into_iter().flatten() {
         match name.replace('_', "").to_ascii_lowercase().as_str() {
@@ -36,7 +36,7 @@ pub(super) fn read(row: &Value) -> Result<Read, String> {
     };
     let Some(listed) = listed else {
         let flaws = vec!["webhooks: expected a list in JSON".into()];
-        return with(&[]).map(|(app, import)| Read { app, import, flaws });
+        return with(&[]).map(|(app, import)| ImportedRow { app, import, flaws });
     };
     let (mut valid, mut flaws) = (Vec::new(), Vec::new());
     for (at, item) in listed.into_iter().enumerate() {
@@ -50,7 +50,7 @@ pub(super) fn read(row: &Value) -> Result<Read, String> {
             )),
         }
     }
-    with(&valid).map(|(app, import)| Read { app, import, flaws })
+    with(&valid).map(|(app, import)| ImportedRow { app, import, flaws })
 }
 
 /// Any number but 0 is true, as in SQL, and `enum('Y','N')` is usual in MySQL.

@@ -47,7 +47,7 @@ impl BusServers {
 
     /// Returns an error as a value of the flag, because clap would print an invalid value
     /// with its password.
-    pub fn or_why_not(text: &str) -> Result<Result<Self, InvalidServers>, InvalidServers> {
+    pub fn value_or_error(text: &str) -> Result<Result<Self, InvalidServers>, InvalidServers> {
         Ok(text.parse())
     }
 }

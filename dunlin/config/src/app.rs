@@ -39,7 +39,7 @@ pub struct AppConfig {
     /// A second secret that is valid while backends change to `secret`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
-    previous_secret: Option<Masked>,
+    previous_secret: Option<MaskedSecret>,
     /// Whether the app accepts connections and requests. Clients of a disabled app receive an error.
     #[serde(deserialize_with = "written::boolean", default = "yes")]
     pub enabled: bool,
@@ -110,7 +110,7 @@ pub struct AppConfig {
 /// A secret that is printed as `***`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Masked(
+pub(super) struct MaskedSecret(
     #[serde(deserialize_with = "written::secret", serialize_with = "mask")] pub(super) Secret,
 );
 
@@ -238,8 +238,8 @@ impl AppConfig {
     fn previous_secret(&self) -> Option<Hidden> {
         self.previous_secret
             .clone()
-            .filter(|it| !it.0.expose().is_empty())
-            .map(|it| Hidden(it.0))
+            .filter(|secret| !secret.0.expose().is_empty())
+            .map(|secret| Hidden(secret.0))
     }
 
     /// The first key whose value is outside its range, with the minimum and maximum.
@@ -296,7 +296,7 @@ impl AppConfig {
         app.reports_cache_misses = self
             .webhooks
             .iter()
-            .any(|it| it.events.contains(&Kind::CacheMiss));
+            .any(|webhook| webhook.events.contains(&Kind::CacheMiss));
         app.allowed_origins.clone_from(&self.allowed_origins);
         // 0 means no limit.
         let rate = |per_s: u32| {

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::BusServers;
-use super::app::Masked;
+use super::app::MaskedSecret;
 use super::indirect::Reference;
 use super::keys::BusKeys;
 
@@ -20,7 +20,7 @@ pub struct BusLogin {
     bus_user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
-    bus_password: Option<Masked>,
+    bus_password: Option<MaskedSecret>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bus_password_file: Option<PathBuf>,
     bus_password_encoded: bool,
@@ -43,8 +43,8 @@ impl BusLogin {
 
 /// Takes a flag or variable unchanged, so that it equals the password of a NATS server that
 /// reads the same variable.
-pub(super) fn exact(text: &str) -> Result<Masked, Infallible> {
-    Ok(Masked(Secret::new(text)))
+pub(super) fn exact(text: &str) -> Result<MaskedSecret, Infallible> {
+    Ok(MaskedSecret(Secret::new(text)))
 }
 
 /// The servers with the user and password of the keys, if these are set.

@@ -133,10 +133,10 @@ fn is_of_a_service(own: &str, value: &str) -> bool {
     let of_port = |protocol: &str| {
         let mut parts = own.rsplit(protocol);
         let (behind, before) = (parts.next(), parts.next());
-        behind.is_some_and(|it| ["", "_PROTO", "_PORT", "_ADDR"].contains(&it))
-            && before.is_some_and(|it| {
-                let port = it.trim_end_matches(|c: char| c.is_ascii_digit());
-                port.len() < it.len() && port.ends_with("PORT_")
+        behind.is_some_and(|suffix| ["", "_PROTO", "_PORT", "_ADDR"].contains(&suffix))
+            && before.is_some_and(|start| {
+                let port = start.trim_end_matches(|c: char| c.is_ascii_digit());
+                port.len() < start.len() && port.ends_with("PORT_")
             })
     };
     let in_service = |word: &str| own.starts_with(word) || own.contains(&format!("_{word}"));
@@ -156,7 +156,7 @@ pub fn all() -> BTreeMap<String, String> {
 
 /// All variables as they are, also empty ones.
 pub fn exact() -> BTreeMap<String, String> {
-    let text = |it: OsString| it.into_string().ok();
+    let text = |value: OsString| value.into_string().ok();
     let all = std::env::vars_os().filter_map(|(name, value)| text(name).zip(text(value)));
     all.collect()
 }

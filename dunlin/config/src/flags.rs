@@ -15,7 +15,7 @@ pub trait Group {
     fn add_flags(&self, command: Command) -> Command;
 
     /// Replaces the values for which there is a flag or a variable.
-    fn overrule(&mut self, flags: &ArgMatches) -> Result<(), Error>;
+    fn override_with_flags(&mut self, flags: &ArgMatches) -> Result<(), Error>;
 }
 
 impl<K: Args> Group for K {
@@ -23,7 +23,7 @@ impl<K: Args> Group for K {
         K::augment_args(command)
     }
 
-    fn overrule(&mut self, flags: &ArgMatches) -> Result<(), Error> {
+    fn override_with_flags(&mut self, flags: &ArgMatches) -> Result<(), Error> {
         self.update_from_arg_matches(flags)
     }
 }
@@ -63,7 +63,7 @@ impl<C: Config> Flags<C> {
         let mut file = File::read(self.file()?.as_deref(), &has_flag)?;
         file.memory_limit = crate::memory::read_limit();
         for group in C::groups(&mut file) {
-            let overruled = group.overrule(&self.matches);
+            let overruled = group.override_with_flags(&self.matches);
             overruled.map_err(|error| Exit::Usage.with(error))?;
         }
         if let Some(Err(error)) = &file.bus.bus {

@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_never_match_is_refused() {
+    fn patterns_that_cannot_match_are_refused() {
         for text in [
             "",
             "*",

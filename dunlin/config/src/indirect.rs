@@ -16,7 +16,7 @@ use super::environment;
 use super::file::read_text;
 use super::values::trim;
 
-/// The keys whose value can be a reference, besides the headers of webhooks.
+/// The keys whose value can be a reference, in addition to the headers of webhooks.
 const KEYS: [&str; 9] = [
     "apps[].id",
     "apps[].key",
@@ -63,7 +63,7 @@ impl Reference {
         Ok(text.trim_end_matches(['\n', '\r']).to_owned())
     }
 
-    /// The same for a secret that is required.
+    /// Reads a secret that is required.
     pub(crate) fn read(&self) -> Result<String, String> {
         let text = self.read_or_empty()?;
         if trim(&text).is_empty() {
@@ -90,9 +90,9 @@ impl fmt::Display for Reference {
 }
 
 /// A table in the place of a text, and its key.
-type Found<'a, 'i> = (String, &'a mut Spanned<DeValue<'i>>);
+type ReferenceSite<'a, 'i> = (String, &'a mut Spanned<DeValue<'i>>);
 
-fn find<'a, 'i>(key: String, value: &'a mut Spanned<DeValue<'i>>) -> Vec<Found<'a, 'i>> {
+fn find<'a, 'i>(key: String, value: &'a mut Spanned<DeValue<'i>>) -> Vec<ReferenceSite<'a, 'i>> {
     if value.get_ref().is_table() && (KEYS.contains(&key.as_str()) || key.starts_with(HEADERS)) {
         return vec![(key, value)];
     }
@@ -155,7 +155,7 @@ pub(super) fn files(text: &str) -> Vec<PathBuf> {
 }
 
 /// Notices changes of a file, and of the files that it refers to.
-pub(crate) struct Followed {
+pub(crate) struct FileWatcher {
     path: PathBuf,
     /// Finds the references in the text of the file.
     list: fn(&str) -> Vec<PathBuf>,
@@ -163,7 +163,7 @@ pub(crate) struct Followed {
     watched: Watched,
 }
 
-impl Followed {
+impl FileWatcher {
     /// Call this before the files are read.
     pub(crate) fn new(path: &Path, list: fn(&str) -> Vec<PathBuf>) -> Self {
         let mut followed = Self {
@@ -183,7 +183,7 @@ impl Followed {
     }
 
     fn update(&mut self) {
-        // A pipe can be read only once. Whoever reads the file next reports errors.
+        // A pipe can be read only once. The next reader of the file reports errors.
         let text = self.path.is_file().then(|| read_text(&self.path).ok());
         let files = (self.list)(&text.flatten().unwrap_or_default());
         if files != self.files {

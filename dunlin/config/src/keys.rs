@@ -12,7 +12,7 @@ use proto::id::NodeId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::app::Masked;
+use super::app::MaskedSecret;
 use super::app_argument::AppText;
 use super::values::{self, List, LogFormat};
 use super::{
@@ -192,7 +192,7 @@ pub(crate) struct BusKeys {
         env = "DUNLIN_BUS",
         value_name = "URL",
         hide_env_values = true,
-        value_parser = values::by(BusServers::or_why_not)
+        value_parser = values::by(BusServers::value_or_error)
     )]
     #[serde(deserialize_with = "written::bus")]
     #[schemars(with = "Option<String>")]
@@ -206,7 +206,7 @@ pub(crate) struct BusKeys {
     /// White space and quotes around the flag or variable are a part of the password. Prefer the variable: other users of the machine can read flags.
     #[arg(long, env = "DUNLIN_BUS_PASSWORD", value_name = "TEXT", hide_env_values = true, allow_hyphen_values = true, value_parser = bus_login::exact)]
     #[schemars(with = "Option<String>")]
-    pub bus_password: Option<Masked>,
+    pub bus_password: Option<MaskedSecret>,
     /// File with the password of `bus_user`; line ends at its end are ignored.
     #[arg(long, env = "DUNLIN_BUS_PASSWORD_FILE", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]

@@ -24,7 +24,7 @@ use gateway::core::memory::{CLIENT_BYTES, MASTODON_CLIENT_BYTES, Shares, TLS_CLI
 use gateway::core::workers::WORKERS_MAX;
 use gateway::{OutboxLimits, tls};
 pub use memory::{Memory, read_limit as memory_limit};
-use open_files::Room;
+use open_files::FileQuota;
 use proto::app::Rate;
 use proto::app::Secret;
 use proto::id::{GatewayId, NodeId};
@@ -224,7 +224,7 @@ impl Server {
         let is_taken = file
             .clients
             .metrics_listen
-            .is_some_and(|it| it.port() == port);
+            .is_some_and(|address| address.port() == port);
         let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port + u16::from(is_taken)));
         let admin = file.server.admin.unwrap_or(default);
         if file.server.admin_token_file.is_none() && !admin.ip().is_loopback() {
@@ -267,7 +267,7 @@ impl Clients {
         let default = server
             .instance
             .as_ref()
-            .map_or((ip, CLIENT_PORT).into(), |it| it.listen);
+            .map_or((ip, CLIENT_PORT).into(), |instance| instance.listen);
         let listen = file.clients.listen.unwrap_or(default);
         if listen == server.admin && listen.port() != 0 {
             return Err(format!(
@@ -361,8 +361,8 @@ impl Clients {
     }
 
     /// The connections that are possible with a limit of open files.
-    pub fn room(&self, files: usize) -> Room {
-        Room::of(
+    pub fn room(&self, files: usize) -> FileQuota {
+        FileQuota::of(
             files,
             match self.tls_cert {
                 // One for the client, and a socket pair to the worker.

@@ -56,8 +56,8 @@ impl Variables {
     fn instance(&self) -> Result<Instance, String> {
         let host = self
             .get("BIND")
-            .map_or(Ipv4Addr::LOCALHOST.to_string(), |it| {
-                it.replace(['[', ']'], "")
+            .map_or(Ipv4Addr::LOCALHOST.to_string(), |host| {
+                host.replace(['[', ']'], "")
             });
         let addresses = (host, self.number("PORT")?.unwrap_or(4_000)).to_socket_addrs();
         Ok(Instance {
@@ -103,7 +103,7 @@ impl Variables {
         let expected = "DATABASE_URL: expected postgres://USER:PASSWORD@HOST/NAME, with special characters as %XX";
         let mut url = Url::parse(&url.replace("@/", "@localhost/"))
             .ok()
-            .filter(|it| it.scheme().starts_with("postg"))
+            .filter(|url| url.scheme().starts_with("postg"))
             .ok_or(expected)?;
         let has_password =
             url.password().is_some() || url.query_pairs().any(|(name, _)| name == "password");
@@ -146,13 +146,13 @@ impl Variables {
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        Some(values::clean(self.0.get(name)?)).filter(|it| !it.is_empty())
+        Some(values::clean(self.0.get(name)?)).filter(|value| !value.is_empty())
     }
 
     fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         self.get(name)
-            .map(|it| {
-                it.parse()
+            .map(|text| {
+                text.parse()
                     .map_err(|_| format!("{name}: not a valid number"))
             })
             .transpose()
@@ -166,15 +166,18 @@ mod tests {
     use super::*;
 
     fn read(lines: &str) -> Result<String, String> {
-        let it = Variables(dotenv::read(&lines.replace(';', "\r\n"))).instance()?;
-        let server = &it.gateway.database;
+        let instance = Variables(dotenv::read(&lines.replace(';', "\r\n"))).instance()?;
+        let server = &instance.gateway.database;
         let url = server
             .postgres_options()
             .unwrap()
             .to_url_lossy()
             .to_string();
         let database = format!("{} {server:?}", url.split('?').next().unwrap());
-        Ok(format!("{} {} {:?}", it.listen, database, it.redis))
+        Ok(format!(
+            "{} {} {:?}",
+            instance.listen, database, instance.redis
+        ))
     }
 
     #[test]

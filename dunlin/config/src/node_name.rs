@@ -10,14 +10,15 @@ const LABEL_BYTES_MAX: usize = 63;
 #[error(
     "{0:?} is not a valid node name for a certificate: use up to 63 of the characters A-Z a-z 0-9 _ -, without - at the start or end, and not `ca`"
 )]
-pub struct Invalid(pub String);
+pub struct InvalidName(pub String);
 
 /// Checks that a node of this name can have a certificate.
-pub fn check(name: &NodeId) -> Result<(), Invalid> {
+pub fn check(name: &NodeId) -> Result<(), InvalidName> {
     let text = name.as_str();
     let fits = text.len() <= LABEL_BYTES_MAX
         && !text.starts_with('-')
         && !text.ends_with('-')
         && !text.eq_ignore_ascii_case("ca");
-    fits.then_some(()).ok_or_else(|| Invalid(text.to_owned()))
+    fits.then_some(())
+        .ok_or_else(|| InvalidName(text.to_owned()))
 }

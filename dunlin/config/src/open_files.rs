@@ -21,7 +21,7 @@ pub fn raise_limit() -> Option<u64> {
 }
 
 /// How many connections of each kind fit into the limit of open files.
-pub struct Room {
+pub struct FileQuota {
     /// Connections of clients.
     pub clients: usize,
     /// Connections of backends, and new connections without a request.
@@ -30,7 +30,7 @@ pub struct Room {
     pub(super) refusals: usize,
 }
 
-impl Room {
+impl FileQuota {
     /// File descriptors for other purposes: listeners, epoll, the bus, logs.
     pub(super) const RESERVED_FILES: usize = 64;
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::app::AppConfig;
 use super::flags::{Config, Flags};
-use super::indirect::{self, Followed};
+use super::indirect::{self, FileWatcher};
 use super::{Clients, Dev, Gateway, Single};
 use crate::exit::{Exit, Failure};
 
@@ -66,7 +66,7 @@ impl WithApps for Gateway {
 pub struct Source<C> {
     flags: Flags<C>,
     /// `None`: there is no file.
-    file: Option<Followed>,
+    file: Option<FileWatcher>,
     /// The settings with which the server was started, except the apps.
     started: Settings,
     /// The settings that are reported as needing a restart.
@@ -81,7 +81,7 @@ impl<C: WithApps> Source<C> {
     pub fn open(flags: &Flags<C>) -> Result<(C, Self), Failure> {
         let file = flags
             .file()?
-            .map(|file| Followed::new(&file, indirect::files));
+            .map(|file| FileWatcher::new(&file, indirect::files));
         let config = C::read(flags)?;
         let source = Self {
             flags: flags.clone(),

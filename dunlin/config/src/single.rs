@@ -77,7 +77,7 @@ impl Single {
         let namespaces = file.sections.namespaces.clone();
         if let Some(at) = namespaces
             .iter()
-            .position(|it| it.standby == StandbyConfig::Require)
+            .position(|namespace| namespace.standby == StandbyConfig::Require)
         {
             return Err(format!(
                 "namespaces[{at}]: standby = \"require\" needs a cluster; on one server, use ack = \"disk\""

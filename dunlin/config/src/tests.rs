@@ -145,7 +145,7 @@ fn tls_needs_certificate_and_key() {
     for (clients, of_a_client) in [(&plain, 1), (&clients, 3)] {
         let limits = clients.limits(Some(3_000)).admission;
         let of_clients = of_a_client * (limits.connections_max + limits.refusals_max);
-        let others = Room::RESERVED_FILES + Room::of(3_000, of_a_client).requests;
+        let others = FileQuota::RESERVED_FILES + FileQuota::of(3_000, of_a_client).requests;
         let left = 3_000 - of_clients - others;
         assert!(left < of_a_client, "{left} of 3000 files are unused");
     }
@@ -170,7 +170,7 @@ fn limits_by_address_are_off_until_proxies_are_known() {
         (2_000, 70)
     );
     // There are enough files for the maximum of all kinds of connections.
-    let room = on.connections_max + on.refusals_max + Room::of(1_024, 1).requests;
+    let room = on.connections_max + on.refusals_max + FileQuota::of(1_024, 1).requests;
     assert!(room < 1_024 && on.connections_max > 800, "{on:?}");
     assert_eq!(limits("[limits]\nconnections_max = 7\n").connections_max, 7);
     let many = limits("[limits]\nconnections_max = 1000000\n");
@@ -178,7 +178,7 @@ fn limits_by_address_are_off_until_proxies_are_known() {
 }
 
 #[test]
-fn what_could_never_match_is_refused() {
+fn patterns_that_cannot_match_are_refused() {
     let origin = |origin: &str| format!("{APP}allowed_origins = [\"{origin}\"]\n");
     let (line, message) = problem(&origin("https://example.com/app"));
     assert_eq!(line, Some(5));
@@ -208,7 +208,7 @@ fn what_could_never_match_is_refused() {
 }
 
 #[test]
-fn nobody_is_required_to_have_what_nobody_is_to_have() {
+fn contradictory_standby_settings_are_refused() {
     let namespace = |settings: &str| format!("\n[[namespaces]]\nmatch = \"x-*\"\n{settings}");
     let both = namespace("standby = \"require\"\nack = \"owner\"\n");
     let (line, message) = problem(&both);
@@ -387,7 +387,7 @@ fn the_main_runtime_has_threads_by_workers_and_cores() {
 }
 
 #[test]
-fn apps_of_dev_that_are_flags_have_what_its_own_app_has() {
+fn dev_apps_from_flags_get_the_dev_defaults() {
     let typed = ["--app", "shop:k:s\nchat:l:t"];
     let apps = Dev::resolve(&flags(&typed)).unwrap().clients.apps;
     assert_eq!(apps.len(), 2);
@@ -483,7 +483,7 @@ fn processes_are_named_after_their_host() {
 }
 
 #[test]
-fn what_is_missing_is_said_with_the_flag_for_it() {
+fn missing_setting_is_reported_with_its_flag() {
     let missing = |text: &str| {
         let file = File::parse(text).expect("accepted");
         Node::from_file(&file).unwrap_err()
@@ -496,7 +496,7 @@ fn what_is_missing_is_said_with_the_flag_for_it() {
 }
 
 #[test]
-fn others_are_told_an_address_that_they_can_reach() {
+fn advertised_address_is_reachable() {
     let any = node("quic = \"0.0.0.0:7601\"").unwrap_err();
     assert!(any.contains("--quic-advertise"), "{any}");
     assert!(node("quic = \"[::]:0\"").is_err());
@@ -605,7 +605,7 @@ fn namespaces_have_the_documented_defaults() {
 }
 
 #[test]
-fn what_may_wait_for_all_clients_is_no_less_than_for_one() {
+fn total_outbox_limit_is_at_least_that_of_one_client() {
     let outbox = |text: &str| {
         let dev = Dev::from_file(&File::parse(text).expect("a file"));
         dev.map(|dev| dev.clients.outbox().total_bytes_max)

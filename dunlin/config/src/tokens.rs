@@ -12,7 +12,7 @@ use proto_bus::conditions::{self, of_processes::TOKEN_FILE_REJECTED};
 use sha2::{Digest, Sha256};
 
 use crate::file::read_text;
-use crate::indirect::{Followed, Reference};
+use crate::indirect::{FileWatcher, Reference};
 use crate::values::{clean, trim};
 
 /// A permission of a token.
@@ -79,11 +79,11 @@ fn hash(token: &str) -> [u8; 32] {
 /// The tokens of a token file.
 #[derive(Debug)]
 pub struct Tokens {
-    known: RwLock<Vec<Known>>,
+    known: RwLock<Vec<HashedToken>>,
 }
 
 /// The hash of a token, and its holder.
-type Known = ([u8; 32], Holder);
+type HashedToken = ([u8; 32], Holder);
 
 /// Longest name of a token in events, in characters.
 const NAME_MAX: usize = 64;
@@ -104,14 +104,14 @@ impl Holder {
 /// A token file that is read again when it changes.
 pub struct TokenFile {
     path: PathBuf,
-    watched: Followed,
+    watched: FileWatcher,
     tokens: Arc<Tokens>,
 }
 
 impl TokenFile {
     /// Reads the file for the first time.
     pub fn open(path: &Path) -> Result<Self, String> {
-        let watched = Followed::new(path, files);
+        let watched = FileWatcher::new(path, files);
         Ok(Self {
             path: path.to_owned(),
             watched,
@@ -148,7 +148,7 @@ impl TokenFile {
 }
 
 /// Reads a token file. The error names the file and the line.
-fn read(file: &Path) -> Result<Vec<Known>, String> {
+fn read(file: &Path) -> Result<Vec<HashedToken>, String> {
     let text = read_text(file)
         .map_err(|error| format!("could not read the token file {}: {error}", file.display()))?;
     parse(&text).map_err(|(line, problem)| format!("{}:{line}: {problem}", file.display()))
@@ -194,7 +194,7 @@ fn digests(reference: &Reference) -> Result<Vec<[u8; 32]>, String> {
     Ok(forms.into_iter().map(hash).collect())
 }
 
-fn parse(text: &str) -> Result<Vec<Known>, (usize, String)> {
+fn parse(text: &str) -> Result<Vec<HashedToken>, (usize, String)> {
     let mut known = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let line = line.split('#').next().unwrap_or_default();
@@ -263,7 +263,7 @@ fn parse(text: &str) -> Result<Vec<Known>, (usize, String)> {
 }
 
 impl Tokens {
-    fn replace(&self, known: Vec<Known>) {
+    fn replace(&self, known: Vec<HashedToken>) {
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
     }
 
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_opens_what_its_scopes_say() {
+    fn token_grants_only_its_scopes() {
         let (reader, admin) = (Token("r".into()), Token("a".into()));
         let file = format!(
             "# tokens\n{}\n\n{}\n",
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_file_says_where() {
+    fn invalid_token_file_is_reported_with_the_position() {
         assert_eq!(parse("# a\nxyz metrics:read n").unwrap_err().0, 2);
         let hash = "0".repeat(64);
         assert!(parse(&hash).unwrap_err().1.contains("scopes"));

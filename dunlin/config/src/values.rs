@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 /// Cleans the value of a flag or variable before parsing it.
 #[derive(Clone)]
-pub(crate) struct Cleaned<P>(P);
+pub(crate) struct CleaningParser<P>(P);
 
-impl<P: TypedValueParser> TypedValueParser for Cleaned<P> {
+impl<P: TypedValueParser> TypedValueParser for CleaningParser<P> {
     type Value = P::Value;
 
     fn parse_ref(
@@ -43,7 +43,7 @@ where
     T: Clone + Send + Sync + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync + 'static>> + 'static,
 {
-    Cleaned(read)
+    CleaningParser(read)
 }
 
 /// Parses a value with `FromStr`.
@@ -57,12 +57,12 @@ where
 
 /// Reads a path.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
-    Cleaned(PathBufValueParser::new())
+    CleaningParser(PathBufValueParser::new())
 }
 
 /// Parses one of the words of an enum.
 pub fn word<T: ValueEnum + Clone + Send + Sync + 'static>() -> impl TypedValueParser<Value = T> {
-    Cleaned(EnumValueParser::<T>::new())
+    CleaningParser(EnumValueParser::<T>::new())
 }
 
 /// A list, separated by commas, spaces or line ends.
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_without_what_stands_around_them() {
+    fn values_are_trimmed() {
         for text in ["a b", " a b\r\n", "\"a b\"\n", "'a b'", "\u{feff}a b"] {
             assert_eq!(clean(text), "a b", "{text:?}");
         }

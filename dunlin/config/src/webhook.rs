@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use url::{Position, Url};
 
-use super::app::Masked;
+use super::app::MaskedSecret;
 use super::written;
 
 /// Headers that receivers need exactly as Dunlin sets them.
@@ -63,7 +63,7 @@ pub(crate) struct WebhookConfig {
     /// Further headers, such as `{ Authorization = "Bearer …" }`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, String>")]
-    headers: BTreeMap<String, Masked>,
+    headers: BTreeMap<String, MaskedSecret>,
 }
 
 /// A URL that is printed without its credentials, its query, and secrets in an HTTP path.
@@ -109,7 +109,7 @@ impl Serialize for SecretUrl {
 impl WebhookConfig {
     /// The key with an invalid value, and what is expected.
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
-        let is_header = |(name, value): (&String, &Masked)| {
+        let is_header = |(name, value): (&String, &MaskedSecret)| {
             name.parse::<HeaderName>()
                 .is_ok_and(|name| !OWN_HEADERS.contains(&name.as_str()))
                 && HeaderValue::from_str(value.0.expose()).is_ok()
@@ -158,7 +158,7 @@ impl WebhookConfig {
         let mut headers: BTreeMap<_, _> = self
             .headers
             .iter()
-            .map(|(name, it)| (name.to_lowercase(), Hidden(it.0.clone())))
+            .map(|(name, value)| (name.to_lowercase(), Hidden(value.0.clone())))
             .collect();
         if url.authority().contains('@') {
             let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
@@ -170,7 +170,7 @@ impl WebhookConfig {
         }
         Endpoint {
             name: names
-                .find(|name| earlier.iter().all(|it| it.name != *name))
+                .find(|name| earlier.iter().all(|other| other.name != *name))
                 .unwrap_or_default(),
             url: format!(
                 "{}://{}",

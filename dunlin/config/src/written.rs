@@ -232,15 +232,15 @@ where
 
 /// A number or an optional number.
 pub(super) trait Number: Sized {
-    type Of: TryFrom<u64>;
+    type Integer: TryFrom<u64>;
 
-    fn new(number: Option<Self::Of>) -> Option<Self>;
+    fn new(number: Option<Self::Integer>) -> Option<Self>;
 }
 
 macro_rules! numbers {
     ($($number:ty)*) => {$(
         impl Number for $number {
-            type Of = Self;
+            type Integer = Self;
 
             fn new(number: Option<Self>) -> Option<Self> {
                 number
@@ -248,7 +248,7 @@ macro_rules! numbers {
         }
 
         impl Number for Option<$number> {
-            type Of = $number;
+            type Integer = $number;
 
             fn new(number: Self) -> Option<Self> {
                 Some(number)
@@ -261,7 +261,7 @@ numbers!(u8 u32 u64 usize);
 
 fn number<'de, D, N>(
     deserializer: D,
-    read: fn(&str) -> Result<N::Of, String>,
+    read: fn(&str) -> Result<N::Integer, String>,
 ) -> Result<N, D::Error>
 where
     D: Deserializer<'de>,

@@ -54,7 +54,7 @@ impl Pair {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
-    Name(#[from] node_name::Invalid),
+    Name(#[from] node_name::InvalidName),
     #[error("{0} is not a valid file of `dunlin certs init`: {1}")]
     Authority(&'static str, String),
     #[error("ca.key does not match ca.crt: {0}")]
@@ -149,8 +149,8 @@ fn check(
         .map_err(|error| Error::Authority("ca.crt", error.to_string()))?;
     let now = rustls::pki_types::UnixTime::since_unix_epoch(Duration::from_secs(now.secs()));
     for dns in [DOMAIN.to_owned(), dns_name(name)] {
-        let dns =
-            ServerName::try_from(dns).map_err(|_| node_name::Invalid(name.as_str().to_owned()))?;
+        let dns = ServerName::try_from(dns)
+            .map_err(|_| node_name::InvalidName(name.as_str().to_owned()))?;
         verifier
             .verify_server_cert(certificate, &[], &dns, &[], now)
             .map_err(Error::NotIssuedBy)?;

@@ -31,7 +31,7 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of an answer that is read whole.
 const ANSWER_BYTES_MAX: usize = 1_024 * 1_024;
-/// The same for an admin address: enough for a map of 65,535 shards.
+/// Bytes of an answer of an admin address: enough for a map of 65,535 shards.
 const ADMIN_ANSWER_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 
 /// A connection to a server, with or without TLS.
@@ -42,11 +42,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 /// An error that would occur again at every attempt.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Permanent(pub(crate) String);
+pub(crate) struct PermanentError(pub(crate) String);
 
 /// Whether another attempt is useless.
 pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
-    error.chain().any(|cause| cause.is::<Permanent>())
+    error.chain().any(|cause| cause.is::<PermanentError>())
 }
 
 impl Server {
@@ -71,7 +71,7 @@ impl Server {
     /// Looks up the address, for callers that open plain TCP connections themselves.
     pub(crate) async fn address(&self) -> anyhow::Result<SocketAddr> {
         if self.is_tls {
-            return Err(Permanent(format!(
+            return Err(PermanentError(format!(
                 "{self}: the benchmark's subscribers cannot use TLS; give the http:// address of the server"
             ))
             .into());
@@ -126,7 +126,7 @@ impl Connection {
         let request = Request::get(path)
             .header(HOST, &self.server.authority)
             .body(Full::default())
-            .map_err(|error| impossible(&error))?;
+            .map_err(|error| invalid_path(&error))?;
         Ok(self.send(request).await?)
     }
 
@@ -187,7 +187,7 @@ impl Connection {
             .header(HOST, &self.server.authority)
             .header("last-event-id", cursor)
             .body(Full::default())
-            .map_err(|error| impossible(&error))?;
+            .map_err(|error| invalid_path(&error))?;
         Ok(self.send(request).await?)
     }
 
@@ -196,7 +196,7 @@ impl Connection {
         &mut self,
         app: &AppArgument,
         event: &Event<'_>,
-    ) -> Result<(StatusCode, String), Failed> {
+    ) -> Result<(StatusCode, String), RequestError> {
         let Event {
             channel,
             name,
@@ -213,7 +213,7 @@ impl Connection {
         app: &AppArgument,
         body: &serde_json::Value,
         idempotency_key: Option<&str>,
-    ) -> Result<(StatusCode, String), Failed> {
+    ) -> Result<(StatusCode, String), RequestError> {
         let body = body.to_string();
         let path = format!("/apps/{}/events", app.id);
         let request = auth::Request {
@@ -230,27 +230,30 @@ impl Connection {
         }
         let request = request
             .body(Full::from(body))
-            .map_err(|error| Failed::NotSent(impossible(&error)))?;
+            .map_err(|error| RequestError::NotSent(invalid_path(&error)))?;
         let response = self.send(request).await?;
         let status = response.status();
-        let text = read(response).await.map_err(Failed::Unknown)?;
+        let text = read(response).await.map_err(RequestError::Unknown)?;
         Ok((status, text))
     }
 
-    async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failed> {
+    async fn send(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, RequestError> {
         let server = self.server.clone();
         let answering = async {
             let ready = self.sender.ready().await;
-            ready.map_err(|error| Failed::NotSent(broke(&server, error)))?;
+            ready.map_err(|error| RequestError::NotSent(connection_error(&server, error)))?;
             let answer = self.sender.try_send_request(request).await;
             answer.map_err(|mut failed| {
                 // hyper returns a request of which it has not written anything.
                 let not_sent = failed.take_message().is_some();
                 let error = failed.into_error();
                 if not_sent || error.is_parse() {
-                    Failed::NotSent(broke(&server, error))
+                    RequestError::NotSent(connection_error(&server, error))
                 } else {
-                    Failed::Unknown(broke(&server, error))
+                    RequestError::Unknown(connection_error(&server, error))
                 }
             })
         };
@@ -258,7 +261,7 @@ impl Connection {
             Ok(answer) => answer,
             Err(_) => {
                 let secs = ANSWER_TIMEOUT.as_secs();
-                Err(Failed::Unknown(anyhow!(
+                Err(RequestError::Unknown(anyhow!(
                     "{} did not answer within {secs} s",
                     self.server
                 )))
@@ -268,7 +271,7 @@ impl Connection {
 }
 
 /// Explains a connection error. It is permanent if the server does not speak HTTP.
-fn broke(server: &Server, error: hyper::Error) -> anyhow::Error {
+fn connection_error(server: &Server, error: hyper::Error) -> anyhow::Error {
     if !error.is_parse() {
         return anyhow::Error::from(error).context(format!("lost the connection to {server}"));
     }
@@ -277,15 +280,15 @@ fn broke(server: &Server, error: hyper::Error) -> anyhow::Error {
     } else {
         "if it uses TLS, write https://"
     };
-    Permanent(format!("{server} does not speak HTTP; {hint}")).into()
+    PermanentError(format!("{server} does not speak HTTP; {hint}")).into()
 }
 
 /// The error for a request whose path is invalid because of the app's id or key.
-pub(crate) fn impossible(error: &hyper::http::Error) -> anyhow::Error {
+pub(crate) fn invalid_path(error: &hyper::http::Error) -> anyhow::Error {
     let problem = format!(
         "--app or DUNLIN_APP: the id or the key contains a character that is not allowed in a URL ({error})"
     );
-    Permanent(problem).into()
+    PermanentError(problem).into()
 }
 
 /// An event to publish.
@@ -299,7 +302,7 @@ pub(crate) struct Event<'a> {
 
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failed {
+pub(crate) enum RequestError {
     /// The request was not sent, so it is safe to repeat it.
     #[error("{0:#}")]
     NotSent(anyhow::Error),
@@ -374,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_app_is_answered_with_how_to_name_another() {
+    fn unknown_app_error_explains_how_to_name_an_app() {
         let unknown = r#"{"code":"unknown_app","error":"no app has this key","status":404}"#;
         let said = problem(StatusCode::NOT_FOUND, unknown);
         assert!(said.starts_with("no app has this key (404); choose the app with --app"));
@@ -382,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_something_else_is_told_in_one_line() {
+    fn foreign_response_is_reported_in_one_line() {
         let page = "<html>\r\n<head><title>502 Bad Gateway</title></head></html>";
         let said = problem(StatusCode::BAD_GATEWAY, page);
         assert_eq!(said, "502 Bad Gateway (502)");

@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 
 use crate::client::{
-    ANSWER_TIMEOUT, Permanent, Server, Stream, impossible, is_permanent, problem, read,
+    ANSWER_TIMEOUT, PermanentError, Server, Stream, invalid_path, is_permanent, problem, read,
 };
 use crate::terminal::one_line;
 
@@ -114,10 +114,10 @@ fn refused(server: &Server, error: tungstenite::Error) -> anyhow::Error {
         tungstenite::Error::Protocol(ProtocolError::HttparseError(_)) => {
             format!("{server} does not speak HTTP; if it uses TLS, write https://")
         }
-        tungstenite::Error::HttpFormat(error) => return impossible(error),
+        tungstenite::Error::HttpFormat(error) => return invalid_path(error),
         _ => return error.into(),
     };
-    Permanent(problem).into()
+    PermanentError(problem).into()
 }
 
 /// The next frame of a WebSocket. After `ping` without a frame the client pings the

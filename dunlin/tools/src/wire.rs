@@ -12,20 +12,20 @@ use crate::terminal::one_line;
 /// A message that violates the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("the server sent an invalid message: {0}")]
-pub(crate) struct Invalid(String);
+pub(crate) struct InvalidMessage(String);
 
-pub(crate) fn invalid(value: impl std::fmt::Display) -> Invalid {
+pub(crate) fn invalid(value: impl std::fmt::Display) -> InvalidMessage {
     const SHOWN: usize = 300;
     let text = one_line(&value.to_string());
-    Invalid(text.chars().take(SHOWN).collect())
+    InvalidMessage(text.chars().take(SHOWN).collect())
 }
 
-pub(crate) fn parse(json: &str) -> Result<Value, Invalid> {
+pub(crate) fn parse(json: &str) -> Result<Value, InvalidMessage> {
     serde_json::from_str(json).map_err(|_| invalid(json))
 }
 
 /// A member that must be a string.
-pub(crate) fn text(value: &Value, name: &str) -> Result<String, Invalid> {
+pub(crate) fn text(value: &Value, name: &str) -> Result<String, InvalidMessage> {
     let text = value[name].as_str().map(str::to_owned);
     text.ok_or_else(|| invalid(value))
 }
@@ -40,7 +40,7 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    pub(crate) fn read(data: Value) -> Result<Self, Invalid> {
+    pub(crate) fn read(data: Value) -> Result<Self, InvalidMessage> {
         Ok(Self {
             channel: text(&data, "channel")?,
             reason: text(&data, "reason")?,

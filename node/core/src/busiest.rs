@@ -43,10 +43,10 @@ const HIGH: [(HotReason, f64); 4] = [
     (HotReason::Subscribers, 10_000.0),
 ];
 
-/// Counts the publications of the busiest channels of a worker. See the [module](self).
+/// Counts the publications of the busiest channels of a worker.
 #[derive(Debug)]
 pub struct Sketch {
-    channels: HashMap<ChannelKey, Counted>,
+    channels: HashMap<ChannelKey, ChannelLoad>,
     channels_max: usize,
     /// The load of all channels, including those that were dropped.
     load: u64,
@@ -56,7 +56,7 @@ pub struct Sketch {
 }
 
 #[derive(Debug)]
-struct Counted {
+struct ChannelLoad {
     /// The load, without what was subtracted to make room.
     weight: u64,
     load: u64,
@@ -74,13 +74,13 @@ pub struct Period {
     length: Duration,
     load: u64,
     /// By load, highest first.
-    channels: Vec<Busy>,
+    channels: Vec<RankedChannel>,
 }
 
 #[derive(Debug)]
-struct Busy {
+struct RankedChannel {
     key: ChannelKey,
-    counted: Counted,
+    counted: ChannelLoad,
     subscribers: Option<u32>,
 }
 
@@ -117,7 +117,7 @@ impl Sketch {
         if self.channels.len() >= self.channels_max {
             self.make_room();
         }
-        let counted = Counted {
+        let counted = ChannelLoad {
             weight: load,
             load,
             publications: 1,
@@ -161,7 +161,7 @@ impl Sketch {
             other.load.cmp(&this.load).then_with(|| a.cmp(b))
         });
         channels.truncate(LISTED_MAX);
-        let channels = channels.into_iter().map(|(key, counted)| Busy {
+        let channels = channels.into_iter().map(|(key, counted)| RankedChannel {
             subscribers: subscribers(counted.shard, &key),
             key,
             counted,
@@ -211,10 +211,10 @@ impl Period {
     }
 }
 
-impl Busy {
+impl RankedChannel {
     /// `load` is the node's load per second.
     fn describe(&self, period: &Period, load: f64) -> BusyChannel {
-        let Counted {
+        let ChannelLoad {
             publications,
             bytes,
             shard,

@@ -216,7 +216,7 @@ impl Cluster {
                 Outcome::Done
             }
             Command::Replicas(sets) => self.replicate(index, sets),
-            Command::GatewaysGone(gateways) => self.lose(index, gateways),
+            Command::GatewaysGone(gateways) => self.declare_gateways_dead(index, gateways),
             Command::Drain(node) => self.with_member(&node, |member| member.drains = true),
             Command::Bus { node, hears } => {
                 self.with_member(&node, |member| member.off_bus = !hears)
@@ -401,19 +401,19 @@ impl Cluster {
                 is_stalled: false,
             },
         );
-        self.give_back(index, &owner, kept);
+        self.restore_claims(index, &owner, kept);
         Outcome::Registered(incarnation)
     }
 
     /// Gives the shards in its checkpoint back to a node that has started again.
-    fn give_back(&mut self, index: u64, owner: &NodeRef, kept: Claims) {
+    fn restore_claims(&mut self, index: u64, owner: &NodeRef, kept: Claims) {
         for (fence, shards) in kept {
             for shard in shards {
                 let at = usize::from(shard.0);
                 let Some(Some(row)) = self.rows.get(at) else {
                     continue;
                 };
-                if let Some(row) = rows::given_back(self, row, owner, fence, index) {
+                if let Some(row) = rows::reclaimed(self, row, owner, fence, index) {
                     self.set_row(at, row);
                     self.map_version = index;
                 } else if let Some(row) = rows::restored(self, row, owner, fence, index) {
@@ -506,7 +506,7 @@ impl Cluster {
         Outcome::Done
     }
 
-    fn lose(&mut self, index: u64, gateways: Vec<GatewayRef>) -> Outcome {
+    fn declare_gateways_dead(&mut self, index: u64, gateways: Vec<GatewayRef>) -> Outcome {
         let is_new = |gateway: &GatewayRef| !self.gone.contains(gateway);
         let new: Vec<GatewayRef> = gateways.into_iter().filter(is_new).collect();
         if !new.is_empty() {

@@ -57,7 +57,10 @@ impl Entry {
 
     /// The approximate size in the log, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.records.iter().map(|it| it.bytes() as u64).sum()
+        self.records
+            .iter()
+            .map(|record| record.bytes() as u64)
+            .sum()
     }
 }
 

@@ -127,7 +127,7 @@ fn commands() -> Vec<Command> {
 }
 
 #[test]
-fn the_log_and_its_snapshot() {
+fn golden_log_and_snapshot() {
     check(
         &commands(),
         &expect![
@@ -152,7 +152,7 @@ fn the_log_and_its_snapshot() {
 /// Placements have their own command only in format 2. Destinations follow the rest of a
 /// snapshot.
 #[test]
-fn destinations_of_shards() {
+fn golden_destinations() {
     let place = |shard, kind| Placement {
         shard: ShardId(shard),
         node: node("n1", 2),
@@ -344,7 +344,7 @@ fn records() -> Vec<Record> {
 }
 
 #[test]
-fn what_owners_and_standbys_say_to_each_other() {
+fn golden_batches_and_echoes() {
     let batch = Batch {
         from: node("n1", 2),
         to: node("n2", 3),
@@ -392,7 +392,7 @@ fn what_owners_and_standbys_say_to_each_other() {
 }
 
 #[test]
-fn what_format_2_adds_between_nodes() {
+fn golden_additions_of_format_2() {
     let Some(Record::Publish(mut performed)) = records()
         .into_iter()
         .find(|record| matches!(record, Record::Publish(_)))
@@ -436,7 +436,7 @@ fn what_format_2_adds_between_nodes() {
 }
 
 #[test]
-fn what_the_last_node_keeps() {
+fn golden_checkpoint() {
     let kept = ShardCheckpoint {
         shard: ShardId(1),
         fence: Fence(8),
@@ -452,7 +452,7 @@ fn what_the_last_node_keeps() {
 }
 
 #[test]
-fn what_standbys_are_told_of_caches() {
+fn golden_cache_records() {
     let cached = Cached {
         age_ms: 1_000,
         publication: publication(),
@@ -472,7 +472,7 @@ fn what_standbys_are_told_of_caches() {
 }
 
 #[test]
-fn what_standbys_are_told_of_members() {
+fn golden_presence_records() {
     let connection = ConnectionId {
         gateway: 12,
         number: 34,

@@ -72,7 +72,7 @@ fn shards() -> Vec<ShardCheckpoint> {
 }
 
 #[test]
-fn what_was_kept_is_read_once_it_is_there() {
+fn written_checkpoint_is_read_back() {
     let folder = Folder::new("read");
     assert!(folder.read().unwrap().is_none());
     let [_, large, _] = &shards()[..] else {
@@ -96,7 +96,7 @@ fn what_was_kept_is_read_once_it_is_there() {
 }
 
 #[test]
-fn what_is_another_s_is_of_no_use() {
+fn checkpoint_of_another_node_is_rejected() {
     let folder = Folder::new("other");
     let other = Writer {
         node: "n2".parse().unwrap(),
@@ -108,7 +108,7 @@ fn what_is_another_s_is_of_no_use() {
 }
 
 #[test]
-fn what_is_torn_or_damaged_is_of_no_use() {
+fn torn_or_damaged_checkpoint_is_rejected() {
     let folder = Folder::new("damaged");
     write(&folder.0, me(), 7, shards()[..1].to_vec()).unwrap();
     let whole = std::fs::read(file(&folder.0)).unwrap();
@@ -128,7 +128,7 @@ fn what_is_torn_or_damaged_is_of_no_use() {
 }
 
 #[test]
-fn a_directory_that_takes_nothing_is_told_of_and_left_as_it_was() {
+fn unwritable_directory_is_reported_and_unchanged() {
     let folder = Folder::new("full");
     write(&folder.0, me(), 7, shards()[..1].to_vec()).unwrap();
     std::fs::create_dir(folder.0.join(format!("{FILE}.partial"))).unwrap();

@@ -79,7 +79,10 @@ impl Compactor {
 
     async fn compact_if_due(&self, schedule: &mut Schedule) -> io::Result<()> {
         let has_holes = self.log.progress.has_holes();
-        let space = self.log.with(move |it| it.space(has_holes)).await?;
+        let space = self
+            .log
+            .with(move |segments| segments.space(has_holes))
+            .await?;
         if !schedule.is_due(Timestamp::now(), space) {
             return Ok(());
         }
@@ -95,7 +98,11 @@ impl Compactor {
         if self.visit_all(Some(&self.log)).await.is_none() || self.log.progress.has_holes() {
             return Ok(());
         }
-        while let Some(oldest) = self.log.with(move |it| Ok(it.oldest_before(first))).await? {
+        while let Some(oldest) = self
+            .log
+            .with(move |segments| Ok(segments.oldest_before(first)))
+            .await?
+        {
             // Not by the writer, because deleting a large file takes long.
             tokio::task::spawn_blocking(move || directory::remove(&oldest)).await??;
             let forget = |segments: &mut Segments| {

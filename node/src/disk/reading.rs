@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 
 use proto::format::Format;
 
-use crate::core::disk::format::{self, Encoded};
+use crate::core::disk::format::{self, EncodedEntry};
 use crate::core::disk::recovery::Recovery;
 
 /// Bytes that are read at once, unless a single group is larger.
@@ -28,7 +28,7 @@ pub(super) struct Extent {
 /// Passes all entries of a segment to `take`, in order.
 pub(super) fn read(
     file: &File,
-    mut take: impl FnMut(&[Encoded<'_>]) -> Result<(), format::Error>,
+    mut take: impl FnMut(&[EncodedEntry<'_>]) -> Result<(), format::Error>,
 ) -> io::Result<Extent> {
     let size = file.metadata()?.len();
     let fill = |buffer: &mut Vec<u8>, place: u64, bytes: u64| {
@@ -64,10 +64,13 @@ pub(super) fn read(
 }
 
 /// Replays entries, with a thread for each part.
-pub(super) fn replay(entries: &[Encoded<'_>], parts: &mut [Recovery]) -> Result<(), format::Error> {
+pub(super) fn replay(
+    entries: &[EncodedEntry<'_>],
+    parts: &mut [Recovery],
+) -> Result<(), format::Error> {
     let count = parts.len();
     let replay_part = |index, part: &mut Recovery| {
-        let is_mine = |entry: &&Encoded<'_>| usize::from(entry.shard.0) % count == index;
+        let is_mine = |entry: &&EncodedEntry<'_>| usize::from(entry.shard.0) % count == index;
         let mut mine: Vec<_> = entries.iter().filter(is_mine).collect();
         // One shard after the other, so that its state stays in the processor's cache.
         mine.sort_by_key(|entry| entry.shard);

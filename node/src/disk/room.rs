@@ -17,12 +17,12 @@ const SPARE_BYTES: u64 = 16 * 1_024 * 1_024;
 
 /// The file `log/.spare`. It is hidden, so that a listing of the folder has only segments.
 #[derive(Debug)]
-pub(super) struct Spare {
+pub(super) struct SpareFile {
     path: PathBuf,
     is_allocated: bool,
 }
 
-impl Spare {
+impl SpareFile {
     pub(super) fn new(folder: &Path) -> Self {
         Self {
             path: folder.join(".spare"),

@@ -16,7 +16,7 @@ use rustix::fs::statvfs;
 use super::end::EndFile;
 use super::identity::{Identity, mismatch};
 use super::reading::{self, Extent};
-use super::room::{self, Spare};
+use super::room::{self, SpareFile};
 use crate::core::disk::Entry;
 use crate::core::disk::compaction::Space;
 use crate::core::disk::format::end::{End, EndMark};
@@ -36,20 +36,20 @@ pub(crate) struct Segments {
     folder: PathBuf,
     /// The lengths of all segments before the last, by number.
     closed: BTreeMap<u64, u64>,
-    last: Option<Last>,
+    last: Option<OpenSegment>,
     /// The format of new segments. It never falls.
     format: Format,
     end_file: EndFile,
     /// The file of the [store], without which the log cannot be used.
     data_file: Option<Identity>,
-    pub(super) spare: Spare,
+    pub(super) spare: SpareFile,
     /// Whether the log lacks entries that were synced, so that they may have been acknowledged.
     /// It stays true across starts, until [`Log::forget_lost_end`](super::Log::forget_lost_end).
     pub(crate) has_lost_end: bool,
 }
 
 #[derive(Debug)]
-struct Last {
+struct OpenSegment {
     number: u64,
     file: File,
     format: Format,
@@ -79,7 +79,7 @@ impl Segments {
                 .ok()
                 .as_ref()
                 .map(Identity::of),
-            spare: Spare::new(&data.join("log")),
+            spare: SpareFile::new(&data.join("log")),
             has_lost_end: false,
         };
         let failed = |file: &Path, error: io::Error| Error::Log {
@@ -113,7 +113,10 @@ impl Segments {
         log.check_end(mark)
             .map_err(|error| failed(&end_path, error))?;
         let shards: Vec<Recovered> = parts.into_iter().flat_map(Recovery::finish).collect();
-        let channels: usize = shards.iter().map(|it| it.shard.channels()).sum();
+        let channels: usize = shards
+            .iter()
+            .map(|recovered| recovered.shard.channels())
+            .sum();
         let ms = Timestamp::now().since(now.0).as_millis() as u64;
         tracing::info!(channels, bytes = log.bytes(), ms, "read the log");
         Ok((log, shards))
@@ -179,7 +182,7 @@ impl Segments {
         }
         file.sync_all()?;
         self.format = format;
-        self.last = Some(Last {
+        self.last = Some(OpenSegment {
             number,
             file,
             format,
@@ -207,7 +210,7 @@ impl Segments {
     }
 
     fn mark(&self) -> EndMark {
-        let end = |last: &Last| End {
+        let end = |last: &OpenSegment| End {
             segment: last.number,
             length: last.length,
         };
@@ -248,8 +251,8 @@ impl Segments {
     ) -> io::Result<()> {
         self.format = self.format.max(format);
         // On a full disk the reserve of the present segment is the only room.
-        let has_reserve = |last: &Last| last.reserved >= last.length + RESERVE_BYTES;
-        let is_over = |last: &Last| {
+        let has_reserve = |last: &OpenSegment| last.reserved >= last.length + RESERVE_BYTES;
+        let is_over = |last: &OpenSegment| {
             last.format < self.format || last.length >= SEGMENT_BYTES && has_reserve(last)
         };
         if self.last.as_ref().is_none_or(is_over) {
@@ -284,14 +287,15 @@ impl Segments {
         file.sync_all()?;
         directory::rename(&partial, &self.path(number))?;
         let length = format::HEAD.len() as u64;
-        let earlier = self.last.replace(Last {
+        let earlier = self.last.replace(OpenSegment {
             number,
             file,
             format: self.format,
             length,
             reserved: length,
         });
-        self.closed.extend(earlier.map(|it| (it.number, it.length)));
+        self.closed
+            .extend(earlier.map(|segment| (segment.number, segment.length)));
         Ok(number)
     }
 

@@ -14,23 +14,23 @@ const MEMBER_OF: &str = "member-of";
 /// The key of the pledge in the store.
 const PLEDGE: &str = "pledge";
 
-/// See the [module](self).
+/// The cluster to which a data directory belongs or is pledged.
 pub(super) struct Affiliation {
     store: Store,
-    current: Mutex<Current>,
+    current: Mutex<AffiliationState>,
     entered: Notify,
 }
 
 /// The present state.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Current {
+pub(super) struct AffiliationState {
     pub(super) cluster: Option<ClusterUuid>,
     pub(super) pledge: Option<Pledge>,
 }
 
 impl Affiliation {
     pub(super) fn open(store: Store) -> Result<Self, store::Error> {
-        let current = Current {
+        let current = AffiliationState {
             cluster: store.get(MEMBER_OF)?,
             pledge: store.get(PLEDGE)?,
         };
@@ -41,7 +41,7 @@ impl Affiliation {
         })
     }
 
-    pub(super) fn current(&self) -> Current {
+    pub(super) fn current(&self) -> AffiliationState {
         *self.lock()
     }
 
@@ -84,7 +84,7 @@ impl Affiliation {
         Ok(true)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Current> {
+    fn lock(&self) -> MutexGuard<'_, AffiliationState> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proto_bus::conditions::{self, of_nodes};
 
-use super::Sight;
+use super::Observation;
 use super::host::Host;
 use crate::core::cluster::Member;
 use crate::core::cluster::risks::{self, BusAccess, BusLoss, Location};
@@ -15,13 +15,13 @@ use crate::core::cluster::risks::{self, BusAccess, BusLoss, Location};
 pub(super) const PERIOD: Duration = Duration::from_millis(500);
 
 /// `hang` is the age of a write of Raft that hangs.
-pub(super) fn observe(host: &Host, sight: &Sight, hang: Option<Duration>) {
+pub(super) fn observe(host: &Host, sight: &Observation, hang: Option<Duration>) {
     of_disk(host, sight, hang);
     of_bus(host, sight);
     of_voters(sight);
 }
 
-fn of_disk(host: &Host, sight: &Sight, hang: Option<Duration>) {
+fn of_disk(host: &Host, sight: &Observation, hang: Option<Duration>) {
     let (me, data) = (&host.config.name, host.config.data.to_string_lossy());
     let member = sight.cluster.members().get(me);
     let is_stalled = hang.is_none() && member.is_some_and(|member| member.is_stalled);
@@ -38,7 +38,7 @@ fn of_disk(host: &Host, sight: &Sight, hang: Option<Duration>) {
     conditions::set(of_nodes::DISK_STALLED, &data, stall);
 }
 
-fn of_bus(host: &Host, sight: &Sight) {
+fn of_bus(host: &Host, sight: &Observation) {
     let members = sight.cluster.members().values();
     let members: Vec<_> = members
         .map(|member| bus_access(host, sight, member))
@@ -63,7 +63,7 @@ fn of_bus(host: &Host, sight: &Sight) {
     conditions::replace(of_nodes::NODE_OFF_BUS, &off_bus.collect());
 }
 
-fn bus_access<'a>(host: &Host, sight: &Sight, member: &'a Member) -> BusAccess<'a> {
+fn bus_access<'a>(host: &Host, sight: &Observation, member: &'a Member) -> BusAccess<'a> {
     let raft_id = member.registration.raft_id;
     let state = sight.gossip.get(&raft_id);
     let report = state.and_then(|state| state.report.as_ref());
@@ -80,7 +80,7 @@ fn bus_access<'a>(host: &Host, sight: &Sight, member: &'a Member) -> BusAccess<'
     }
 }
 
-fn of_voters(sight: &Sight) {
+fn of_voters(sight: &Observation) {
     let voters = &sight.status.voters;
     let members = sight.cluster.members().values().map(|member| Location {
         name: member.registration.name.as_str(),

@@ -45,7 +45,7 @@ impl StoredFormat {
         Ok(())
     }
 
-    /// The same in a separate thread.
+    /// Raises the stored format in a separate thread.
     pub(super) async fn follow(&self, format: Format) -> Result<(), Error> {
         if format <= self.get() {
             return Ok(());

@@ -45,9 +45,9 @@ pub(super) const ASK: Duration = Duration::from_millis(500);
 const CALLERS_MAX: usize = 64;
 
 /// Answers a question of an operator.
-type Inspect = Arc<dyn Fn(Question) -> BoxFuture<'static, Answer> + Send + Sync>;
+type InspectHandler = Arc<dyn Fn(Question) -> BoxFuture<'static, Answer> + Send + Sync>;
 
-/// See the [module](self).
+/// The state of a node that its membership tasks and the calls of other nodes share.
 pub(crate) struct Host {
     pub(super) config: Config,
     pub(super) store: Store,
@@ -67,16 +67,16 @@ pub(crate) struct Host {
     has_bus: AtomicBool,
     origin: Mutex<Option<Origin>>,
     address: OnceLock<String>,
-    inspect: OnceLock<Inspect>,
+    inspect: OnceLock<InspectHandler>,
     /// Receives the streams that owners open to this node.
     ways: OnceLock<mpsc::Sender<(NodeId, Stream)>>,
     report: OnceLock<watch::Sender<NodeReport>>,
-    running: Mutex<Running>,
+    running: Mutex<ActiveParts>,
 }
 
 /// Parts that exist only while the node is running.
 #[derive(Default)]
-struct Running {
+struct ActiveParts {
     consensus: Option<Consensus>,
     peers: Option<Peers>,
     /// Addresses that calling nodes have reported, by their names, so that a node that has
@@ -139,12 +139,12 @@ impl Host {
         self.running().peers.clone()
     }
 
-    pub(super) fn answer_with(&self, inspect: Inspect) {
+    pub(super) fn answer_with(&self, inspect: InspectHandler) {
         let _ = self.inspect.set(inspect);
     }
 
     /// Sets the receiver of streams that owners open to this node.
-    pub(crate) fn welcome_with(&self, ways: mpsc::Sender<(NodeId, Stream)>) {
+    pub(crate) fn set_stream_receiver(&self, ways: mpsc::Sender<(NodeId, Stream)>) {
         let _ = self.ways.set(ways);
     }
 
@@ -254,7 +254,7 @@ impl Host {
         self.address.get().cloned().unwrap_or_default()
     }
 
-    fn running(&self) -> MutexGuard<'_, Running> {
+    fn running(&self) -> MutexGuard<'_, ActiveParts> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -51,7 +51,7 @@ impl Driver {
             // Otherwise the members of the single server would stay for a minute.
             let gone = Command::GatewaysGone(vec![origin.gateway()]);
             let _ = self.host.propose(consensus, gone).await;
-            self.bring_apps(consensus).await?;
+            self.import_apps(consensus).await?;
             self.all_shards(&me).await?
         } else {
             let cluster = Arc::clone(&self.shown.snapshot.borrow().cluster);
@@ -71,7 +71,7 @@ impl Driver {
     }
 
     /// Stores the apps of the single server in the cluster.
-    async fn bring_apps(&self, consensus: &Consensus) -> Result<(), Error> {
+    async fn import_apps(&self, consensus: &Consensus) -> Result<(), Error> {
         let entries = Origin::catalog(&self.host.store)?.entries;
         let changes = entries.into_iter().map(|(id, entry)| Change {
             version: 0,
@@ -106,7 +106,7 @@ impl Driver {
         let mut known = self.shown.snapshot.subscribe();
         let is_assigned = |known: &Arc<MapSnapshot>| {
             let owners = &known.map().nodes;
-            !owners.is_empty() && owners.iter().all(|it| it.id != me.id || it == me)
+            !owners.is_empty() && owners.iter().all(|owner| owner.id != me.id || owner == me)
         };
         let known = known.wait_for(is_assigned).await;
         let known = known.map_err(|_| Error::Failed("the Raft task has ended".into()))?;

@@ -13,7 +13,7 @@ use crate::core::cluster::detection::Unavailable;
 use crate::core::cluster::placement::exchange::REPORT_EVERY;
 use crate::core::cluster::placement::{
     self, Absences, Awaited, LeaderView, Outages, Patience, Plan, RaftNodes, Sightings, Targets,
-    Unregistered, Voting,
+    UnregisteredNodes, Voting,
 };
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Founding};
@@ -27,7 +27,7 @@ pub(super) struct Leader {
     host: Arc<Host>,
     /// Whether two nodes without a witness have been reported.
     warned: bool,
-    unregistered: Unregistered,
+    unregistered: UnregisteredNodes,
     voting: Voting,
     absences: Absences,
     outages: Outages,
@@ -49,7 +49,7 @@ impl Leader {
             host,
             follows_planned_stop,
             warned: false,
-            unregistered: Unregistered::default(),
+            unregistered: UnregisteredNodes::default(),
             voting: Voting::default(),
             absences: Absences::default(),
             outages: Outages::default(),
@@ -154,9 +154,14 @@ impl Leader {
             given_up: given_up.map(|(id, _)| *id).collect(),
         };
         if let Some(voters) = self.voting.next(Timestamp::now(), cluster, &seen) {
-            let members = cluster.members().values().map(|it| &it.registration);
-            let names = members.filter(|it| voters.contains(&it.raft_id));
-            let names: Vec<&str> = names.map(|it| it.name.as_str()).collect();
+            let members = cluster
+                .members()
+                .values()
+                .map(|member| &member.registration);
+            let names = members.filter(|registration| voters.contains(&registration.raft_id));
+            let names: Vec<&str> = names
+                .map(|registration| registration.name.as_str())
+                .collect();
             let nodes = names.join(",");
             tracing::info!(voters = voters.len(), nodes, "changing the voters");
             return consensus.set_voters(voters).await;

@@ -26,10 +26,10 @@ const WAITING_MAX: usize = 4_096;
 
 /// The leases that this node grants as the leader.
 #[derive(Debug, Default)]
-pub(super) struct Leases(Mutex<Granting>);
+pub(super) struct Leases(Mutex<GrantState>);
 
 #[derive(Debug, Default)]
-struct Granting {
+struct GrantState {
     /// The term in which this node leads.
     term: Option<u64>,
     table: LeaseTable,
@@ -119,7 +119,7 @@ impl Leases {
         granting.table.tidy(Timestamp::now(), cluster);
     }
 
-    fn granting(&self) -> MutexGuard<'_, Granting> {
+    fn granting(&self) -> MutexGuard<'_, GrantState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_known_in_one_term_is_nothing_in_the_next() {
+    fn new_term_begins_with_an_empty_lease_table() {
         let leases = Leases::default();
         let node = NodeRef {
             id: "n".parse().unwrap(),

@@ -22,7 +22,7 @@ use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, RaftId};
 use crate::peers::wire::Beat;
 
-/// See the [module](self).
+/// The beats and reports of the other nodes, for the decisions of the leader.
 #[derive(Debug)]
 pub(crate) struct Monitor {
     me: RaftId,

@@ -14,7 +14,7 @@ use crate::core::cluster::placement::requests::{PlacementRequest, Unplaceable, r
 
 /// Why a request about a shard was not fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotPlaced {
+pub enum PlacementError {
     /// The state of the cluster does not allow it.
     #[error(transparent)]
     Unplaceable(#[from] Unplaceable),
@@ -43,13 +43,13 @@ impl Membership {
     /// They arrive some time later.
     ///
     /// # Errors
-    /// [`NotPlaced`].
+    /// [`PlacementError`].
     pub async fn place(
         &self,
         shard: ShardId,
         request: PlacementRequest,
-    ) -> Result<Vec<(ShardId, NodeId)>, NotPlaced> {
-        let undecided = |why: String| NotPlaced::Undecided(shard, why);
+    ) -> Result<Vec<(ShardId, NodeId)>, PlacementError> {
+        let undecided = |why: String| PlacementError::Undecided(shard, why);
         let consensus = self.host.consensus();
         let consensus =
             consensus.ok_or_else(|| undecided("this node is not in a cluster yet".into()))?;

@@ -18,14 +18,19 @@ use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Member, RaftId};
 
 /// The senders of what is watched.
-pub(super) struct Shown {
+pub(super) struct StatePublisher {
     pub(super) snapshot: watch::Sender<Arc<MapSnapshot>>,
     pub(super) phase: watch::Sender<Phase>,
 }
 
-impl Shown {
+impl StatePublisher {
     /// Replaces the snapshot, if anything has changed.
-    pub(super) fn show(&self, cluster: &Arc<Cluster>, status: &RaftStatus, gossip: &GossipStates) {
+    pub(super) fn publish(
+        &self,
+        cluster: &Arc<Cluster>,
+        status: &RaftStatus,
+        gossip: &GossipStates,
+    ) {
         let before = Arc::clone(&self.snapshot.borrow());
         let is_same = Arc::ptr_eq(&before.cluster, cluster);
         let given_up = gossip.iter().filter(|(_, state)| !state.is_seen());

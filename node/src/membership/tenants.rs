@@ -26,13 +26,13 @@ use crate::{Inspector, MapSnapshot, View};
 pub struct Tenants {
     /// Its snapshot has the catalog.
     pub view: View,
-    place: Place,
+    place: CatalogStore,
     node: Arc<OnceLock<Inspector>>,
 }
 
 /// Where the catalog is stored.
 #[derive(Debug, Clone)]
-enum Place {
+enum CatalogStore {
     Raft(Arc<Host>),
     Here(Arc<Mutex<watch::Sender<Arc<MapSnapshot>>>>, Option<Single>),
 }
@@ -42,7 +42,7 @@ impl Tenants {
     pub fn of(membership: &Membership) -> Self {
         Self {
             view: membership.view.clone(),
-            place: Place::Raft(Arc::clone(&membership.host)),
+            place: CatalogStore::Raft(Arc::clone(&membership.host)),
             node: Arc::default(),
         }
     }
@@ -66,7 +66,7 @@ impl Tenants {
                 snapshot,
                 agreement: None,
             },
-            place: Place::Here(Arc::new(Mutex::new(sender)), data),
+            place: CatalogStore::Here(Arc::new(Mutex::new(sender)), data),
             node: Arc::default(),
         })
     }
@@ -84,7 +84,7 @@ impl Tenants {
     }
 
     /// Whether this node sends the catalog to the gateways.
-    pub fn speaks(&self) -> bool {
+    pub fn announces_catalog(&self) -> bool {
         let known = self.view.snapshot.borrow();
         known.leads || !known.has_leader
     }
@@ -95,13 +95,13 @@ impl Tenants {
     /// Why there is no decision.
     pub async fn change(&self, change: Change) -> Result<bool, String> {
         match &self.place {
-            Place::Raft(host) => {
+            CatalogStore::Raft(host) => {
                 let proposed = timeout(DECIDE, self.propose(host, change)).await;
                 proposed.unwrap_or_else(|_| {
                     Err("the cluster has not decided in time; there may be no majority".into())
                 })
             }
-            Place::Here(sender, data) => store_here(sender, data, vec![change]).await,
+            CatalogStore::Here(sender, data) => store_here(sender, data, vec![change]).await,
         }
     }
 
@@ -132,7 +132,9 @@ impl Tenants {
                 filter: Box::new(filter.clone()),
             };
             Some(match &self.place {
-                Place::Raft(host) if host.config.name != *name => host.ask(name, question).await,
+                CatalogStore::Raft(host) if host.config.name != *name => {
+                    host.ask(name, question).await
+                }
                 _ => self.node.get()?.ask(question).await,
             })
         };

@@ -169,7 +169,7 @@ impl JobMetrics {
         }
         for (labels, gauge) in before
             .keys()
-            .flat_map(|labels| self.gauges.iter().map(move |it| (labels, it)))
+            .flat_map(|labels| self.gauges.iter().map(move |gauge| (labels, gauge)))
         {
             let _ = gauge.remove_label_values(labels);
         }

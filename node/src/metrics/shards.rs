@@ -154,7 +154,7 @@ impl ShardFamilies {
 
     /// Begins to export a shard, and returns its handles.
     pub(super) fn add(&self, shard: ShardId) -> ShardMetrics {
-        let _held = self.moment();
+        let _held = self.lock_families();
         let label = shard.to_string();
         let label = [label.as_str()];
         ShardMetrics {
@@ -176,7 +176,7 @@ impl ShardFamilies {
 
     /// Stops exporting a shard.
     pub(super) fn remove(&self, shard: ShardId) {
-        let _held = self.moment();
+        let _held = self.lock_families();
         let label = shard.to_string();
         let label = [label.as_str()];
         let counters = [
@@ -223,7 +223,7 @@ impl ShardFamilies {
             .collect()
     }
 
-    fn moment(&self) -> std::sync::MutexGuard<'_, ()> {
+    fn lock_families(&self) -> std::sync::MutexGuard<'_, ()> {
         self.one_moment
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -256,7 +256,7 @@ impl Collector for ShardFamilies {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let _held = self.moment();
+        let _held = self.lock_families();
         let mut families: Vec<_> = self
             .families()
             .iter()

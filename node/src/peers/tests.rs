@@ -105,13 +105,13 @@ async fn a_call_that_comes_twice_is_read_once() {
         }
         let mut first = [0];
         receive.read_exact(&mut first).await.unwrap();
-        let heard = to_the_end(first.to_vec(), &mut receive).await;
+        let heard = read_to_end(first.to_vec(), &mut receive).await;
         assert!(heard.is_ok_and(|heard| heard == said));
     }
 }
 
 #[tokio::test]
-async fn an_attempt_to_connect_begins_anew_when_the_other_is_heard_of() {
+async fn connection_attempt_restarts_when_the_peer_connects() {
     let attempts = std::cell::Cell::new(0);
     let connect = async || {
         attempts.set(attempts.get() + 1);
@@ -127,8 +127,8 @@ async fn an_attempt_to_connect_begins_anew_when_the_other_is_heard_of() {
 }
 
 #[test]
-fn whoever_tries_again_and_again_does_not_fill_the_log() {
-    let mut complaints = Complaints::default();
+fn repeated_attempts_do_not_fill_the_log() {
+    let mut complaints = RecentErrors::default();
     let (one, other) = ([127, 0, 0, 1].into(), [127, 0, 0, 2].into());
     let now = Instant::now();
     assert!(complaints.is_due(one, "why", now));
@@ -154,7 +154,10 @@ impl Folder {
 
     /// Trusts these authorities.
     fn trust(&self, authorities: &[&Authority]) {
-        let all: String = authorities.iter().map(|it| it.0.pem()).collect();
+        let all: String = authorities
+            .iter()
+            .map(|authority| authority.0.pem())
+            .collect();
         fs::write(self.0.join("ca.crt"), all).unwrap();
     }
 
@@ -210,9 +213,9 @@ fn the_files_of_a_node_come_before_those_of_cert_manager() {
 }
 
 /// Accepts all nodes.
-struct Anyone(&'static str);
+struct AcceptAll(&'static str);
 
-impl Serve for Anyone {
+impl PeerHandler for AcceptAll {
     fn hello(&self) -> Hello {
         Hello {
             cluster: "test".parse().unwrap(),
@@ -227,7 +230,7 @@ impl Serve for Anyone {
         Format::LATEST
     }
 
-    fn meet(&self, _: &Hello) -> Result<(), Refusal> {
+    fn check_hello(&self, _: &Hello) -> Result<(), Refusal> {
         Ok(())
     }
 
@@ -235,14 +238,14 @@ impl Serve for Anyone {
         Box::pin(async { Reply::Reported })
     }
 
-    fn welcome(&self, _: Hello, _: streams::Stream) {}
+    fn accept_stream(&self, _: Hello, _: streams::Stream) {}
 
-    fn heard(&self, _: &Hello, _: &[u8]) {}
+    fn receive_beat(&self, _: &Hello, _: &[u8]) {}
 }
 
 fn start(folder: &Folder, name: &'static str) -> (Peers, String) {
     let (datagrams, _) = mpsc::channel(1);
-    let (tls, node) = (folder.load(name).unwrap(), Arc::new(Anyone(name)));
+    let (tls, node) = (folder.load(name).unwrap(), Arc::new(AcceptAll(name)));
     let any = (Ipv4Addr::LOCALHOST, 0).into();
     let peers = Peers::bind(any, tls, &[0; 32], node, datagrams).unwrap();
     let address = peers.local_address().unwrap().to_string();

@@ -176,7 +176,7 @@ fn check_own(
     verifier
         .verify_server_cert(own, rest, &any, &[], pki_types::UnixTime::now())
         .map_err(|error| unusable(explain(&error)))?;
-    if !holds_for(own, name) {
+    if !is_valid_for(own, name) {
         return Err(unusable(format!(
             "it is not valid for a node named {name}; create one with `dunlin certs node DIR {name}`"
         )));
@@ -185,7 +185,7 @@ fn check_own(
 }
 
 /// Whether a certificate is valid for the name of a node.
-pub(crate) fn holds_for(certificate: &CertificateDer<'_>, name: &NodeId) -> bool {
+pub(crate) fn is_valid_for(certificate: &CertificateDer<'_>, name: &NodeId) -> bool {
     let text = format!("{}.{ANY_NODE}", name.as_str().to_ascii_lowercase());
     let Ok(name) = ServerName::try_from(text) else {
         return false;

@@ -124,7 +124,7 @@ impl Refusal {
 }
 
 /// Checks the hellos of two nodes. `Err`: they cannot be in the same cluster.
-pub(crate) fn may_meet(me: &Hello, other: &Hello) -> Result<(), Refusal> {
+pub(crate) fn check_hellos(me: &Hello, other: &Hello) -> Result<(), Refusal> {
     if other.cluster != me.cluster {
         return Err(Refusal::because(format!(
             "{} was started with --cluster {}, and {} with --cluster {}",
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn hellos_tell_who_cannot_be_in_one_cluster() {
+    fn incompatible_hellos_are_refused() {
         let me = Hello {
             cluster: "c".parse().unwrap(),
             member_of: Some(ClusterUuid(1)),
@@ -305,14 +305,14 @@ mod tests {
             address: "b:1".into(),
             ..me.clone()
         };
-        let why = |other: &Hello| may_meet(&me, other).unwrap_err();
-        assert_eq!(may_meet(&me, &other), Ok(()));
-        assert_eq!(may_meet(&me, &me), Ok(()), "it calls itself");
+        let why = |other: &Hello| check_hellos(&me, other).unwrap_err();
+        assert_eq!(check_hellos(&me, &other), Ok(()));
+        assert_eq!(check_hellos(&me, &me), Ok(()), "it calls itself");
         let fresh = Hello {
             member_of: None,
             ..other.clone()
         };
-        assert_eq!(may_meet(&me, &fresh), Ok(()));
+        assert_eq!(check_hellos(&me, &fresh), Ok(()));
         let stranger = Hello {
             cluster: "d".parse().unwrap(),
             ..other.clone()
@@ -342,7 +342,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_may_come(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = decode::<Call>(&bytes);
             let _ = decode::<Hello>(&bytes);
             let _ = Beat::decode(&bytes);

@@ -8,7 +8,7 @@ use openraft::{AnyError, LogId, OptionalSend, RaftLogReader, StorageError, Stora
 use proto::time::Timestamp;
 
 use super::activity::SharedActivity;
-use super::snapshots::Reach;
+use super::snapshots::SnapshotWatch;
 use super::store::{self, Store};
 use super::{Entry, Types};
 use crate::core::cluster::RaftId;
@@ -28,7 +28,7 @@ pub(super) struct Log {
     pub(super) store: Store,
     /// The Raft id of this node.
     pub(super) me: RaftId,
-    pub(super) snapshot: Reach,
+    pub(super) snapshot: SnapshotWatch,
     pub(super) metrics: RaftMetrics,
     pub(super) activity: SharedActivity,
 }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_that_is_far_behind_is_sent_what_can_be_taken_in_time() {
+    async fn lagging_follower_receives_bounded_batches() {
         let scratch = Scratch::new("log-limits");
         let mut log = log(&scratch);
         let small = (1..=50).map(|index| (index, entry(index, 1)));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_led_when_it_ended_begins_as_a_follower() {
+    async fn restarted_leader_begins_as_a_follower() {
         let scratch = Scratch::new("log-vote");
         let mut log = log(&scratch);
         for (vote, expected) in [

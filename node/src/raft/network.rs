@@ -42,7 +42,8 @@ pub(super) const KEEP_ALIVE_PACE: Duration = Duration::from_millis(100);
 /// How often a candidate checks a voter that has not answered. Shorter than an election timeout.
 const PROBE_PACE: Duration = Duration::from_millis(50);
 
-type Appended = Result<AppendEntriesResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>>;
+type AppendResult =
+    Result<AppendEntriesResponse<RaftId>, RPCError<RaftId, Peer, RaftError<RaftId>>>;
 
 /// A message of `openraft`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -110,7 +111,7 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 /// Why a message got no answer.
-enum Lost {
+enum SendError {
     Unreachable(peers::Error),
     Refused(std::io::Error),
 }
@@ -119,7 +120,7 @@ impl Target {
     /// Sends a keep-alive. Returns whether the node accepts the vote.
     pub(super) async fn confirms(&self, vote: Vote<RaftId>) -> bool {
         let rpc = Rpc::Append(keep_alive(vote)).encode();
-        let answer: Appended = self.exchange(rpc, QUICK_CALL).await;
+        let answer: AppendResult = self.exchange(rpc, QUICK_CALL).await;
         matches!(answer, Ok(AppendEntriesResponse::Success))
     }
 
@@ -168,7 +169,11 @@ impl Target {
         }
     }
 
-    async fn send<T: DeserializeOwned>(&self, rpc: Bytes, within: Duration) -> Result<T, Lost> {
+    async fn send<T: DeserializeOwned>(
+        &self,
+        rpc: Bytes,
+        within: Duration,
+    ) -> Result<T, SendError> {
         let address = self.address();
         let call = Call::Raft {
             cluster: self.network.cluster,
@@ -179,12 +184,12 @@ impl Target {
             reply = self.network.peers.call(&address, &call, within) => reply,
             moved = self.has_moved(&address) => Err(moved),
         };
-        match reply.map_err(Lost::Unreachable)? {
+        match reply.map_err(SendError::Unreachable)? {
             Reply::Raft(bytes) => {
-                unpack(&bytes).map_err(|error| Lost::Refused(std::io::Error::other(error)))
+                unpack(&bytes).map_err(|error| SendError::Refused(std::io::Error::other(error)))
             }
-            Reply::Refused(reason) => Err(Lost::Refused(std::io::Error::other(reason))),
-            _ => Err(Lost::Refused(std::io::Error::other(
+            Reply::Refused(reason) => Err(SendError::Refused(std::io::Error::other(reason))),
+            _ => Err(SendError::Refused(std::io::Error::other(
                 "an answer to another kind of message",
             ))),
         }
@@ -206,8 +211,10 @@ impl Target {
         {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(RPCError::RemoteError(RemoteError::new(self.id, error))),
-            Err(Lost::Unreachable(error)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
-            Err(Lost::Refused(error)) => Err(RPCError::Network(NetworkError::new(&error))),
+            Err(SendError::Unreachable(error)) => {
+                Err(RPCError::Unreachable(Unreachable::new(&error)))
+            }
+            Err(SendError::Refused(error)) => Err(RPCError::Network(NetworkError::new(&error))),
         }
     }
 }
@@ -217,7 +224,7 @@ impl RaftNetwork<Types> for Target {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Appended {
+    ) -> AppendResult {
         let vote = rpc.vote;
         tokio::select! {
             answer = self.exchange(Rpc::Append(rpc).encode(), CALL) => answer,

@@ -9,7 +9,7 @@ use openraft::{CommittedLeaderId, EntryPayload, LogId, Membership, Vote};
 
 use super::log::{PURGED, VOTE};
 use super::snapshots::SNAPSHOT;
-use super::state::Applied;
+use super::state::AppliedState;
 use super::store::{self, Store};
 use super::{Entry, Peer};
 use crate::core::cluster::{Cluster, RaftId};
@@ -30,7 +30,9 @@ pub(crate) struct SurvivingState {
 impl SurvivingState {
     /// Reads the state without changing it. `None`: there is no log yet.
     pub(crate) fn read(store: &Store) -> Result<Option<Self>, store::Error> {
-        let applied = store.get_by(SNAPSHOT, Applied::decode)?.unwrap_or_default();
+        let applied = store
+            .get_by(SNAPSHOT, AppliedState::decode)?
+            .unwrap_or_default();
         let purged: Option<LogId<RaftId>> = store.get(PURGED)?;
         let vote: Option<Vote<RaftId>> = store.get(VOTE)?;
         let mut cluster = applied.cluster;

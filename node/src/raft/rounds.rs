@@ -90,7 +90,7 @@ impl Consensus {
     }
 
     /// For how long the write in progress has taken, if it hangs.
-    pub(crate) fn hang(&self) -> Option<Duration> {
+    pub(crate) fn hanging_write(&self) -> Option<Duration> {
         let (now, disk) = (Timestamp::now(), self.activity.lock().disk);
         disk.hangs(now).then(|| disk.sync_time(now))
     }

@@ -5,7 +5,7 @@
 //! log in another task:
 //!
 //! ```text
-//!   RaftCore       install ─┬─ purge ··· waits for `Reach::covers` ··· cut the log
+//!   RaftCore       install ─┬─ purge ··· waits for `SnapshotWatch::covers` ··· cut the log
 //!   state machine           └─ keep: write the snapshot ───┘
 //! ```
 //!
@@ -18,34 +18,36 @@ use std::sync::{Arc, Mutex, PoisonError};
 use openraft::LogId;
 use tokio::sync::watch;
 
-use super::state::Applied;
+use super::state::AppliedState;
 use super::store::{self, Store};
 use crate::core::cluster::RaftId;
 
 pub(super) const SNAPSHOT: &str = "raft-snapshot";
 
-type Last = Option<LogId<RaftId>>;
+type LastLogId = Option<LogId<RaftId>>;
 
 /// Writes snapshots. Clones share them.
 #[derive(Debug, Clone)]
 pub(super) struct Snapshots {
     store: Store,
     /// The last entry in the stored snapshot, except while another one is being written.
-    last: Arc<Mutex<Last>>,
-    reach: watch::Sender<Result<Last, store::Error>>,
+    last: Arc<Mutex<LastLogId>>,
+    reach: watch::Sender<Result<LastLogId, store::Error>>,
 }
 
 /// Reports the last entry in the stored snapshot.
 #[derive(Debug, Clone)]
-pub(super) struct Reach(watch::Receiver<Result<Last, store::Error>>);
+pub(super) struct SnapshotWatch(watch::Receiver<Result<LastLogId, store::Error>>);
 
 impl Snapshots {
     /// Continues with the last snapshot in the store.
     ///
     /// # Errors
     /// [`store::Error`](super::store::Error).
-    pub(super) fn open(store: Store) -> Result<(Self, Applied), store::Error> {
-        let applied = store.get_by(SNAPSHOT, Applied::decode)?.unwrap_or_default();
+    pub(super) fn open(store: Store) -> Result<(Self, AppliedState), store::Error> {
+        let applied = store
+            .get_by(SNAPSHOT, AppliedState::decode)?
+            .unwrap_or_default();
         let snapshots = Self {
             store,
             last: Arc::new(Mutex::new(applied.last)),
@@ -55,16 +57,16 @@ impl Snapshots {
     }
 
     /// For the log.
-    pub(super) fn reach(&self) -> Reach {
-        Reach(self.reach.subscribe())
+    pub(super) fn reach(&self) -> SnapshotWatch {
+        SnapshotWatch(self.reach.subscribe())
     }
 
     /// The stored snapshot.
     ///
     /// # Errors
     /// [`store::Error`](super::store::Error).
-    pub(super) fn stored(&self) -> Result<Option<Applied>, store::Error> {
-        self.store.get_by(SNAPSHOT, Applied::decode)
+    pub(super) fn stored(&self) -> Result<Option<AppliedState>, store::Error> {
+        self.store.get_by(SNAPSHOT, AppliedState::decode)
     }
 
     /// Writes a snapshot to disk, unless the stored one contains at least as much. That can
@@ -73,7 +75,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// [`store::Error`](super::store::Error).
-    pub(super) fn keep(&self, applied: &Applied) -> Result<(), store::Error> {
+    pub(super) fn save(&self, applied: &AppliedState) -> Result<(), store::Error> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_some() && *last >= applied.last {
             return Ok(());
@@ -88,7 +90,7 @@ impl Snapshots {
     }
 }
 
-impl Reach {
+impl SnapshotWatch {
     /// Returns when the stored snapshot contains this entry.
     ///
     /// # Errors
@@ -97,7 +99,7 @@ impl Reach {
         &mut self,
         entry: LogId<RaftId>,
     ) -> Result<(), Option<store::Error>> {
-        let decided = |reach: &Result<Last, store::Error>| match reach {
+        let decided = |reach: &Result<LastLogId, store::Error>| match reach {
             Ok(last) => *last >= Some(entry),
             Err(_) => true,
         };

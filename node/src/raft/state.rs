@@ -23,13 +23,13 @@ use crate::metrics::RaftMetrics;
 /// The last applied entry and the state after it. It is encoded by [`Self::encode`], on disk
 /// and for other nodes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Applied {
+pub(super) struct AppliedState {
     pub(super) last: Option<LogId<RaftId>>,
     pub(super) membership: StoredMembership<RaftId, Peer>,
     pub(super) cluster: Cluster,
 }
 
-impl Applied {
+impl AppliedState {
     /// The snapshot. The destinations of shards follow as a second value and the catalog of apps
     /// as a third. Empty values at the end are left out.
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -66,7 +66,7 @@ impl Applied {
 #[derive(Debug, Clone)]
 pub(super) struct State {
     snapshots: Snapshots,
-    applied: Applied,
+    applied: AppliedState,
     shown: watch::Sender<Arc<Cluster>>,
     metrics: RaftMetrics,
 }
@@ -81,7 +81,7 @@ impl State {
     /// Begins with the state of the last snapshot. `openraft` then applies the committed
     /// entries after it.
     pub(super) fn new(
-        (snapshots, applied): (Snapshots, Applied),
+        (snapshots, applied): (Snapshots, AppliedState),
         shown: watch::Sender<Arc<Cluster>>,
         metrics: RaftMetrics,
     ) -> Self {
@@ -95,9 +95,9 @@ impl State {
     }
 
     /// Writes a snapshot in a separate thread, because this waits for the disk.
-    async fn keep(&self, applied: Applied) -> Result<()> {
+    async fn save(&self, applied: AppliedState) -> Result<()> {
         let snapshots = self.snapshots.clone();
-        match tokio::task::spawn_blocking(move || snapshots.keep(&applied)).await {
+        match tokio::task::spawn_blocking(move || snapshots.save(&applied)).await {
             Ok(written) => written.map_err(failed),
             Err(error) => Err(StorageIOError::write(AnyError::new(&error)).into()),
         }
@@ -109,7 +109,7 @@ impl State {
         self.metrics.snapshot_bytes.set(bytes as i64);
     }
 
-    fn snapshot(applied: &Applied) -> Snapshot<Types> {
+    fn snapshot(applied: &AppliedState) -> Snapshot<Types> {
         let bytes = applied.encode();
         let index = applied.last.map_or(0, |last| last.index);
         Snapshot {
@@ -128,7 +128,7 @@ impl RaftSnapshotBuilder<Types> for State {
         let timer = self.metrics.snapshot_duration.start_timer();
         let snapshot = Self::snapshot(&self.applied);
         let (index, bytes) = (self.applied.last, snapshot.snapshot.get_ref().len());
-        self.keep(self.applied.clone()).await?;
+        self.save(self.applied.clone()).await?;
         timer.observe_duration();
         self.metrics.snapshots_built.inc();
         self.measure_snapshot(index, bytes);
@@ -185,10 +185,10 @@ impl RaftStateMachine<Types> for State {
     ) -> Result<()> {
         let bytes = snapshot.into_inner();
         self.measure_snapshot(meta.last_log_id, bytes.len());
-        let applied = Applied::decode(&bytes).map_err(|error| {
+        let applied = AppliedState::decode(&bytes).map_err(|error| {
             StorageIOError::read_snapshot(Some(meta.signature()), AnyError::new(&error))
         })?;
-        self.keep(applied.clone()).await?;
+        self.save(applied.clone()).await?;
         self.metrics.snapshots_installed.inc();
         self.shown.send_replace(Arc::new(applied.cluster.clone()));
         self.applied = applied;

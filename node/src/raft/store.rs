@@ -133,7 +133,7 @@ impl Store {
             file: file.clone(),
             problem,
         };
-        quietly(|| {
+        catch_panic(|| {
             let memory = InMemoryBackend::new();
             memory.set_len(bytes.len() as u64)?;
             memory.write(0, &bytes)?;
@@ -146,7 +146,7 @@ impl Store {
                 file: file.as_str().into(),
                 _lock: None,
             };
-            quietly(|| Ok::<_, String>(store.check())).map_err(damaged)?
+            catch_panic(|| Ok::<_, String>(store.check())).map_err(damaged)?
         })?;
         let database = Database::open(&path).map_err(|error| match error {
             DatabaseError::DatabaseAlreadyOpen => Error::InUse(directory.display().to_string()),
@@ -404,7 +404,7 @@ thread_local! {
 
 /// The library may panic on a damaged file. The panic becomes an error, without a backtrace
 /// in the log.
-fn quietly<T, E: std::fmt::Display>(read: impl FnOnce() -> Result<T, E>) -> Result<T, String> {
+fn catch_panic<T, E: std::fmt::Display>(read: impl FnOnce() -> Result<T, E>) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let earlier = std::panic::take_hook();
@@ -502,7 +502,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn values_and_entries_are_there_when_it_is_opened_again() {
+    fn values_and_entries_survive_reopening() {
         let scratch = Scratch::new("store-reopen");
         let store = Store::open(&scratch.0).unwrap();
         store.put("name", &"n1").unwrap();

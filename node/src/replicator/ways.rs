@@ -52,7 +52,7 @@ pub(super) enum Event {
 }
 
 /// Opens a stream to a standby, and reads echoes until it breaks.
-pub(super) async fn make(
+pub(super) async fn open(
     agreement: MapWatch,
     to: NodeRef,
     number: u64,
@@ -96,7 +96,7 @@ pub(super) async fn make(
 }
 
 /// Reads batches from a stream that an owner has opened. Returns the queue for echoes.
-pub(super) fn attend(
+pub(super) fn accept(
     way: Stream,
     from: NodeId,
     number: u64,

@@ -27,7 +27,7 @@ where
 {
     a_message_reaches_every_subscriber_of_its_subject_and_no_other(&connect().await).await;
     the_order_of_one_publisher_is_kept(&connect().await).await;
-    a_message_to_nobody_is_no_error(&connect().await);
+    a_message_without_subscribers_is_no_error(&connect().await);
     a_payload_over_the_limit_is_refused(&connect().await).await;
     a_dropped_subscription_is_forgotten(&connect().await).await;
     a_slow_subscriber_loses_the_newest_and_is_counted(&connect().await).await;
@@ -73,7 +73,7 @@ async fn the_order_of_one_publisher_is_kept(bus: &BusHandle) {
     }
 }
 
-fn a_message_to_nobody_is_no_error(bus: &BusHandle) {
+fn a_message_without_subscribers_is_no_error(bus: &BusHandle) {
     assert_eq!(
         bus.publish(&subject("nobody"), Bytes::from_static(b"x")),
         Ok(())
@@ -121,7 +121,7 @@ async fn a_slow_subscriber_loses_the_newest_and_is_counted(bus: &BusHandle) {
     tokio::time::timeout(PATIENCE, flood)
         .await
         .expect("the queue of a subscription is bounded, and the loss is counted");
-    assert_eq!(unharmed(bus, &mut quick).await, "unharmed");
+    assert_eq!(publish_until_received(bus, &mut quick).await, "unharmed");
     assert_eq!(next(&mut slow).await, "oldest");
     // Messages that fitted into the queue arrive in order, followed by those that are
     // published from now on.
@@ -138,7 +138,7 @@ async fn a_slow_subscriber_loses_the_newest_and_is_counted(bus: &BusHandle) {
 
 /// Publishes to another subscriber until one message arrives. The bus may drop some while
 /// earlier messages are waiting.
-async fn unharmed(bus: &BusHandle, quick: &mut Subscription) -> Bytes {
+async fn publish_until_received(bus: &BusHandle, quick: &mut Subscription) -> Bytes {
     let unharmed = async {
         loop {
             bus.publish(&subject("b"), Bytes::from_static(b"unharmed"))

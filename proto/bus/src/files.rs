@@ -58,9 +58,12 @@ impl Watched {
 /// `None` for a file that does not exist or cannot be reached.
 fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
     let stamp = |file: &PathBuf| {
-        let it = fs::metadata(file).ok()?;
-        let times = [(it.mtime(), it.mtime_nsec()), (it.ctime(), it.ctime_nsec())];
-        Some((it.dev(), it.ino(), it.size(), times))
+        let metadata = fs::metadata(file).ok()?;
+        let times = [
+            (metadata.mtime(), metadata.mtime_nsec()),
+            (metadata.ctime(), metadata.ctime_nsec()),
+        ];
+        Some((metadata.dev(), metadata.ino(), metadata.size(), times))
     };
     files.iter().map(stamp).collect()
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use super::queue::{self, Fed, Feed, Subscription};
+use super::queue::{self, Feed, FeedOutcome, Subscription};
 use super::{Bus, Error, Stats};
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::subject::Subject;
@@ -38,7 +38,7 @@ impl Bus for MemoryBus {
                 .read()
                 .unwrap_or_else(PoisonError::into_inner);
             for feed in feeds.get(subject).into_iter().flatten() {
-                gone |= feed.feed(payload.clone(), &self.inner.dropped) == Fed::Gone;
+                gone |= feed.feed(payload.clone(), &self.inner.dropped) == FeedOutcome::Gone;
             }
         }
         if gone {

@@ -44,7 +44,7 @@ use tokio::task::AbortHandle;
 use tokio::task::coop::unconstrained;
 
 pub use self::access::ConnectError;
-use self::connection::{Connection, Connector, Current};
+use self::connection::{Connection, Connector, CurrentConnection};
 use self::permissions::Refusals;
 use self::pump::{Pump, Source};
 use self::report::Reporter;
@@ -103,7 +103,7 @@ pub struct NatsOptions {
 pub struct NatsBus {
     me: Weak<Self>,
     connector: Arc<Connector>,
-    current: Arc<Current>,
+    current: Arc<CurrentConnection>,
     counters: Arc<Counters>,
     reporter: Arc<Reporter>,
     refusals: Arc<Refusals>,
@@ -123,7 +123,7 @@ struct Counters {
 }
 
 /// A payload that is counted for as long as the client library holds it.
-struct Waiting {
+struct CountedPayload {
     payload: Bytes,
     counters: Arc<Counters>,
 }
@@ -173,7 +173,10 @@ impl NatsBus {
         let review = self
             .refusals
             .change(|permissions| permissions.review(Instant::now(), wanted));
-        for pump in pumps.iter().filter(|it| review.again.contains(&it.subject)) {
+        for pump in pumps
+            .iter()
+            .filter(|pump| review.again.contains(&pump.subject))
+        {
             pump.again.notify_one();
         }
         drop(pumps);
@@ -205,7 +208,7 @@ impl Bus for NatsBus {
             self.unsent();
             return Ok(());
         }
-        let waiting = Waiting::new(payload, &self.counters);
+        let waiting = CountedPayload::new(payload, &self.counters);
         if self.counters.waiting_bytes.load(Ordering::Relaxed) > WAITING_BYTES_MAX {
             self.unsent();
             return Ok(());
@@ -297,7 +300,7 @@ impl Bus for NatsBus {
             reconnects: connection.reconnects(),
             switches: self.counters.switches.load(Ordering::Relaxed),
             refused: self.refusals.count() as u64,
-            hindered: self.refusals.hinder(),
+            hindered: self.refusals.prevent_serving(),
         }
     }
 }
@@ -311,7 +314,7 @@ impl Drop for NatsBus {
     }
 }
 
-impl Waiting {
+impl CountedPayload {
     fn new(payload: Bytes, counters: &Arc<Counters>) -> Self {
         counters
             .waiting_bytes
@@ -323,13 +326,13 @@ impl Waiting {
     }
 }
 
-impl AsRef<[u8]> for Waiting {
+impl AsRef<[u8]> for CountedPayload {
     fn as_ref(&self) -> &[u8] {
         &self.payload
     }
 }
 
-impl Drop for Waiting {
+impl Drop for CountedPayload {
     fn drop(&mut self) {
         self.counters
             .waiting_bytes

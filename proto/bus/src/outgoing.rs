@@ -33,7 +33,7 @@ pub use review::review;
 pub use tokio_rustls::client::TlsStream;
 
 use client_certificate::Resolver;
-use failure::Explained;
+use failure::Explanation;
 use verifier::Verifier;
 
 /// The TLS settings for one kind of server. Cheap to clone.
@@ -147,7 +147,7 @@ impl Tls {
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|_| {
             let text = format!("{host:?} is neither a host name nor an IP address");
-            Explained(text).into_io(io::ErrorKind::InvalidData)
+            Explanation(text).into_io(io::ErrorKind::InvalidData)
         })?;
         let connected = TlsConnector::from(self.config()).connect(name, stream);
         connected

@@ -87,7 +87,11 @@ impl Contents {
         let text = match decode(bytes) {
             Ok(text) => text,
             // The text around the blocks may have any encoding.
-            Err(NotText) if bytes.windows(BEGIN.len()).any(|it| it == BEGIN.as_bytes()) => {
+            Err(NotText)
+                if bytes
+                    .windows(BEGIN.len())
+                    .any(|window| window == BEGIN.as_bytes()) =>
+            {
                 String::from_utf8_lossy(bytes)
             }
             Err(NotText) => return Self::binary(bytes),
@@ -112,7 +116,9 @@ impl Contents {
         // characters.
         let body = body.replace("\\r", "").replace("\\n", "\n");
         let (headers, lines): (Vec<_>, Vec<_>) = body.lines().partition(|line| line.contains(':'));
-        if label == "ENCRYPTED PRIVATE KEY" || headers.iter().any(|it| it.contains("ENCRYPTED")) {
+        if label == "ENCRYPTED PRIVATE KEY"
+            || headers.iter().any(|header| header.contains("ENCRYPTED"))
+        {
             self.locked = true;
             return Ok(());
         }
@@ -158,7 +164,7 @@ impl Contents {
     }
 
     /// Describes what the file has instead.
-    fn instead(&self) -> String {
+    fn describe_contents(&self) -> String {
         let others = self.others.iter().map(|label| match label.as_str() {
             "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => {
                 "a certificate request, which an authority has to sign first"
@@ -188,7 +194,7 @@ impl Contents {
     /// When there is none.
     pub fn certificates(self) -> Result<Vec<CertificateDer<'static>>, Error> {
         if self.certificates.is_empty() {
-            return Err(Error::NoCertificate(self.instead()));
+            return Err(Error::NoCertificate(self.describe_contents()));
         }
         Ok(self.certificates)
     }
@@ -204,7 +210,7 @@ impl Contents {
         Err(if self.locked {
             Error::Locked
         } else {
-            Error::NoKey(self.instead())
+            Error::NoKey(self.describe_contents())
         })
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Feed {
 
 /// What happened to a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fed {
+pub(super) enum FeedOutcome {
     Queued,
     Dropped,
     /// The subscription has ended.
@@ -67,25 +67,25 @@ impl Feed {
         self.sender.closed().await;
     }
 
-    pub(super) fn feed(&self, payload: Bytes, dropped: &AtomicU64) -> Fed {
+    pub(super) fn feed(&self, payload: Bytes, dropped: &AtomicU64) -> FeedOutcome {
         let bytes = payload.len();
         if self.queued_bytes.load(Ordering::Relaxed) + bytes
             > self.bytes_max.load(Ordering::Relaxed)
         {
             dropped.fetch_add(1, Ordering::Relaxed);
-            return Fed::Dropped;
+            return FeedOutcome::Dropped;
         }
         // Added before sending, so that the reader never subtracts first.
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         match self.sender.try_send(payload) {
-            Ok(()) => Fed::Queued,
+            Ok(()) => FeedOutcome::Queued,
             Err(error) => {
                 self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
                 if matches!(error, mpsc::error::TrySendError::Closed(_)) {
-                    return Fed::Gone;
+                    return FeedOutcome::Gone;
                 }
                 dropped.fetch_add(1, Ordering::Relaxed);
-                Fed::Dropped
+                FeedOutcome::Dropped
             }
         }
     }

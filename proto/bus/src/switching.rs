@@ -88,7 +88,7 @@ impl Switcher {
     }
 
     fn choose(&mut self, now: Timestamp, ours: Option<ClusterUuid>, mut servers: Vec<OtherServer>) {
-        let nodes: Vec<_> = servers.iter().map(|it| senders(ours, it)).collect();
+        let nodes: Vec<_> = servers.iter().map(|server| senders(ours, server)).collect();
         let missing: Vec<&str> = self.split.missing().iter().map(NodeId::as_str).collect();
         let missing = missing.join(",");
         if let Some(index) = self.split.choose(now, &nodes) {

@@ -24,25 +24,25 @@ const LISTED_MAX: usize = 50;
 /// balancer, only some of the requests of a dashboard reach this process.
 const OPENED: Duration = Duration::from_secs(15);
 
-/// See the [module](self).
+/// The latest vitals of all processes, and the traces of open channels.
 #[derive(Debug, Default)]
 pub struct Board {
-    pub nodes: BTreeMap<NodeId, Heard<NodeVitals>>,
-    pub gateways: BTreeMap<GatewayId, Heard<GatewayVitals>>,
+    pub nodes: BTreeMap<NodeId, LastVitals<NodeVitals>>,
+    pub gateways: BTreeMap<GatewayId, LastVitals<GatewayVitals>>,
     pub traces: BTreeMap<ChannelKey, Trace>,
     opened: BTreeMap<ChannelKey, Timestamp>,
 }
 
 /// The last vitals of a process.
 #[derive(Debug)]
-pub struct Heard<T> {
+pub struct LastVitals<T> {
     pub vitals: T,
     /// At the last tick.
     pub age: Duration,
     at: Timestamp,
 }
 
-impl<T> Heard<T> {
+impl<T> LastVitals<T> {
     /// The vitals, unless they are old.
     pub fn fresh(&self) -> Option<&T> {
         (self.age <= FRESH).then_some(&self.vitals)
@@ -56,7 +56,7 @@ pub struct Trace {
     pub gateways: BTreeMap<GatewayId, Timing>,
     /// The mean delay at the slowest gateway, with one point for each tick.
     pub slowest: Trend,
-    /// The same at the median gateway.
+    /// The mean delay at the median gateway, with one point for each tick.
     pub median: Trend,
     pub(crate) slowness: Slowness,
     reports: VecDeque<(Timestamp, GatewayId, Timing)>,
@@ -98,14 +98,16 @@ pub(crate) fn mean_us(timing: &Timing) -> Option<u32> {
 
 impl Board {
     /// Takes a report.
-    pub fn hear(&mut self, now: Timestamp, mut report: Report) {
+    pub fn receive(&mut self, now: Timestamp, mut report: Report) {
         crate::compat::add_conditions(&mut report);
         match report {
             Report::Node(name, vitals) => keep(&mut self.nodes, now, name, vitals),
             Report::Gateway(name, mut vitals) => {
                 for (key, timing) in vitals.timings.drain(..).take(TRACED_MAX) {
                     let trace = self.traces.get_mut(&key);
-                    if let Some(trace) = trace.filter(|it| it.reports.len() < 16 * PROCESSES_MAX) {
+                    if let Some(trace) =
+                        trace.filter(|trace| trace.reports.len() < 16 * PROCESSES_MAX)
+                    {
                         trace.reports.push_back((now, name.clone(), timing));
                     }
                 }
@@ -182,7 +184,7 @@ impl Board {
     /// The publications per second of all nodes. A node that has fallen silent counts for its
     /// part of the period, so that a failover does not look like a drop.
     pub(crate) fn published_per_s(&self) -> Option<f32> {
-        self.nodes.values().find_map(Heard::fresh)?;
+        self.nodes.values().find_map(LastVitals::fresh)?;
         let rates = self.nodes.values().map(|heard| {
             let silent = heard.fresh().map_or(heard.age, |_| Duration::ZERO);
             heard.vitals.published_per_s * PERIOD.saturating_sub(silent).div_duration_f32(PERIOD)
@@ -201,15 +203,15 @@ impl Board {
     }
 }
 
-fn keep<K: Ord, T>(all: &mut BTreeMap<K, Heard<T>>, at: Timestamp, name: K, vitals: T) {
+fn keep<K: Ord, T>(all: &mut BTreeMap<K, LastVitals<T>>, at: Timestamp, name: K, vitals: T) {
     if all.len() < PROCESSES_MAX || all.contains_key(&name) {
         let age = Duration::ZERO;
-        all.insert(name, Heard { vitals, age, at });
+        all.insert(name, LastVitals { vitals, age, at });
     }
 }
 
 /// A process is forgotten when its last point has left the trends.
-fn age<K: Ord, T>(all: &mut BTreeMap<K, Heard<T>>, now: Timestamp) {
+fn age<K: Ord, T>(all: &mut BTreeMap<K, LastVitals<T>>, now: Timestamp) {
     all.retain(|_, heard| {
         heard.age = now.since(heard.at);
         heard.age < PERIOD * POINTS as u32
@@ -218,7 +220,7 @@ fn age<K: Ord, T>(all: &mut BTreeMap<K, Heard<T>>, now: Timestamp) {
 
 /// One trend for many processes. The trend of a silent process ends where it fell silent.
 pub(crate) fn combine<K, T>(
-    all: &BTreeMap<K, Heard<T>>,
+    all: &BTreeMap<K, LastVitals<T>>,
     trend: impl Fn(&T) -> &Trend,
     add: impl Fn(u32, u32) -> u32,
 ) -> Trend {

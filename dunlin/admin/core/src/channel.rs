@@ -26,7 +26,7 @@ pub struct ChannelFindings {
     pub is_slow: bool,
     /// Empty without deliveries in the last ten seconds.
     pub path: Vec<Stage>,
-    pub gateways: BTreeMap<String, AtGateway>,
+    pub gateways: BTreeMap<String, GatewayShare>,
     /// The mean delay at the slowest and at the median gateway, for each second.
     pub slowest_us: Trend,
     pub median_us: Trend,
@@ -41,7 +41,7 @@ pub struct Stage {
 
 /// A channel at one gateway.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct AtGateway {
+pub struct GatewayShare {
     pub subscribers: Option<u64>,
     pub delay_us: Option<u32>,
 }
@@ -159,7 +159,7 @@ impl ChannelFindings {
         let gateways = trace.gateways.iter().map(|(name, timing)| {
             (
                 name.to_string(),
-                AtGateway {
+                GatewayShare {
                     subscribers: subscribers(timing),
                     delay_us: mean_us(timing),
                 },

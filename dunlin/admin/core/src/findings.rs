@@ -12,8 +12,8 @@ use proto::inspection::EventKind;
 use serde::{Deserialize, Serialize};
 
 use crate::problems::Problem;
-use crate::seen::{Members, Seen};
-use crate::words::{ago, briefly, left_out};
+use crate::seen::{ClusterView, Members};
+use crate::words::{ago, names_or_count, omitted_names};
 use alerts::Alert;
 
 mod alerts;
@@ -89,7 +89,7 @@ pub struct Findings {
 
 impl Findings {
     /// Answers all questions.
-    pub fn of(seen: &Seen<'_>) -> Self {
+    pub fn of(seen: &ClusterView<'_>) -> Self {
         let questions = [
             Question::Served,
             Question::Restart,
@@ -153,7 +153,12 @@ fn outage(problems: &[Problem]) -> Option<&Problem> {
 }
 
 /// Names a cause before its symptoms. `shards`: whether all shards have an owner that serves.
-fn served(seen: &Seen<'_>, members: &Members, shards: Answer, problems: &[Problem]) -> Answer {
+fn served(
+    seen: &ClusterView<'_>,
+    members: &Members,
+    shards: Answer,
+    problems: &[Problem],
+) -> Answer {
     let outage = outage(problems).map(|problem| (problem.depth, Answer::of_problem("No", problem)));
     let (cause, symptom) = match outage {
         Some((Depth::Symptom, answer)) => (None, Some(answer)),
@@ -171,8 +176,8 @@ fn served(seen: &Seen<'_>, members: &Members, shards: Answer, problems: &[Proble
         .or(symptom)
         .or_else(|| (shards.state == State::Unknown).then(|| shards.clone()))
         .or_else(|| gateways::silent(seen))
-        .or_else(|| gateways::unheard(seen, members))
-        .or_else(|| evidence::doubt(seen, members))
+        .or_else(|| gateways::without_current_vitals(seen, members))
+        .or_else(|| evidence::missing_evidence(seen, members))
         .unwrap_or(shards)
 }
 
@@ -226,28 +231,28 @@ impl Answer {
         Self::new(State::Unknown, "Not known", why)
     }
 
-    fn without_bus(seen: &Seen<'_>) -> Self {
+    fn without_bus(seen: &ClusterView<'_>) -> Self {
         let why = format!(
             "{} is not connected. If NATS is down, nothing is delivered.",
             seen.by
         );
-        Self::unknown(why).like(alerts::BUS_DISCONNECTED)
+        Self::unknown(why).with_alert(alerts::BUS_DISCONNECTED)
     }
 
     /// An answer that depends on the vitals of these processes.
-    fn without_vitals(seen: &Seen<'_>, names: &[&str]) -> Self {
+    fn without_vitals(seen: &ClusterView<'_>, names: &[&str]) -> Self {
         if !seen.has_bus {
             return Self::unknown("No figures arrive without NATS.");
         }
         Self::unknown(format!(
             "No figures arrive from {}. If this lasts, check the version and the permissions at NATS.{}",
-            briefly(names, "place"),
-            left_out(names)
+            names_or_count(names, "place"),
+            omitted_names(names)
         ))
     }
 
     /// Begins the reason with the summary of an alert.
-    fn like(self, alert: Alert) -> Self {
+    fn with_alert(self, alert: Alert) -> Self {
         Self {
             why: format!("{}. {}", alert.summary, self.why),
             alert: Some(alert.name.into()),
@@ -268,12 +273,12 @@ impl Answer {
 }
 
 /// The most important answer or condition, or the death of a process.
-fn headline(seen: &Seen<'_>, answers: &[Answer; 4], problems: &[Problem]) -> String {
+fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem]) -> String {
     let [served, restart, missed, slow] = answers;
     let bad = |answer: &Answer| (answer.state == State::Bad).then(|| answer.headline());
     let not_good = |answer: &Answer| (answer.state != State::Good).then(|| answer.headline());
     // A channel can be slow for days, and must not hide the death of a node.
-    let slow_or_dead = || match (bad(slow), died(seen)) {
+    let slow_or_dead = || match (bad(slow), dead_nodes(seen)) {
         (Some(slow), Some(died)) => Some(format!("{slow} {died}")),
         (slow, died) => slow.or(died),
     };
@@ -283,7 +288,7 @@ fn headline(seen: &Seen<'_>, answers: &[Answer; 4], problems: &[Problem]) -> Str
         let (names, ago) = gateways::missing(seen, NEWS)?;
         Some(format!(
             "{} crashed or lost NATS {ago}. Other gateways serve.",
-            briefly(&names, "gateway")
+            names_or_count(&names, "gateway")
         ))
     };
     not_good(served)
@@ -298,7 +303,7 @@ fn headline(seen: &Seen<'_>, answers: &[Answer; 4], problems: &[Problem]) -> Str
 }
 
 /// The node that has died lately and is not back, or the nodes that do not respond.
-fn died(seen: &Seen<'_>) -> Option<String> {
+fn dead_nodes(seen: &ClusterView<'_>) -> Option<String> {
     let members = seen.members.ok()?;
     let silent = seen.silent(members);
     let without_shards = members.names(|node| node.shards == 0);
@@ -317,7 +322,7 @@ fn died(seen: &Seen<'_>) -> Option<String> {
     let verb = if silent.len() == 1 { "does" } else { "do" };
     let text = format!(
         "{} {verb} not respond. Other nodes serve all shards.",
-        briefly(&silent, "node")
+        names_or_count(&silent, "node")
     );
     (!silent.is_empty()).then_some(text)
 }

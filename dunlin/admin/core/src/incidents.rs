@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::inspection::EventKind;
 use serde::{Deserialize, Serialize};
 
-use crate::journal::{Entry, GatewayEvent, Happening};
+use crate::journal::{Entry, EventDetails, GatewayEvent};
 use crate::messages::Clients;
 use crate::words::{counted, duration, length, list, shards};
 
@@ -52,7 +52,7 @@ pub struct Step {
 }
 
 /// The incidents of a journal, the latest first.
-pub fn tell(journal: &[Entry]) -> Vec<Incident> {
+pub fn from_journal(journal: &[Entry]) -> Vec<Incident> {
     let mut groups: Vec<Vec<&Entry>> = Vec::new();
     for entry in journal {
         let mut open = groups.iter_mut().rev().take(OPEN_MAX);
@@ -70,32 +70,34 @@ pub fn tell(journal: &[Entry]) -> Vec<Incident> {
 }
 
 fn is_death(entry: &Entry) -> bool {
-    entry.is_failure() || matches!(entry.what, Happening::LastBeat(_))
+    entry.is_failure() || matches!(entry.what, EventDetails::LastBeat(_))
 }
 
 /// Whether an entry has the same cause as a group.
 fn continues(group: &[&Entry], entry: &Entry) -> bool {
     let (first, last) = (group[0], group[group.len() - 1]);
-    let is_unhealed = is_death(first) && last.what != Happening::Protected;
+    let is_unhealed = is_death(first) && last.what != EventDetails::Protected;
     let is_close = entry.at.since(last.at) <= CLOSE;
     let is_same = first.subject() == entry.subject();
-    let is_action = matches!(first.what, Happening::Acted { .. });
+    let is_action = matches!(first.what, EventDetails::Acted { .. });
     match &entry.what {
-        Happening::Protected => is_unhealed,
-        Happening::Bus { connected, .. } => {
+        EventDetails::Protected => is_unhealed,
+        EventDetails::Bus { connected, .. } => {
             *connected
                 && is_same
                 && matches!(
                     last.what,
-                    Happening::Bus {
+                    EventDetails::Bus {
                         connected: false,
                         ..
                     }
                 )
         }
-        Happening::Leader(_) => last.what == Happening::Leader(None) || is_unhealed && is_close,
-        Happening::GatewayGone(_) => is_action && is_same,
-        Happening::Gateway { event, .. } => {
+        EventDetails::Leader(_) => {
+            last.what == EventDetails::Leader(None) || is_unhealed && is_close
+        }
+        EventDetails::GatewayGone(_) => is_action && is_same,
+        EventDetails::Gateway { event, .. } => {
             is_same
                 && match event {
                     GatewayEvent::Stopped => is_action && is_close,
@@ -105,9 +107,11 @@ fn continues(group: &[&Entry], entry: &Entry) -> bool {
                     GatewayEvent::Started | GatewayEvent::Failed => false,
                 }
         }
-        Happening::LastBeat(_) | Happening::Acted { .. } | Happening::Outage { .. } => false,
-        Happening::Cluster { .. } if !is_close => false,
-        Happening::Cluster { kind, .. } => match kind {
+        EventDetails::LastBeat(_) | EventDetails::Acted { .. } | EventDetails::Outage { .. } => {
+            false
+        }
+        EventDetails::Cluster { .. } if !is_close => false,
+        EventDetails::Cluster { kind, .. } => match kind {
             EventKind::Started | EventKind::OffBus | EventKind::DiskStalled => false,
             EventKind::DiskUsable => first.is(EventKind::DiskStalled) && is_same,
             EventKind::FailedOver | EventKind::StateLost => is_unhealed && is_same,
@@ -126,7 +130,7 @@ fn continues(group: &[&Entry], entry: &Entry) -> bool {
 fn incident(group: &[&Entry]) -> Incident {
     let first = group[0];
     let after_ms = |entry: &Entry| entry.at.since(first.at).as_millis() as u64;
-    let is_one_step = |this: &&Entry, next: &&Entry| matches!(this.what, Happening::Cluster { kind, shards: 1.., .. } if next.is(kind));
+    let is_one_step = |this: &&Entry, next: &&Entry| matches!(this.what, EventDetails::Cluster { kind, shards: 1.., .. } if next.is(kind));
     let steps = group.chunk_by(is_one_step).map(|entries| Step {
         after_ms: after_ms(entries[entries.len() - 1]),
         text: sentence(entries),
@@ -136,14 +140,14 @@ fn incident(group: &[&Entry]) -> Incident {
         id: format!("{}-{}", first.at.0, first.subject()),
         at: first.at.0 / 1_000,
         kind: match first.what {
-            Happening::Acted { .. } => Kind::Action,
-            Happening::Outage { .. }
-            | Happening::Gateway {
+            EventDetails::Acted { .. } => Kind::Action,
+            EventDetails::Outage { .. }
+            | EventDetails::Gateway {
                 event: GatewayEvent::Failed,
                 ..
             } => Kind::Failure,
-            Happening::Leader(None)
-            | Happening::Bus {
+            EventDetails::Leader(None)
+            | EventDetails::Bus {
                 connected: false, ..
             } => Kind::Failure,
             _ if is_death(first) || first.is(EventKind::OffBus) => Kind::Failure,
@@ -160,7 +164,7 @@ fn incident(group: &[&Entry]) -> Incident {
         protected_after_ms: None,
     };
     match first.what {
-        Happening::Outage {
+        EventDetails::Outage {
             lasted_ms, is_over, ..
         } => {
             let length = length(lasted_ms / 1_000);
@@ -170,11 +174,11 @@ fn incident(group: &[&Entry]) -> Incident {
                 (false, _) => format!("It has lasted at least {length}, and no end is recorded."),
             };
         }
-        Happening::Gateway {
+        EventDetails::Gateway {
             event: GatewayEvent::Stopped | GatewayEvent::Failed,
             clients,
             ..
-        } if group.len() == 1 => incident.more = had(clients),
+        } if group.len() == 1 => incident.more = describe_clients(clients),
         _ => {}
     }
     if is_death(first) {
@@ -186,7 +190,7 @@ fn incident(group: &[&Entry]) -> Incident {
                 .map(after_ms)
         };
         incident.served_after_ms = last(Entry::is_failure).filter(|_| !first.is_failure());
-        incident.protected_after_ms = last(|entry| entry.what == Happening::Protected);
+        incident.protected_after_ms = last(|entry| entry.what == EventDetails::Protected);
         incident.text = format!("{} failed.", first.subject());
         let outcomes = [EventKind::FailedOver, EventKind::StateLost].map(|kind| {
             let entries: Vec<_> = group
@@ -209,7 +213,7 @@ fn incident(group: &[&Entry]) -> Incident {
     incident
 }
 
-fn had(clients: Clients) -> String {
+fn describe_clients(clients: Clients) -> String {
     let all = counted(clients.all.into(), "client");
     match (clients.all, clients.plain) {
         (0, _) => "It had no clients.".into(),
@@ -229,18 +233,18 @@ fn sentence(entries: &[&Entry]) -> String {
         shards(entries.iter().map(|entry| entry.shards()).sum()),
     );
     match &entries[0].what {
-        Happening::LastBeat(_) => format!("The last beat of {subject} arrived."),
-        Happening::Leader(Some(node)) => format!("{node} became the leader."),
-        Happening::Leader(None) => "The nodes lost their leader.".into(),
-        Happening::Protected => "All shards have two copies again.".into(),
-        Happening::GatewayGone(_) => format!("Gateway {subject} stopped or fell silent."),
-        Happening::Bus {
+        EventDetails::LastBeat(_) => format!("The last beat of {subject} arrived."),
+        EventDetails::Leader(Some(node)) => format!("{node} became the leader."),
+        EventDetails::Leader(None) => "The nodes lost their leader.".into(),
+        EventDetails::Protected => "All shards have two copies again.".into(),
+        EventDetails::GatewayGone(_) => format!("Gateway {subject} stopped or fell silent."),
+        EventDetails::Bus {
             connected: false, ..
         } => format!("{subject} lost its connection to NATS."),
-        Happening::Bus {
+        EventDetails::Bus {
             connected: true, ..
         } => format!("{subject} is connected to NATS again."),
-        Happening::Gateway { event, .. } => match event {
+        EventDetails::Gateway { event, .. } => match event {
             GatewayEvent::Started => format!("Gateway {subject} was added."),
             GatewayEvent::Stopped => format!("Gateway {subject} was stopped."),
             GatewayEvent::Failed => format!("Gateway {subject} crashed or lost NATS."),
@@ -248,9 +252,9 @@ fn sentence(entries: &[&Entry]) -> String {
                 format!("Gateway {subject} is back, and has kept its clients.")
             }
         },
-        Happening::Outage { cause, .. } => format!("Outage: {cause}."),
-        Happening::Acted { by, did, .. } => format!("{by} {did}."),
-        Happening::Cluster { kind, .. } => match kind {
+        EventDetails::Outage { cause, .. } => format!("Outage: {cause}."),
+        EventDetails::Acted { by, did, .. } => format!("{by} {did}."),
+        EventDetails::Cluster { kind, .. } => match kind {
             EventKind::Started => format!("{to} started."),
             EventKind::Drains => format!("{subject} began to give its shards away."),
             EventKind::OffBus => {

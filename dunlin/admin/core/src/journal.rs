@@ -22,13 +22,13 @@ const SILENT: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub at: UnixTime,
-    pub what: Happening,
+    pub what: EventDetails,
 }
 
 /// What an entry records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Happening {
+pub enum EventDetails {
     /// A change of members or owners.
     Cluster {
         kind: EventKind,
@@ -91,7 +91,7 @@ impl From<&EventInfo> for Entry {
             shards,
             ..
         } = event.clone();
-        let what = Happening::Cluster {
+        let what = EventDetails::Cluster {
             kind,
             from,
             to,
@@ -104,7 +104,7 @@ impl From<&EventInfo> for Entry {
 impl Entry {
     /// The start of a node.
     pub fn started(at: UnixTime, node: NodeRef) -> Self {
-        let what = Happening::Cluster {
+        let what = EventDetails::Cluster {
             kind: EventKind::Started,
             from: None,
             to: Some(node),
@@ -114,21 +114,21 @@ impl Entry {
     }
 
     pub(crate) fn is(&self, wanted: EventKind) -> bool {
-        matches!(self.what, Happening::Cluster { kind, .. } if kind == wanted)
+        matches!(self.what, EventDetails::Cluster { kind, .. } if kind == wanted)
     }
 
     /// Whether it comes from notices. Releases without notices cannot read it.
     pub fn is_noticed(&self) -> bool {
         matches!(
             self.what,
-            Happening::Gateway { .. } | Happening::Outage { .. }
+            EventDetails::Gateway { .. } | EventDetails::Outage { .. }
         )
     }
 
     /// For the event of a gateway: its kind, the gateway, and its clients.
     pub(crate) fn of_gateway(&self) -> Option<(GatewayEvent, &GatewayRef, Clients)> {
         match &self.what {
-            Happening::Gateway {
+            EventDetails::Gateway {
                 gateway,
                 event,
                 clients,
@@ -144,7 +144,7 @@ impl Entry {
 
     pub(crate) fn shards(&self) -> usize {
         match self.what {
-            Happening::Cluster { shards, .. } => shards as usize,
+            EventDetails::Cluster { shards, .. } => shards as usize,
             _ => 0,
         }
     }
@@ -152,22 +152,22 @@ impl Entry {
     /// The process that the entry is about; for shards, their previous owner.
     pub(crate) fn subject(&self) -> &str {
         match &self.what {
-            Happening::Cluster {
+            EventDetails::Cluster {
                 from: Some(from), ..
             } => from.id.as_str(),
-            Happening::Cluster { .. } => self.receiver(),
-            Happening::LastBeat(node) | Happening::Bus { node, .. } => node.as_str(),
-            Happening::GatewayGone(gateway) => gateway.as_str(),
-            Happening::Acted { subject, .. } => subject,
-            Happening::Gateway { gateway, .. } => gateway.id.as_str(),
-            Happening::Leader(_) | Happening::Protected | Happening::Outage { .. } => "",
+            EventDetails::Cluster { .. } => self.receiver(),
+            EventDetails::LastBeat(node) | EventDetails::Bus { node, .. } => node.as_str(),
+            EventDetails::GatewayGone(gateway) => gateway.as_str(),
+            EventDetails::Acted { subject, .. } => subject,
+            EventDetails::Gateway { gateway, .. } => gateway.id.as_str(),
+            EventDetails::Leader(_) | EventDetails::Protected | EventDetails::Outage { .. } => "",
         }
     }
 
     /// The new owner of shards.
     pub(crate) fn receiver(&self) -> &str {
         match &self.what {
-            Happening::Cluster { to: Some(to), .. } => to.id.as_str(),
+            EventDetails::Cluster { to: Some(to), .. } => to.id.as_str(),
             _ => "",
         }
     }
@@ -212,7 +212,7 @@ impl Journal {
                 && (other.subject(), other.receiver()) == (entry.subject(), entry.receiver())
                 && entry.at.since(other.at) < TOGETHER
         });
-        if let (Some(place), Happening::Cluster { shards, .. }) = (continued, &mut entry.what) {
+        if let (Some(place), EventDetails::Cluster { shards, .. }) = (continued, &mut entry.what) {
             *shards = shards.saturating_add(self.0.remove(place).shards() as u32);
         }
         self.add(entry);
@@ -253,7 +253,7 @@ pub struct Observation<'a> {
     /// The number of shards without a standby.
     pub one_copy: usize,
     /// The ends of gateways since the last observation.
-    pub gateways_gone: Vec<Happening>,
+    pub gateways_gone: Vec<EventDetails>,
     pub has_bus: bool,
 }
 
@@ -290,10 +290,10 @@ impl Recorder {
         let mut news = seen.gateways_gone;
         if let Some((leader, had_bus)) = self.last.replace((seen.leader.clone(), seen.has_bus)) {
             if leader != seen.leader {
-                news.push(Happening::Leader(seen.leader));
+                news.push(EventDetails::Leader(seen.leader));
             }
             if had_bus != seen.has_bus {
-                news.push(Happening::Bus {
+                news.push(EventDetails::Bus {
                     node: self.me.clone(),
                     connected: seen.has_bus,
                 });
@@ -317,7 +317,7 @@ impl Recorder {
                     let at = UnixTime(now.0.saturating_sub(silence.as_micros() as u64));
                     journal.add(Entry {
                         at,
-                        what: Happening::LastBeat(node.id.clone()),
+                        what: EventDetails::LastBeat(node.id.clone()),
                     });
                 }
             }
@@ -326,7 +326,7 @@ impl Recorder {
         self.last_event = seen.events.back().cloned();
         if seen.one_copy == 0 && !self.failed.is_empty() {
             self.failed.clear();
-            news.push(Happening::Protected);
+            news.push(EventDetails::Protected);
         }
         let has_news = !news.is_empty();
         for what in news {
@@ -367,7 +367,7 @@ mod tests {
         for at in (0..1_100).rev().chain(0..1_100) {
             journal.add(Entry {
                 at: UnixTime(at),
-                what: Happening::Protected,
+                what: EventDetails::Protected,
             });
         }
         let times: Vec<_> = journal.entries().iter().map(|entry| entry.at.0).collect();

@@ -29,7 +29,7 @@ pub const APPS_MAX: usize = 16;
 /// A message on `admin.watch`.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-pub enum ToAll {
+pub enum WatchMessage {
     Apps(Envelope),
     Notice { notice: Notice },
     Load(proto::load::Announcement),
@@ -240,7 +240,7 @@ pub struct GatewayVitals {
     /// From accepting a publication until its last write. `None` without deliveries.
     pub delay_p99_us: Option<u32>,
     pub waiting_bytes: u64,
-    pub last_hour: Troubles,
+    pub last_hour: ClientProblems,
     /// The channel of the latest gap.
     pub gap_in: Option<ChannelKey>,
     /// Of the requested channels, since the previous report.
@@ -280,7 +280,7 @@ pub struct Requests {
 /// How often clients of a gateway had trouble.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Troubles {
+pub struct ClientProblems {
     /// A client read too slowly.
     pub slow_clients: u32,
     /// An operation exceeded a limit.
@@ -297,7 +297,7 @@ pub struct Troubles {
     pub plain_interrupted: u32,
 }
 
-impl Troubles {
+impl ClientProblems {
     /// Times that connected clients have missed messages for certain.
     pub fn losses(self) -> u32 {
         self.gaps_reset
@@ -371,17 +371,17 @@ mod tests {
         ] {
             let envelope = Envelope::new(format, message.clone());
             assert_eq!(serde_json::to_string(&envelope).unwrap(), text);
-            let Ok(ToAll::Apps(envelope)) = serde_json::from_str(text) else {
+            let Ok(WatchMessage::Apps(envelope)) = serde_json::from_str(text) else {
                 panic!("a message about apps: {text}");
             };
             assert_eq!(envelope.open(), message);
         }
         let load = r#"{"load":{"gateway":"g1","uptime_ms":1,"clients":2,"capacity":3,"arrivals":4,"state":"serving","sheds":false}}"#;
-        let Ok(ToAll::Load(announcement)) = serde_json::from_str(load) else {
+        let Ok(WatchMessage::Load(announcement)) = serde_json::from_str(load) else {
             panic!("the load of a gateway: {load}");
         };
         assert_eq!(serde_json::to_string(&announcement).unwrap(), load);
         let watch = serde_json::from_str(r#"{"first":true,"channels":[]}"#);
-        assert!(matches!(watch, Ok(ToAll::Watch(_))));
+        assert!(matches!(watch, Ok(WatchMessage::Watch(_))));
     }
 }

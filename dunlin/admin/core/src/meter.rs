@@ -9,7 +9,7 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use crate::messages::{
-    GatewayVitals, MemoryVitals, NodeVitals, TRACED_MAX, Trend, Troubles, Watch,
+    ClientProblems, GatewayVitals, MemoryVitals, NodeVitals, TRACED_MAX, Trend, Watch,
 };
 
 /// The time that rates and percentiles cover, and that one point of a trend stands for.
@@ -195,7 +195,7 @@ pub struct GatewayTotals {
     pub delivered: u64,
     pub delay: Durations,
     /// These may wrap around.
-    pub troubles: Troubles,
+    pub troubles: ClientProblems,
 }
 
 /// Measures a gateway.
@@ -203,9 +203,9 @@ pub struct GatewayTotals {
 pub struct GatewayMeter {
     pub vitals: GatewayVitals,
     totals: Window<GatewayTotals>,
-    troubles: Window<Troubles>,
-    an_hour_ago: Troubles,
-    at_last_point: Troubles,
+    troubles: Window<ClientProblems>,
+    an_hour_ago: ClientProblems,
+    at_last_point: ClientProblems,
     point_at: Option<Timestamp>,
 }
 
@@ -218,7 +218,8 @@ impl GatewayMeter {
         vitals.delivered_per_s = per_second(totals.delivered, before.delivered, seconds);
         vitals.delay_p99_us = totals.delay.p99_us(&before.delay);
         if self.point_at.is_none() {
-            self.troubles.add_within(HOUR, now, Troubles::default());
+            self.troubles
+                .add_within(HOUR, now, ClientProblems::default());
         }
         if is_due(&mut self.point_at, now) {
             extend(&mut vitals.clients_trend, totals.clients);

@@ -15,11 +15,11 @@ const REPEAT: Duration = Duration::from_secs(60);
 
 /// The last notice that a process has sent.
 #[derive(Debug, Default)]
-pub struct Sent(Option<(Timestamp, Notice)>);
+pub struct LastNotice(Option<(Timestamp, Notice)>);
 
-impl Sent {
+impl LastNotice {
     /// Whether to send this notice now. Has to be called once a second.
-    pub fn takes(&mut self, now: Timestamp, notice: &Notice) -> bool {
+    pub fn is_due(&mut self, now: Timestamp, notice: &Notice) -> bool {
         let is_due = match &self.0 {
             None => notice.gateway.is_some() || notice.outage.is_some(),
             Some((at, last)) => pause(last, notice).is_some_and(|pause| now.since(*at) >= pause),
@@ -67,13 +67,13 @@ mod tests {
     use crate::world::notice;
 
     #[test]
-    fn a_notice_is_sent_the_sooner_the_more_it_has_changed() {
+    fn larger_changes_send_a_notice_sooner() {
         let first_after = |plain| {
-            let mut sent = Sent::default();
-            assert!(sent.takes(Timestamp(0), &notice("g1", 1, 100)));
-            (1..=60).find(|second| sent.takes(Timestamp(second * 1_000), &notice("g1", 1, plain)))
+            let mut sent = LastNotice::default();
+            assert!(sent.is_due(Timestamp(0), &notice("g1", 1, 100)));
+            (1..=60).find(|second| sent.is_due(Timestamp(second * 1_000), &notice("g1", 1, plain)))
         };
         assert_eq!([100, 110, 111].map(first_after), [60, 10, 1].map(Some));
-        assert!(!Sent::default().takes(Timestamp(0), &Notice::default()));
+        assert!(!LastNotice::default().is_due(Timestamp(0), &Notice::default()));
     }
 }

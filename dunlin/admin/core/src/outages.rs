@@ -7,7 +7,7 @@ use std::time::Duration;
 use proto::condition::Depth;
 use proto::time::UnixTime;
 
-use crate::journal::{Entry, Happening, Journal};
+use crate::journal::{Entry, EventDetails, Journal};
 use crate::messages::Outage;
 use crate::notices::OUTAGE;
 
@@ -25,11 +25,11 @@ const UPDATE_MS: u64 = 10_000;
 pub struct Outages {
     /// By process, with the time of the notice.
     reported: BTreeMap<String, (UnixTime, Outage)>,
-    latest: Option<Spell>,
+    latest: Option<OpenOutage>,
 }
 
 #[derive(Debug)]
-struct Spell {
+struct OpenOutage {
     cause: Outage,
     seen_at: UnixTime,
     entry: Entry,
@@ -37,7 +37,7 @@ struct Spell {
 
 impl Outages {
     /// Takes what a process reports.
-    pub fn hear(&mut self, now: UnixTime, from: &str, outage: Option<Outage>) {
+    pub fn receive(&mut self, now: UnixTime, from: &str, outage: Option<Outage>) {
         self.reported.remove(from);
         if let Some(outage) = outage.filter(|_| self.reported.len() < PROCESSES_MAX) {
             self.reported.insert(from.into(), (now, outage));
@@ -58,8 +58,9 @@ impl Outages {
             .map(|(_, outage)| outage)
             .min_by_key(|outage| outage.depth);
         if let Some(((cause, began), seen_at)) = deepest.zip(began).zip(seen_at) {
-            let continues = |spell: &Spell| {
-                let is_over = matches!(spell.entry.what, Happening::Outage { is_over: true, .. });
+            let continues = |spell: &OpenOutage| {
+                let is_over =
+                    matches!(spell.entry.what, EventDetails::Outage { is_over: true, .. });
                 let pause = began.since(spell.seen_at);
                 !is_over
                     || spell.cause.summary == cause.summary && pause <= SAME
@@ -67,12 +68,12 @@ impl Outages {
             };
             let earlier = self.latest.as_ref().map(|spell| spell.seen_at);
             let spell = self.latest.take().filter(continues);
-            let spell = self.latest.insert(spell.unwrap_or_else(|| Spell {
+            let spell = self.latest.insert(spell.unwrap_or_else(|| OpenOutage {
                 cause: cause.clone(),
                 seen_at,
                 entry: Entry {
                     at: began.max(earlier.unwrap_or(began)),
-                    what: Happening::Protected,
+                    what: EventDetails::Protected,
                 },
             }));
             spell.seen_at = seen_at;
@@ -85,10 +86,10 @@ impl Outages {
     }
 }
 
-impl Spell {
+impl OpenOutage {
     fn write(&mut self, is_over: bool, journal: &mut Journal) -> bool {
         let lasted_ms = self.seen_at.since(self.entry.at).as_millis() as u64;
-        let what = Happening::Outage {
+        let what = EventDetails::Outage {
             cause: self.cause.summary.clone(),
             lasted_ms: if is_over {
                 lasted_ms
@@ -110,7 +111,7 @@ impl Spell {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::incidents::tell;
+    use crate::incidents::from_journal;
 
     /// Each text is what one process reports in one second: a symptom, a cause, or nothing.
     fn told(seconds: &str) -> Vec<String> {
@@ -123,14 +124,14 @@ mod tests {
             };
             let now = UnixTime(second * 1_000_000);
             match report {
-                's' => outages.hear(now, "g1", Some(outage(Depth::Symptom, "Requests fail"))),
-                'c' => outages.hear(now, "g1", Some(outage(Depth::Cause, "A disk is full"))),
-                '.' => outages.hear(now, "g1", None),
+                's' => outages.receive(now, "g1", Some(outage(Depth::Symptom, "Requests fail"))),
+                'c' => outages.receive(now, "g1", Some(outage(Depth::Cause, "A disk is full"))),
+                '.' => outages.receive(now, "g1", None),
                 _ => {}
             }
             outages.record(now, &mut journal);
         }
-        let incidents = tell(journal.entries()).into_iter().rev();
+        let incidents = from_journal(journal.entries()).into_iter().rev();
         incidents
             .map(|told| format!("{} {}", told.text, told.more))
             .collect()

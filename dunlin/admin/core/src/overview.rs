@@ -7,16 +7,16 @@ use proto::id::{AppId, NodeId};
 use proto::inspection::{BusyChannel, GatewayInfo, NodeInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::board::{Board, Heard, Trace, combine};
+use crate::board::{Board, LastVitals, Trace, combine};
 use crate::findings::missed::RECENT;
 use crate::findings::{Findings, gateways, slow};
 use crate::incidents::{self, Incident};
-use crate::messages::{MemoryVitals, Process, Requests, Trend, Troubles};
+use crate::messages::{ClientProblems, MemoryVitals, Process, Requests, Trend};
 use crate::meter::{PERIOD, POINTS};
-use crate::seen::{Members, Seen, drains, is_off_bus, is_stalled};
+use crate::seen::{ClusterView, Members, drains, is_off_bus, is_stalled};
 use crate::{channel, words};
 
-/// See the [module](self).
+/// The state of the whole cluster, as the first page of the dashboard shows it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Overview {
     /// Milliseconds since 1970.
@@ -76,7 +76,7 @@ pub struct GatewayRow {
     pub delivered_per_s: Option<f64>,
     pub delay_us: Option<u32>,
     pub waiting_bytes: Option<u64>,
-    pub last_hour: Option<Troubles>,
+    pub last_hour: Option<ClientProblems>,
     pub clients_max: Option<u32>,
     /// Requests of the last ten seconds that have failed by the cluster's fault.
     pub failed: Option<u64>,
@@ -120,13 +120,13 @@ pub struct Shards {
 
 impl Overview {
     /// Everything that a process knows.
-    pub fn of(seen: &Seen<'_>) -> Self {
+    pub fn of(seen: &ClusterView<'_>) -> Self {
         let (board, members) = (seen.board, seen.members.ok());
         let (slow_nodes, slow_gateways) = (slow::nodes(seen).0, slow::gateways(seen).0);
         let nodes = members.into_iter().flat_map(|members| &members.nodes);
         let gateways = members.into_iter().flat_map(|members| &members.gateways);
         let gateways: BTreeMap<_, _> = gateways
-            .map(|it| (it.name.to_string(), gateway(seen, it, &slow_gateways)))
+            .map(|info| (info.name.to_string(), gateway(seen, info, &slow_gateways)))
             .collect();
         let delays = board
             .gateways
@@ -136,34 +136,34 @@ impl Overview {
             at: seen.now.0 / 1_000,
             seen_by: seen.by.into(),
             findings: Findings::of(seen),
-            nodes: nodes.map(|it| (it.name.to_string(), node(seen, it, &slow_nodes))).collect(),
+            nodes: nodes.map(|info| (info.name.to_string(), node(seen, info, &slow_nodes))).collect(),
             shards: members.map(|members| shards(board, members)).unwrap_or_default(),
             hot: hot(board),
-            events: incidents::tell(seen.journal),
+            events: incidents::from_journal(seen.journal),
             apps: board.gateways.values().flat_map(|heard| heard.vitals.apps.clone()).collect(),
             published_per_s: Figure {
                 now: board.published_per_s().map(|rate| rate.ceil() as u64),
-trend: combine(&board.nodes, |it| &it.published_trend, u32::saturating_add),
+trend: combine(&board.nodes, |vitals| &vitals.published_trend, u32::saturating_add),
             },
             one_copy: Figure {
-                now: members.map(|it| if it.standbys.is_empty() { it.map.rows.len() } else { it.one_copy() } as u64),
-                trend: combine(&board.nodes, |it| &it.one_copy_trend, u32::max),
+                now: members.map(|members| if members.standbys.is_empty() { members.map.rows.len() } else { members.one_copy() } as u64),
+                trend: combine(&board.nodes, |vitals| &vitals.one_copy_trend, u32::max),
             },
             clients: Figure {
                 now: members.filter(|_| seen.has_bus).map(|_| gateways.values().map(|row| u64::from(row.clients)).sum()),
-                trend: combine(&board.gateways, |it| &it.clients_trend, u32::saturating_add),
+                trend: combine(&board.gateways, |vitals| &vitals.clients_trend, u32::saturating_add),
             },
             missed: missed(seen),
             delay_us: Figure {
                 now: delays.max().map(u64::from),
-                trend: combine(&board.gateways, |it| &it.delay_trend, u32::max),
+                trend: combine(&board.gateways, |vitals| &vitals.delay_trend, u32::max),
             },
             gateways,
         }
     }
 }
 
-fn missed(seen: &Seen<'_>) -> Figure {
+fn missed(seen: &ClusterView<'_>) -> Figure {
     let running = seen.board.gateways.values();
     let mut now: u64 = running
         .map(|heard| u64::from(heard.vitals.last_hour.missed()))
@@ -198,7 +198,7 @@ fn rounded(rate: f64) -> f64 {
     }
 }
 
-fn age_s<T>(heard: &Heard<T>) -> Option<u64> {
+fn age_s<T>(heard: &LastVitals<T>) -> Option<u64> {
     heard.fresh().is_none().then_some(heard.age.as_secs())
 }
 
@@ -208,7 +208,7 @@ fn note<const N: usize>(notes: [(bool, &str); N]) -> String {
     first.map(|(_, note)| note.to_owned()).unwrap_or_default()
 }
 
-fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
+fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
     let responds = seen.responds(info);
     let heard = seen.board.nodes.get(&info.name);
     let vitals = heard.map(|heard| &heard.vitals);
@@ -227,7 +227,9 @@ fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
                 },
             ),
             (
-                heard.and_then(Heard::fresh).is_some_and(|it| it.is_paused),
+                heard
+                    .and_then(LastVitals::fresh)
+                    .is_some_and(|vitals| vitals.is_paused),
                 "waits for a lease",
             ),
             (slow.contains(&info.name.as_str()), "has slow standbys"),
@@ -244,21 +246,21 @@ fn node(seen: &Seen<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
         version: info.version.clone(),
         shards: info.shards,
         age_s: heard.and_then(age_s),
-        process: vitals.map(|it| it.process.clone()),
-        published_per_s: vitals.map(|it| rounded(it.published_per_s.into())),
-        standby_us: vitals.and_then(|it| it.standby_p99_us),
-        memory: vitals.and_then(|it| it.memory.clone()),
+        process: vitals.map(|vitals| vitals.process.clone()),
+        published_per_s: vitals.map(|vitals| rounded(vitals.published_per_s.into())),
+        standby_us: vitals.and_then(|vitals| vitals.standby_p99_us),
+        memory: vitals.and_then(|vitals| vitals.memory.clone()),
     }
 }
 
-fn gateway(seen: &Seen<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
+fn gateway(seen: &ClusterView<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
     let heard = seen.board.gateways.get(&info.name);
     let vitals = heard.map(|heard| &heard.vitals);
     let with_outcomes = vitals.filter(|vitals| vitals.clients_max.is_some());
     GatewayRow {
         note: note([
             (info.heard_ms >= slow::SILENT_MS, "is silent"),
-            (vitals.is_some_and(|it| it.drains), "is draining"),
+            (vitals.is_some_and(|vitals| vitals.drains), "is draining"),
             (
                 vitals.is_some_and(|vitals| vitals.not_ready.is_some()),
                 "is not ready",
@@ -267,14 +269,14 @@ fn gateway(seen: &Seen<'_>, info: &GatewayInfo, slow: &[&str]) -> GatewayRow {
             (slow.contains(&info.name.as_str()), "is slow"),
         ]),
         clients: heard
-            .and_then(Heard::fresh)
-            .map_or(info.connections, |it| it.clients),
+            .and_then(LastVitals::fresh)
+            .map_or(info.connections, |vitals| vitals.clients),
         age_s: heard.and_then(age_s),
-        process: vitals.map(|it| it.process.clone()),
-        delivered_per_s: vitals.map(|it| rounded(it.delivered_per_s.into())),
-        delay_us: vitals.and_then(|it| it.delay_p99_us),
-        waiting_bytes: vitals.map(|it| it.waiting_bytes),
-        last_hour: vitals.map(|it| it.last_hour),
+        process: vitals.map(|vitals| vitals.process.clone()),
+        delivered_per_s: vitals.map(|vitals| rounded(vitals.delivered_per_s.into())),
+        delay_us: vitals.and_then(|vitals| vitals.delay_p99_us),
+        waiting_bytes: vitals.map(|vitals| vitals.waiting_bytes),
+        last_hour: vitals.map(|vitals| vitals.last_hour),
         clients_max: vitals.and_then(|vitals| vitals.clients_max),
         failed: with_outcomes.map(|vitals| vitals.failed),
         refused: with_outcomes.map(|vitals| vitals.refused),
@@ -289,7 +291,7 @@ fn hot(board: &Board) -> BTreeMap<String, ChannelRow> {
         board
             .traces
             .get(&busy.key)
-            .is_some_and(|it| it.slowness.is_slow())
+            .is_some_and(|trace| trace.slowness.is_slow())
     };
     let mut busy = board.busy();
     busy.retain(|(_, busy)| busy.reason.is_some() || is_slow(busy));

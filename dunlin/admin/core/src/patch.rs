@@ -48,7 +48,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_state_and_its_change_are_the_next_state(before in values(), after in values()) {
+        fn patch_turns_a_state_into_the_next(before in values(), after in values()) {
             let patched = apply(apply(Value::Null, &before), &between(&before, &after));
             prop_assert_eq!(patched, apply(Value::Null, &after));
         }

@@ -9,8 +9,8 @@ use proto::inspection::NodeInfo;
 use proto::shard::ShardId;
 use serde::{Deserialize, Serialize};
 
-use crate::journal::Happening;
-use crate::seen::{Members, Seen, drains, votes};
+use crate::journal::EventDetails;
+use crate::seen::{ClusterView, Members, drains, votes};
 use crate::words::{counted, list, shards};
 
 /// What an operator can do.
@@ -47,7 +47,7 @@ pub struct Plan {
 
 impl Action {
     /// The entry of the journal. It does not name a user, because every viewer reads it.
-    pub fn done_by(&self, by: &str) -> Happening {
+    pub fn journal_entry(&self, by: &str) -> EventDetails {
         let (did, subject) = match self {
             Self::DrainNode(node) => (format!("drained {node}"), node.as_str()),
             Self::RemoveNode(node) => (format!("removed {node}"), node.as_str()),
@@ -57,7 +57,7 @@ impl Action {
             Self::Unpin(shard) => (format!("unpinned shard {shard}"), ""),
             Self::Disconnect(user) => (format!("disconnected a user of {}", user.app), ""),
         };
-        Happening::Acted {
+        EventDetails::Acted {
             by: by.into(),
             did,
             subject: subject.into(),
@@ -65,14 +65,14 @@ impl Action {
     }
 
     /// The plan. `preview` is an error if the action is known to be impossible.
-    pub fn plan(&self, seen: &Seen<'_>, preview: Result<Preview, String>) -> Plan {
+    pub fn plan(&self, seen: &ClusterView<'_>, preview: Result<Preview, String>) -> Plan {
         let mut state = DefaultHasher::new();
         let members = seen
             .members
             .map_err(|why| format!("No node has answered: {why}."));
         let says = members.and_then(|members| {
             self.hash_state(seen, members, &mut state);
-            self.says(seen, members, &preview?)
+            self.warnings(seen, members, &preview?)
         });
         Plan {
             blocked: says.as_ref().err().cloned(),
@@ -81,7 +81,7 @@ impl Action {
         }
     }
 
-    fn hash_state(&self, seen: &Seen<'_>, members: &Members, state: &mut impl Hasher) {
+    fn hash_state(&self, seen: &ClusterView<'_>, members: &Members, state: &mut impl Hasher) {
         self.hash(state);
         match self {
             // The user is disconnected wherever it is by then.
@@ -107,9 +107,9 @@ impl Action {
         }
     }
 
-    fn says(
+    fn warnings(
         &self,
-        seen: &Seen<'_>,
+        seen: &ClusterView<'_>,
         members: &Members,
         preview: &Preview,
     ) -> Result<Vec<String>, String> {
@@ -161,7 +161,11 @@ impl Plan {
 
 const NOTHING_LOST: &str = "Clients stay connected, and no message is lost.";
 
-fn drain_node(seen: &Seen<'_>, members: &Members, node: &NodeInfo) -> Result<Vec<String>, String> {
+fn drain_node(
+    seen: &ClusterView<'_>,
+    members: &Members,
+    node: &NodeInfo,
+) -> Result<Vec<String>, String> {
     let name = &node.name;
     if drains(node) {
         return Err(format!("{name} is already drained or draining."));
@@ -216,14 +220,18 @@ fn remove_node(members: &Members, node: &NodeInfo) -> Result<Vec<String>, String
 }
 
 /// The gateways that accept clients.
-fn serving_gateways<'a>(seen: &Seen<'_>, members: &'a Members) -> Vec<&'a str> {
+fn serving_gateways<'a>(seen: &ClusterView<'_>, members: &'a Members) -> Vec<&'a str> {
     let names = members.gateways.iter().map(|gateway| &gateway.name);
-    let serving = names.filter(|name| seen.board.gateway(name).is_some_and(|it| !it.drains));
+    let serving = names.filter(|name| {
+        seen.board
+            .gateway(name)
+            .is_some_and(|vitals| !vitals.drains)
+    });
     serving.map(GatewayId::as_str).collect()
 }
 
 fn drain_gateway(
-    seen: &Seen<'_>,
+    seen: &ClusterView<'_>,
     members: &Members,
     name: &GatewayId,
 ) -> Result<Vec<String>, String> {
@@ -250,8 +258,8 @@ fn drain_gateway(
     ])
 }
 
-fn disconnect(seen: &Seen<'_>, preview: &Preview) -> Result<Vec<String>, String> {
-    if messenger(seen).is_none() {
+fn disconnect(seen: &ClusterView<'_>, preview: &Preview) -> Result<Vec<String>, String> {
+    if publishing_gateway(seen).is_none() {
         return Err(NO_MESSENGER.into());
     }
     let gateways: Vec<_> = preview.gateways.iter().map(GatewayId::as_str).collect();
@@ -267,11 +275,11 @@ fn disconnect(seen: &Seen<'_>, preview: &Preview) -> Result<Vec<String>, String>
     ])
 }
 
-/// Why there is no [`messenger`].
+/// Why there is no [`publishing_gateway`].
 pub const NO_MESSENGER: &str = "No figures arrive from any gateway, so an order would reach none.";
 
 /// A gateway that can publish for an operator.
-pub fn messenger(seen: &Seen<'_>) -> Option<GatewayId> {
+pub fn publishing_gateway(seen: &ClusterView<'_>) -> Option<GatewayId> {
     let fresh = seen
         .board
         .gateways

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::condition::{Condition, Depth, Impact, NAMED_MAX};
 use serde::{Deserialize, Serialize};
 
-use crate::seen::Seen;
-use crate::words::{briefly, count, list};
+use crate::seen::ClusterView;
+use crate::words::{count, list, names_or_count};
 
 /// Longest subject in a headline.
 const SUBJECT_MAX: usize = 60;
@@ -31,7 +31,7 @@ pub struct Problem {
 
 impl Problem {
     /// All problems, the worst first.
-    pub(crate) fn all(seen: &Seen<'_>) -> Vec<Self> {
+    pub(crate) fn all(seen: &ClusterView<'_>) -> Vec<Self> {
         let nodes = seen.board.nodes.iter();
         let nodes =
             nodes.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.conditions[..])));
@@ -75,7 +75,7 @@ impl Problem {
                 [process] => format!("{subject} at {process}"),
                 _ => (*subject).to_owned(),
             },
-            _ => format!("at {}", briefly(&names, "place")),
+            _ => format!("at {}", names_or_count(&names, "place")),
         };
         let line = |((subject, cause), processes): (&(&str, &str), &Vec<&str>)| match *subject {
             "" => format!("At {}: {cause}.", list(processes)),

@@ -14,7 +14,7 @@ const LEAVING_MAX: usize = 2;
 
 /// The pods of a StatefulSet after a change.
 #[derive(Debug, Clone, Copy)]
-pub struct Planned<'a> {
+pub struct PlannedPods<'a> {
     /// The name of the StatefulSet. Its nodes are `NAME-0`, `NAME-1` and so on.
     pub name: &'a str,
     pub replicas: u32,
@@ -36,7 +36,7 @@ pub struct Pod {
 /// The nodes that answer, by ordinal.
 pub type Pods = BTreeMap<u32, Pod>;
 
-impl Planned<'_> {
+impl PlannedPods<'_> {
     /// The name of the node with this ordinal.
     pub fn pod(&self, ordinal: u32) -> String {
         format!("{}-{ordinal}", self.name)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proto::id::{GatewayId, GatewayRef};
 
-use crate::journal::{GatewayEvent, Happening};
+use crate::journal::{EventDetails, GatewayEvent};
 use crate::messages::GatewayNotice;
 
 /// Most gateways. Beyond it, those that have ended are forgotten.
@@ -15,8 +15,8 @@ const GATEWAYS_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub struct Roster(BTreeMap<GatewayId, (GatewayNotice, bool)>);
 
-fn event(notice: &GatewayNotice, event: GatewayEvent) -> Happening {
-    Happening::Gateway {
+fn event(notice: &GatewayNotice, event: GatewayEvent) -> EventDetails {
+    EventDetails::Gateway {
         gateway: notice.gateway.clone(),
         rebirths: notice.rebirths,
         event,
@@ -26,7 +26,7 @@ fn event(notice: &GatewayNotice, event: GatewayEvent) -> Happening {
 
 impl Roster {
     /// Takes a notice, and returns what has happened.
-    pub fn hear(&mut self, notice: GatewayNotice) -> Vec<Happening> {
+    pub fn receive(&mut self, notice: GatewayNotice) -> Vec<EventDetails> {
         let known = self.0.get(&notice.gateway.id);
         let mut news = Vec::new();
         match known {
@@ -57,9 +57,9 @@ impl Roster {
     }
 
     /// The cluster has declared a gateway dead. Returns the event, unless there is one already.
-    pub fn lose(&mut self, gone: GatewayRef) -> Option<Happening> {
+    pub fn declare_dead(&mut self, gone: GatewayRef) -> Option<EventDetails> {
         let Some((last, has_ended)) = self.0.get_mut(&gone.id) else {
-            return Some(Happening::GatewayGone(gone.id));
+            return Some(EventDetails::GatewayGone(gone.id));
         };
         let is_over = gone.incarnation.0 < last.gateway.incarnation.0.saturating_add(last.rebirths);
         (!is_over && !std::mem::replace(has_ended, true)).then(|| event(last, GatewayEvent::Failed))
@@ -76,9 +76,9 @@ mod tests {
         notice("g1", incarnation, 7).gateway.unwrap()
     }
 
-    fn kinds(news: impl IntoIterator<Item = Happening>) -> Vec<GatewayEvent> {
+    fn kinds(news: impl IntoIterator<Item = EventDetails>) -> Vec<GatewayEvent> {
         let kind = |what| match what {
-            Happening::Gateway { event, .. } => event,
+            EventDetails::Gateway { event, .. } => event,
             other => panic!("{other:?}"),
         };
         news.into_iter().map(kind).collect()
@@ -87,45 +87,45 @@ mod tests {
     #[test]
     fn a_stop_is_recorded_once_and_is_no_failure() {
         let mut roster = Roster::default();
-        assert_eq!(kinds(roster.hear(of(10))), [Started]);
-        assert_eq!(kinds(roster.hear(of(10))), []);
+        assert_eq!(kinds(roster.receive(of(10))), [Started]);
+        assert_eq!(kinds(roster.receive(of(10))), []);
         let stops = GatewayNotice {
             stops: true,
             ..of(10)
         };
-        assert_eq!(kinds(roster.hear(stops.clone())), [Stopped]);
-        assert_eq!(kinds(roster.hear(stops)), []);
-        assert_eq!(roster.lose(of(10).gateway), None);
-        assert_eq!(kinds(roster.hear(of(20))), [Started]);
+        assert_eq!(kinds(roster.receive(stops.clone())), [Stopped]);
+        assert_eq!(kinds(roster.receive(stops)), []);
+        assert_eq!(roster.declare_dead(of(10).gateway), None);
+        assert_eq!(kinds(roster.receive(of(20))), [Started]);
     }
 
     #[test]
     fn a_crash_is_recorded_whether_the_silence_or_the_next_start_shows_it() {
         let mut roster = Roster::default();
-        roster.hear(of(10));
-        assert_eq!(kinds(roster.hear(of(20))), [Failed, Started]);
-        assert_eq!(roster.lose(of(10).gateway), None);
-        assert_eq!(kinds(roster.lose(of(20).gateway)), [Failed]);
-        assert_eq!(kinds(roster.hear(of(30))), [Started]);
+        roster.receive(of(10));
+        assert_eq!(kinds(roster.receive(of(20))), [Failed, Started]);
+        assert_eq!(roster.declare_dead(of(10).gateway), None);
+        assert_eq!(kinds(roster.declare_dead(of(20).gateway)), [Failed]);
+        assert_eq!(kinds(roster.receive(of(30))), [Started]);
     }
 
     #[test]
     fn a_gateway_that_was_only_cut_off_returns() {
         let mut roster = Roster::default();
-        roster.hear(of(10));
-        assert_eq!(kinds(roster.lose(of(10).gateway)), [Failed]);
-        assert_eq!(kinds(roster.hear(of(10))), []);
+        roster.receive(of(10));
+        assert_eq!(kinds(roster.declare_dead(of(10).gateway)), [Failed]);
+        assert_eq!(kinds(roster.receive(of(10))), []);
         let reborn = GatewayNotice {
             rebirths: 1,
             ..of(10)
         };
-        assert_eq!(kinds(roster.hear(reborn)), [Returned]);
+        assert_eq!(kinds(roster.receive(reborn)), [Returned]);
     }
 
     #[test]
     fn the_end_of_a_gateway_without_notices_is_not_explained() {
         let gone = of(10).gateway;
-        let what = Happening::GatewayGone(gone.id.clone());
-        assert_eq!(Roster::default().lose(gone), Some(what));
+        let what = EventDetails::GatewayGone(gone.id.clone());
+        assert_eq!(Roster::default().declare_dead(gone), Some(what));
     }
 }

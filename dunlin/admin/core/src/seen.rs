@@ -8,7 +8,7 @@ use proto::shard::{MapUpdate, ShardId};
 use proto::time::UnixTime;
 
 use crate::board::Board;
-use crate::journal::{Entry, Happening};
+use crate::journal::{Entry, EventDetails};
 
 /// The answers of one node about the cluster.
 #[derive(Debug, Clone)]
@@ -23,9 +23,9 @@ pub struct Members {
     pub format: Format,
 }
 
-/// See the [module](self).
+/// Everything that one process knows about the cluster at one time.
 #[derive(Debug, Clone, Copy)]
-pub struct Seen<'a> {
+pub struct ClusterView<'a> {
     pub now: UnixTime,
     /// The name of this process.
     pub by: &'a str,
@@ -40,11 +40,11 @@ pub struct Seen<'a> {
     pub conditions: &'a [Condition],
 }
 
-impl Seen<'_> {
+impl ClusterView<'_> {
     /// Whether a node is alive. A failover shows a death some seconds before gossip does.
     pub(crate) fn responds(&self, node: &NodeInfo) -> bool {
         let is_its_failure = |entry: &Entry| match &entry.what {
-            Happening::Cluster {
+            EventDetails::Cluster {
                 kind: EventKind::FailedOver,
                 from: Some(from),
                 ..
@@ -73,20 +73,20 @@ impl Seen<'_> {
     }
 
     /// The gateways without current vitals.
-    pub(crate) fn unheard_gateways<'m>(&self, members: &'m Members) -> Vec<&'m str> {
+    pub(crate) fn gateways_without_vitals<'m>(&self, members: &'m Members) -> Vec<&'m str> {
         let names = members.gateways.iter().map(|gateway| &gateway.name);
         let unheard = names.filter(|name| self.board.gateway(name).is_none());
         unheard.map(|name| name.as_str()).collect()
     }
 
     /// The living processes without current vitals.
-    pub fn unheard(&self) -> Vec<&str> {
+    pub fn without_current_vitals(&self) -> Vec<&str> {
         let Ok(members) = self.members else {
             return Vec::new();
         };
         let mut names =
             members.names(|node| self.responds(node) && self.board.node(&node.name).is_none());
-        names.extend(self.unheard_gateways(members));
+        names.extend(self.gateways_without_vitals(members));
         names
     }
 }

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use proto::format::Format;
 use serde::{Deserialize, Serialize};
 
-use crate::board::Heard;
+use crate::board::LastVitals;
 use crate::messages::Process;
-use crate::seen::Seen;
+use crate::seen::ClusterView;
 
 /// The formats of a cluster and its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,12 +41,12 @@ impl Upgrade {
     ///
     /// # Errors
     /// Why the members are unknown.
-    pub fn of(seen: &Seen<'_>) -> Result<Self, String> {
+    pub fn of(seen: &ClusterView<'_>) -> Result<Self, String> {
         let members = seen
             .members
             .map_err(|why| format!("no node has answered: {why}"))?;
         let nodes = members.nodes.iter().map(|node| {
-            let vitals = seen.board.nodes.get(&node.name).and_then(Heard::fresh);
+            let vitals = seen.board.nodes.get(&node.name).and_then(LastVitals::fresh);
             ProcessFormat::new(
                 "node",
                 node.name.as_str(),
@@ -62,7 +62,7 @@ impl Upgrade {
         let mut gateways: BTreeSet<_> = heard.map(|(name, _)| name).collect();
         gateways.extend(members.gateways.iter().map(|gateway| &gateway.name));
         let gateways = gateways.into_iter().map(|name| {
-            let vitals = seen.board.gateways.get(name).and_then(Heard::fresh);
+            let vitals = seen.board.gateways.get(name).and_then(LastVitals::fresh);
             ProcessFormat::new(
                 "gateway",
                 name.as_str(),

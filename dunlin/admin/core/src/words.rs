@@ -72,7 +72,7 @@ pub(crate) fn list(names: &[&str]) -> String {
 }
 
 /// The names if they are short, and otherwise their number: `g1 and g2`, `4 gateways`.
-pub(crate) fn briefly(names: &[&str], noun: &str) -> String {
+pub(crate) fn names_or_count(names: &[&str], noun: &str) -> String {
     let listed = list(names);
     if listed.len() <= 40 {
         listed
@@ -81,10 +81,10 @@ pub(crate) fn briefly(names: &[&str], noun: &str) -> String {
     }
 }
 
-/// The sentence with the names that [`briefly`] has left out, after a space.
-pub(crate) fn left_out(names: &[&str]) -> String {
+/// The sentence with the names that [`names_or_count`] has left out, after a space.
+pub(crate) fn omitted_names(names: &[&str]) -> String {
     let listed = list(names);
-    if briefly(names, "") == listed {
+    if names_or_count(names, "") == listed {
         String::new()
     } else {
         format!(" This concerns {listed}.")

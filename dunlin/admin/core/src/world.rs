@@ -14,7 +14,7 @@ use proto::time::{Timestamp, UnixTime};
 use crate::board::Board;
 use crate::journal::Journal;
 use crate::messages::{Clients, GatewayNotice, GatewayVitals, NodeVitals, Notice, Report};
-use crate::seen::{Members, Seen};
+use crate::seen::{ClusterView, Members};
 
 pub(crate) fn before(secs: u64) -> UnixTime {
     UnixTime((1_800_000_000 - secs) * 1_000_000)
@@ -151,7 +151,7 @@ impl World {
         };
         let (mut board, now) = (Board::default(), Timestamp(0));
         for node in &members.nodes {
-            board.hear(now, Report::Node(node.name.clone(), NodeVitals::default()));
+            board.receive(now, Report::Node(node.name.clone(), NodeVitals::default()));
         }
         let probed = GatewayVitals {
             probes: Some(Evidence {
@@ -162,7 +162,7 @@ impl World {
             ..GatewayVitals::default()
         };
         for gateway in &members.gateways {
-            board.hear(now, Report::Gateway(gateway.name.clone(), probed.clone()));
+            board.receive(now, Report::Gateway(gateway.name.clone(), probed.clone()));
         }
         Self {
             members,
@@ -174,8 +174,8 @@ impl World {
         }
     }
 
-    pub(crate) fn seen(&self) -> Seen<'_> {
-        Seen {
+    pub(crate) fn seen(&self) -> ClusterView<'_> {
+        ClusterView {
             now: before(0),
             by: "n1",
             has_bus: self.has_bus,
@@ -217,16 +217,18 @@ impl World {
             .iter()
             .filter(|(name, _)| name.as_str() != silent);
         let mut reports: Vec<_> = nodes
-            .map(|(name, it)| Report::Node(name.clone(), it.vitals.clone()))
+            .map(|(name, vitals)| Report::Node(name.clone(), vitals.vitals.clone()))
             .collect();
         let gateways = self
             .board
             .gateways
             .iter()
             .filter(|(name, _)| name.as_str() != silent);
-        reports.extend(gateways.map(|(name, it)| Report::Gateway(name.clone(), it.vitals.clone())));
+        reports.extend(
+            gateways.map(|(name, vitals)| Report::Gateway(name.clone(), vitals.vitals.clone())),
+        );
         for report in reports {
-            self.board.hear(self.now, report);
+            self.board.receive(self.now, report);
         }
         self.board.tick(self.now);
     }

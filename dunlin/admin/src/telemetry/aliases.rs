@@ -155,7 +155,7 @@ fn label<'a>(metric: &'a Metric, name: &str) -> Option<&'a str> {
     metric
         .get_label()
         .iter()
-        .find(|it| it.name() == name)
+        .find(|pair| pair.name() == name)
         .map(LabelPair::value)
 }
 
@@ -171,7 +171,7 @@ pub(super) fn families(names: Names, ours: &[MetricFamily], port: &str) -> Vec<M
     let clients = find("dunlin_connected_clients")
         .into_iter()
         .flat_map(MetricFamily::get_metric);
-    let apps: BTreeSet<&str> = clients.filter_map(|it| label(it, "app")).collect();
+    let apps: BTreeSet<&str> = clients.filter_map(|metric| label(metric, "app")).collect();
     // What Dunlin does not count by app can be attributed only if there is one.
     let only_app = apps.first().copied().filter(|_| apps.len() == 1);
     let translate = |(theirs, source, labels): &(&str, &str, Labels)| {
@@ -204,7 +204,9 @@ fn relabel(
     let mut groups: BTreeMap<_, Vec<&Metric>> = BTreeMap::new();
     for metric in family.get_metric() {
         let renamed = match labels {
-            Only(name, start) if !label(metric, name).is_some_and(|it| it.starts_with(start)) => {
+            Only(name, start)
+                if !label(metric, name).is_some_and(|value| value.starts_with(start)) =>
+            {
                 continue;
             }
             Renamed(ours, theirs) => label(metric, ours).map(|value| (theirs, value)),
@@ -212,7 +214,7 @@ fn relabel(
         };
         let app = label(metric, "app").or(app).map(|app| ("app_id", app));
         groups
-            .entry([app, renamed, port.map(|it| ("port", it))])
+            .entry([app, renamed, port.map(|port| ("port", port))])
             .or_default()
             .push(metric);
     }
@@ -235,12 +237,22 @@ fn add_up(kind: MetricType, group: &[&Metric]) -> Metric {
     match kind {
         MetricType::COUNTER => {
             let mut counter = Counter::default();
-            counter.set_value(group.iter().map(|it| it.get_counter().get_value()).sum());
+            counter.set_value(
+                group
+                    .iter()
+                    .map(|metric| metric.get_counter().get_value())
+                    .sum(),
+            );
             sum.set_counter(counter);
         }
         MetricType::GAUGE => {
             let mut gauge = Gauge::default();
-            gauge.set_value(group.iter().map(|it| it.get_gauge().get_value()).sum());
+            gauge.set_value(
+                group
+                    .iter()
+                    .map(|metric| metric.get_gauge().get_value())
+                    .sum(),
+            );
             sum.set_gauge(gauge);
         }
         // The only histogram has one series, and is in milliseconds there.
@@ -249,7 +261,7 @@ fn add_up(kind: MetricType, group: &[&Metric]) -> Metric {
             let mut buckets = histogram.get_bucket().to_vec();
             buckets
                 .iter_mut()
-                .for_each(|it| it.set_upper_bound(it.upper_bound() * 1e3));
+                .for_each(|bucket| bucket.set_upper_bound(bucket.upper_bound() * 1e3));
             histogram.set_bucket(buckets);
             histogram.set_sample_sum(histogram.get_sample_sum() * 1e3);
             sum.set_histogram(histogram);

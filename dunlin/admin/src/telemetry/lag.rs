@@ -86,7 +86,10 @@ impl Percentiles {
             let window = self.of.entry(runtime.to_owned()).or_default();
             let buckets = metric.get_histogram().get_bucket();
             let bounds: Vec<f64> = buckets.iter().map(|bucket| bucket.upper_bound()).collect();
-            let mut counts: Vec<u64> = buckets.iter().map(|it| it.cumulative_count()).collect();
+            let mut counts: Vec<u64> = buckets
+                .iter()
+                .map(|bucket| bucket.cumulative_count())
+                .collect();
             // The last count includes values above the last bound.
             counts.push(metric.get_histogram().get_sample_count());
             let shown = window.next(&bounds, counts);
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_what_came_since_the_last() {
+    fn window_covers_only_new_samples() {
         let mut window = Window::default();
         let bounds = [1.0, 2.0];
         assert_eq!(window.next(&bounds, vec![10, 10, 10])[0], 0.5);

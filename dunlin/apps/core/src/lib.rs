@@ -97,12 +97,20 @@ impl Mirror {
             entries,
         }: Page,
     ) -> bool {
-        if self.catalog().is_some_and(|it| it.version >= version)
-            || self.coming.as_ref().is_some_and(|it| it.version > version)
+        if self
+            .catalog()
+            .is_some_and(|catalog| catalog.version >= version)
+            || self
+                .coming
+                .as_ref()
+                .is_some_and(|catalog| catalog.version > version)
         {
             return false;
         }
-        let known = self.coming.take().filter(|it| it.version == version);
+        let known = self
+            .coming
+            .take()
+            .filter(|catalog| catalog.version == version);
         let mut coming = Catalog {
             version,
             ..known.unwrap_or_default()
@@ -133,9 +141,12 @@ impl Mirror {
             }
         }
         let judge = |(id, webhooks): (AppId, Option<Webhooks>)| {
-            let agreed = self
-                .catalog()
-                .map(|it| it.entries.get(&id).and_then(|it| it.declared.as_ref()));
+            let agreed = self.catalog().map(|catalog| {
+                catalog
+                    .entries
+                    .get(&id)
+                    .and_then(|entry| entry.declared.as_ref())
+            });
             let was_done = self
                 .declared
                 .get(&id)
@@ -187,7 +198,7 @@ mod tests {
         let older = Page::all(&catalog(1, 1, None)).remove(0);
         let arrivals = [&pages[2], &older, &pages[0], &pages[0], &pages[1], &older];
         assert_eq!(
-            arrivals.map(|it| mirror.receive(it.clone())),
+            arrivals.map(|page| mirror.receive(page.clone())),
             [false, false, false, false, true, false]
         );
         assert!(!mirror.is_behind());

@@ -14,7 +14,7 @@ const VALID: Duration = Duration::from_millis(800);
 
 type Counts = BTreeMap<AppId, u32>;
 
-/// See the [module](self).
+/// The latest counts of the other gateways, and those that this gateway has sent.
 #[derive(Debug, Default)]
 pub struct Quota {
     others: BTreeMap<GatewayId, (Timestamp, Counts)>,

@@ -103,7 +103,7 @@ fn flatten(name: &str, value: &Value) -> Vec<(String, Value)> {
     match value {
         Value::Object(all) => all
             .iter()
-            .flat_map(|(key, it)| flatten(&format!("{name}{dot}{key}"), it))
+            .flat_map(|(key, inner)| flatten(&format!("{name}{dot}{key}"), inner))
             .collect(),
         Value::Null => Vec::new(),
         _ => vec![(name.to_owned(), value.clone())],
@@ -134,7 +134,10 @@ fn boolean(text: &str) -> Option<bool> {
 
 /// A negative number means no limit, which is 0 here.
 fn number(name: &str, value: &Value, unit: f64) -> Result<u64, String> {
-    let number = text(value).parse::<f64>().ok().filter(|it| it.is_finite());
+    let number = text(value)
+        .parse::<f64>()
+        .ok()
+        .filter(|number| number.is_finite());
     Ok((number.ok_or_else(|| format!("{name}: expected a number"))? * unit).ceil() as u64)
 }
 
@@ -171,7 +174,7 @@ impl Reader {
                 Verdict::Unknown,
                 format!(
                     "not a known setting of {server:?}{}",
-                    meant.map_or(String::new(), |it| format!("; did you mean {it}?"))
+                    meant.map_or(String::new(), |meant| format!("; did you mean {meant}?"))
                 ),
             ),
             Rule::Part("host" | "metrics_host", _) if is_host_name(&text(&value)) => (
@@ -343,7 +346,7 @@ impl Reader {
         url.set_username(&part("user", user).replace('%', "%25"))
             .ok()?;
         let password = part("password", "password").replace('%', "%25");
-        url.set_password(Some(password.as_str()).filter(|it| !it.is_empty()))
+        url.set_password(Some(password.as_str()).filter(|password| !password.is_empty()))
             .ok()?;
         url.set_path(part("database", "main"));
         Some(url.into())

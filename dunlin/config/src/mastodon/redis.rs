@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use node::feed::{Address, Login, Place, Server};
 
 use super::Variables;
-use super::redis_tls::Wish;
+use super::redis_tls::TlsSettings;
 use super::redis_url::{Url, host_and_port};
 
 #[cfg(test)]
@@ -19,10 +19,10 @@ const NAMESPACE: &str = "namespaces of Redis are not supported, as in Mastodon s
 /// The URL is not valid, or a part of it would have no effect.
 pub fn redis_server(flag: &str, url: &str) -> Result<Server, String> {
     let mut warnings = Vec::new();
-    let server = of_url(flag, url, Wish::default(), &mut warnings)?;
+    let server = of_url(flag, url, TlsSettings::default(), &mut warnings)?;
     let unused = warnings
         .into_iter()
-        .find(|it| it.ends_with("has no effect"));
+        .find(|warning| warning.ends_with("has no effect"));
     unused.map_or(Ok(server), Err)
 }
 
@@ -32,7 +32,7 @@ impl Variables {
             return Err(format!("REDIS_NAMESPACE: {NAMESPACE}"));
         }
         let (mut warnings, mut sentinels) = (Vec::new(), Vec::new());
-        let [mut wish, sentinel_wish] = self.wishes()?;
+        let [mut wish, sentinel_wish] = self.tls_settings()?;
         let (list, master) = (
             self.get("REDIS_SENTINELS"),
             self.get("REDIS_SENTINEL_MASTER"),
@@ -57,7 +57,7 @@ impl Variables {
                 sentinels =
                     self.sentinels(list, &sentinel_wish.clone().or(&wish), &mut warnings)?;
                 wish = wish.or(&sentinel_wish);
-                if sentinels.iter().any(|it| it.tls.is_some()) {
+                if sentinels.iter().any(|sentinel| sentinel.tls.is_some()) {
                     wish.is_on.get_or_insert(true);
                 }
             } else if list.or(master).is_some() {
@@ -87,8 +87,8 @@ impl Variables {
     }
 
     /// What the variables say about TLS: to Redis, and to its sentinels.
-    fn wishes(&self) -> Result<[Wish; 2], String> {
-        let (mut of_redis, mut of_sentinels) = (Wish::default(), Wish::default());
+    fn tls_settings(&self) -> Result<[TlsSettings; 2], String> {
+        let (mut of_redis, mut of_sentinels) = (TlsSettings::default(), TlsSettings::default());
         for name in self.0.keys() {
             // Kubernetes sets such variables for a Service with a name like `redis-tls`.
             let is_of_service = name.contains("_SERVICE_") || name.contains("_PORT");
@@ -110,7 +110,7 @@ impl Variables {
     fn sentinels(
         &self,
         list: &str,
-        wish: &Wish,
+        wish: &TlsSettings,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Server>, String> {
         let user = self
@@ -136,7 +136,7 @@ impl Variables {
             })
         };
         list.split([',', ' '])
-            .filter(|it| !it.is_empty())
+            .filter(|entry| !entry.is_empty())
             .map(sentinel)
             .collect()
     }
@@ -146,7 +146,7 @@ impl Variables {
 fn of_url(
     source: &str,
     url: &str,
-    mut wish: Wish,
+    mut wish: TlsSettings,
     warnings: &mut Vec<String>,
 ) -> Result<Server, String> {
     let url = Url::parse(url).map_err(|why| format!("{source}: {why}"))?;

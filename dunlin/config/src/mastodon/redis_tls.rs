@@ -7,7 +7,7 @@ use proto_bus::outgoing::{Authorities, ClientCertificate, Tls, Verification};
 
 /// What the settings for one kind of server say about TLS.
 #[derive(Clone, Default)]
-pub(super) struct Wish {
+pub(super) struct TlsSettings {
     /// `None`: no setting switches TLS on or off.
     pub(super) is_on: Option<bool>,
     skips_chain: bool,
@@ -19,10 +19,10 @@ pub(super) struct Wish {
     unknown: Vec<String>,
 }
 
-impl Wish {
+impl TlsSettings {
     /// Returns whether the setting is about TLS. `shown` is its name in messages.
     pub(super) fn take(&mut self, name: &str, value: &str, shown: &str) -> Result<bool, String> {
-        let (name, word) = (letters(name), letters(value));
+        let (name, word) = (normalize(name), normalize(value));
         let switch = match word.as_str() {
             "" | "1" | "true" | "yes" | "on" | "enable" | "enabled" | "require" | "required"
             | "certrequired" | "verifyfull" | "verifyidentity" | "peer" => Some(true),
@@ -144,7 +144,7 @@ impl Wish {
 }
 
 /// Makes `tls[rejectUnauthorized]` and `TLS_REJECT_UNAUTHORIZED` equal.
-fn letters(text: &str) -> String {
+fn normalize(text: &str) -> String {
     text.to_lowercase()
-        .replace(|it: char| !it.is_alphanumeric(), "")
+        .replace(|letter: char| !letter.is_alphanumeric(), "")
 }

@@ -60,7 +60,7 @@ pub(super) fn host_and_port(text: &str) -> Option<(&str, &str)> {
     let is_name = !host.is_empty()
         && host
             .chars()
-            .all(|it| it.is_alphanumeric() || "-._".contains(it));
+            .all(|letter| letter.is_alphanumeric() || "-._".contains(letter));
     let is_valid = (is_name || is_ipv6(host)) && (port.is_empty() || port.parse::<u16>().is_ok());
     is_valid.then(|| (host.trim_matches(['[', ']']), port))
 }
@@ -86,7 +86,7 @@ fn of_address(address: &str, is_unix: bool) -> Option<Vec<(String, String)>> {
     }
     let mut parameters = if is_unix {
         let path = address.strip_prefix("localhost").unwrap_or(address);
-        decoded(&[("path", Some(path).filter(|it| it.starts_with('/'))?)])?
+        decoded(&[("path", Some(path).filter(|path| path.starts_with('/'))?)])?
     } else {
         let (place, database) = address.split_once('/').unwrap_or((address, ""));
         let (host, port) = if place.is_empty() {

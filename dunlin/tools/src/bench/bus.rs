@@ -10,7 +10,7 @@ use proto::subject::ClusterName;
 #[derive(Debug, Clone, Args)]
 pub(super) struct BusOptions {
     /// NATS servers of a cluster, separated by commas, to use the bus like a gateway.
-    #[arg(long, value_name = "URL", value_parser = BusServers::or_why_not)]
+    #[arg(long, value_name = "URL", value_parser = BusServers::value_or_error)]
     bus: Option<Result<BusServers, InvalidServers>>,
     /// Name of the cluster on the bus.
     #[arg(long, value_name = "NAME", default_value = "dunlin", requires = "bus")]

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_run_is_refused() {
+    fn input_without_a_run_is_refused() {
         assert!(parse("{\"a\":1}").unwrap_err().contains("no \"bench\""));
         assert!(parse("{").unwrap_err().contains("not the JSON output"));
         assert!(parse("").unwrap().is_empty());

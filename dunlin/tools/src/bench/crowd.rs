@@ -7,7 +7,7 @@ use dunlin_config::app_argument::AppArgument;
 
 use super::process::Helper;
 use super::setup::Setup;
-use super::subscribers::{Opened, Received};
+use super::subscribers::{DeliveryTotals, OpeningTotals};
 
 /// Maximum wait for deliveries after the last publication.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ pub(super) struct Followers<'a> {
 pub(super) struct Crowd {
     helper: Helper,
     /// Figures of opening the first connections.
-    pub(super) opened: Opened,
+    pub(super) opened: OpeningTotals,
 }
 
 impl Crowd {
@@ -72,7 +72,7 @@ impl Crowd {
     }
 
     /// The figures so far.
-    pub(super) fn received(&mut self) -> anyhow::Result<Received> {
+    pub(super) fn received(&mut self) -> anyhow::Result<DeliveryTotals> {
         Ok(serde_json::from_str(&self.ask("report")?)?)
     }
 
@@ -92,12 +92,12 @@ impl Crowd {
     }
 
     /// Opens all connections again, and waits until the clients have subscribed.
-    pub(super) fn open_all(&mut self) -> anyhow::Result<Opened> {
+    pub(super) fn open_all(&mut self) -> anyhow::Result<OpeningTotals> {
         Ok(serde_json::from_str(&self.ask("open")?)?)
     }
 
     /// Waits until all expected messages have arrived, or for [`PATIENCE`].
-    pub(super) fn wait_for(&mut self, expected: u64) -> anyhow::Result<Received> {
+    pub(super) fn wait_for(&mut self, expected: u64) -> anyhow::Result<DeliveryTotals> {
         let deadline = Instant::now() + PATIENCE;
         while self.count()? < expected && Instant::now() < deadline {
             std::thread::sleep(ASK_EVERY);

@@ -7,7 +7,7 @@ use node::feed::Link;
 use serde_json::json;
 
 use super::setup::Setup;
-use crate::client::{Connection, Event, Failed};
+use crate::client::{Connection, Event, RequestError};
 use crate::terminal::one_line;
 use crate::wire::parse;
 use crate::wire::pusher::Frame;
@@ -28,12 +28,12 @@ pub(super) enum Dialect {
 #[error(
     "the gateway keeps sending new clients on; start it with --rebalance none, or raise its connections_max"
 )]
-pub(super) struct SentOn;
+pub(super) struct Redirect;
 
 impl Dialect {
     pub(super) fn name(self) -> String {
         self.to_possible_value()
-            .map(|it| it.get_name().to_owned())
+            .map(|value| value.get_name().to_owned())
             .unwrap_or_default()
     }
 
@@ -84,7 +84,7 @@ impl Dialect {
                 Frame::Established(_) => return Ok(false),
                 Frame::Subscribed { .. } => return Ok(true),
                 Frame::Error(_) if parse(text)?["data"]["code"] == 4200 => {
-                    return Err(SentOn.into());
+                    return Err(Redirect.into());
                 }
                 _ => {}
             }
@@ -148,7 +148,7 @@ impl Publisher {
                 };
                 match connection.publish(&setup.app, &event).await {
                     // Some servers close the connection after each response.
-                    Err(Failed::NotSent(_)) => {
+                    Err(RequestError::NotSent(_)) => {
                         *connection = setup.server.connect().await?;
                         Ok(connection.publish(&setup.app, &event).await?)
                     }

@@ -29,7 +29,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -44,11 +44,11 @@ pub(crate) struct ManyOptions {
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
     #[command(flatten)]
-    common: Common,
+    common: CommonOptions,
 }
 
 #[derive(Debug, Clone, Args)]
-struct Common {
+struct CommonOptions {
     /// Bytes of each publication's data.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(19..=400_000))]
     size: u32,
@@ -67,7 +67,7 @@ struct Load<'a> {
     subscribers: usize,
     channels: u32,
     rate: u32,
-    common: &'a Common,
+    common: &'a CommonOptions,
 }
 
 pub(super) fn run(options: &Options) -> Result<Report, Failure> {

@@ -59,7 +59,7 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
 }
 
 /// Figures that are updated during the run.
-struct Watched {
+struct LiveTotals {
     received: AtomicU64,
     rss_bytes_max: AtomicU64,
 }
@@ -76,7 +76,7 @@ fn measure(options: &Options, setup: Setup) -> anyhow::Result<Report> {
     let idle = setup.usage()?;
     let bar = progress("flood", u64::from(options.seconds));
     let published = Progress::default();
-    let watched = Watched {
+    let watched = LiveTotals {
         received: AtomicU64::new(0),
         rss_bytes_max: AtomicU64::new(0),
     };
@@ -173,7 +173,7 @@ fn watch(
     setup: &Setup,
     published: &Progress,
     followers: u64,
-    watched: &Watched,
+    watched: &LiveTotals,
 ) -> anyhow::Result<()> {
     let mut last_delivery = Instant::now();
     let mut sampled = Instant::now();

@@ -79,7 +79,10 @@ pub(super) fn published_ns(payload: &[u8]) -> Option<u64> {
         .windows(DATA.len())
         .position(|window| window == DATA)?
         + DATA.len();
-    let at = at + payload[at..].iter().position(|it| !b"\\\":".contains(it))?;
+    let at = at
+        + payload[at..]
+            .iter()
+            .position(|byte| !b"\\\":".contains(byte))?;
     let digits = payload.get(at..at + STAMP_DIGITS)?;
     std::str::from_utf8(digits).ok()?.parse().ok()
 }

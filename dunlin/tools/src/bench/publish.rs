@@ -111,7 +111,7 @@ async fn over_http(options: &Options, app: &AppArgument) -> anyhow::Result<Repor
     };
     let mut publishers = Vec::new();
     for _ in 0..options.in_flight {
-        publishers.push(Way::Http {
+        publishers.push(Transport::Http {
             connection: server.connect().await?,
             app: app.clone(),
         });
@@ -136,7 +136,7 @@ async fn over_bus(
         })??;
     let publisher = Rc::new(publisher);
     let app: AppId = app.id.parse().context("--app: its id")?;
-    let way = || Way::Bus {
+    let way = || Transport::Bus {
         publisher: Rc::clone(&publisher),
         app: app.clone(),
     };
@@ -185,7 +185,7 @@ async fn join(
 }
 
 /// A way to publish.
-enum Way {
+enum Transport {
     Http {
         connection: Connection,
         app: AppArgument,
@@ -204,7 +204,7 @@ enum Outcome {
     Refused(&'static str),
 }
 
-impl Way {
+impl Transport {
     async fn publish(
         &mut self,
         channels: &[ChannelName],
@@ -317,7 +317,7 @@ async fn measure(
     options: &Options,
     via: &'static str,
     pids: &[u32],
-    mut ways: Vec<Way>,
+    mut ways: Vec<Transport>,
 ) -> anyhow::Result<Report> {
     let run = now_ns();
     let channels = (0..options.channels).map(|number| format!("bench-{run}-{number}").parse());
@@ -360,7 +360,7 @@ async fn measure(
 }
 
 /// Publishes until the work is done.
-async fn all(work: &Rc<RefCell<Work>>, ways: Vec<Way>) -> anyhow::Result<Vec<Way>> {
+async fn all(work: &Rc<RefCell<Work>>, ways: Vec<Transport>) -> anyhow::Result<Vec<Transport>> {
     let mut publishers = JoinSet::new();
     for mut way in ways {
         let work = Rc::clone(work);

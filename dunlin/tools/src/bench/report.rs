@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::floor::Floor;
 use super::process::Usage;
-use super::subscribers::Received;
+use super::subscribers::DeliveryTotals;
 
 /// The figures of one run, in the order of the output.
 #[derive(Debug)]
@@ -118,14 +118,14 @@ impl Report {
 /// Rows that several scenarios share.
 impl Report {
     /// Deliveries, and how many were expected.
-    pub(super) fn deliveries(&mut self, received: &Received, expected: u64) {
+    pub(super) fn deliveries(&mut self, received: &DeliveryTotals, expected: u64) {
         self.value("deliveries", received.deliveries);
         self.value("deliveries_expected", expected);
         let complete = format!("{} of {expected}", received.deliveries);
         self.note("deliveries", complete);
     }
 
-    pub(super) fn latencies(&mut self, received: &Received) {
+    pub(super) fn latencies(&mut self, received: &DeliveryTotals) {
         self.latency("latency_us.p50", "latency p50", received.p50_us);
         self.latency("latency_us.p90", "latency p90", received.p90_us);
         self.latency("latency_us.p99", "latency p99", received.p99_us);

@@ -12,7 +12,7 @@ use super::pace::{self, Pace, Progress};
 use super::process::{check_file_limit, established_from, now_ns};
 use super::report::Report;
 use super::setup::{ServerOptions, Setup, progress};
-use super::subscribers::{Received, STALLED_NETWORK};
+use super::subscribers::{DeliveryTotals, STALLED_NETWORK};
 
 /// Time between two measurements of the server.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -43,7 +43,7 @@ pub(crate) struct Options {
 
 /// One run.
 struct Run {
-    received: Received,
+    received: DeliveryTotals,
     expected: u64,
     seconds: f64,
     /// Stalled subscribers that the server has not disconnected.

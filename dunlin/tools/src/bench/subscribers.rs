@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
-use super::dialect::{Dialect, SentOn};
+use super::dialect::{Dialect, Redirect};
 use super::frames::{Frames, channel, published_ns};
 use super::process::{check_file_limit, now_ns};
 use crate::cli::{ServerArguments, Target};
@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const READ_BYTES: usize = 64 * 1_024;
 /// Maximum attempts for each connection.
 const ATTEMPTS: u32 = 5;
-/// The same if a gateway sends the client on. It admits at least every second one.
+/// Maximum attempts if a gateway sends the client on. It admits at least every second one.
 const ATTEMPTS_IF_SENT_ON: u32 = 30;
 /// Pause after the first failed attempt, multiplied by the number of attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -63,7 +63,7 @@ const STALLED_RECEIVE_BUFFER: u32 = 4_096;
 
 /// The deliveries to all subscribers together.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Received {
+pub(super) struct DeliveryTotals {
     pub(super) deliveries: u64,
     /// Lost connections.
     pub(super) lost: u64,
@@ -78,7 +78,7 @@ pub(super) struct Received {
 
 /// Figures of opening all connections.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Opened {
+pub(super) struct OpeningTotals {
     /// Time until the last client had subscribed.
     pub(super) seconds: f64,
     /// Number of repeated attempts.
@@ -86,7 +86,7 @@ pub(super) struct Opened {
 }
 
 struct Tally {
-    received: Received,
+    received: DeliveryTotals,
     /// Microseconds.
     latencies: Histogram<u64>,
     buffer: Vec<u8>,
@@ -106,7 +106,7 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
     let latencies =
         Histogram::new_with_bounds(1, 60_000_000, 3).context("could not create a histogram")?;
     let tally = Rc::new(RefCell::new(Tally {
-        received: Received::default(),
+        received: DeliveryTotals::default(),
         latencies,
         buffer: vec![0; READ_BYTES],
     }));
@@ -142,7 +142,7 @@ async fn open_all(
     target: &Target,
     tally: &Rc<RefCell<Tally>>,
     readers: &mut JoinSet<()>,
-) -> anyhow::Result<Opened> {
+) -> anyhow::Result<OpeningTotals> {
     let began = now_ns();
     let address = target.url.address().await?;
     let retried = Cell::new(0);
@@ -172,7 +172,7 @@ async fn open_all(
             readers.spawn_local(receive(stream, tally));
         }
     }
-    Ok(Opened {
+    Ok(OpeningTotals {
         seconds: (now_ns() - began) as f64 / 1e9,
         retried: retried.get(),
     })
@@ -216,7 +216,7 @@ async fn open_at_last(
             Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
-        if error.is::<SentOn>() {
+        if error.is::<Redirect>() {
             sent_on += 1;
         } else {
             failed += 1;
@@ -323,7 +323,7 @@ impl Tally {
                 1
             };
             for published in payload
-                .splitn(most, |it| *it == b'\n')
+                .splitn(most, |byte| *byte == b'\n')
                 .filter_map(published_ns)
             {
                 received.deliveries += 1;
@@ -339,9 +339,9 @@ impl Tally {
         self.latencies.reset();
     }
 
-    fn report(&self) -> Received {
+    fn report(&self) -> DeliveryTotals {
         let at = |quantile| self.latencies.value_at_quantile(quantile);
-        Received {
+        DeliveryTotals {
             p50_us: at(0.5),
             p90_us: at(0.9),
             p99_us: at(0.99),

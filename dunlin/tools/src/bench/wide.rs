@@ -120,7 +120,7 @@ const SHARED: Link = Link {
 
 /// What has arrived at all gateways.
 #[derive(Debug, Default)]
-struct Arrived {
+struct ArrivalTotals {
     ready: Cell<u32>,
     deliveries: Cell<u64>,
     acks: Cell<u64>,
@@ -145,7 +145,7 @@ async fn measure(
             .parse()
             .map_err(|_| Exit::Unavailable.because("a valid channel"))?,
     };
-    let arrived = Rc::new(Arrived::default());
+    let arrived = Rc::new(ArrivalTotals::default());
     let mut running = JoinSet::new();
     for number in 0..options.gateways {
         let name = format!("wide-{run:x}-{number}");
@@ -250,7 +250,7 @@ struct Totals {
 }
 
 impl Totals {
-    fn of(arrived: &Arrived) -> Self {
+    fn of(arrived: &ArrivalTotals) -> Self {
         Self {
             acks: arrived.acks.get(),
             deliveries: arrived.deliveries.get(),
@@ -276,7 +276,7 @@ struct Follower {
     cluster: ClusterName,
     bus: BusHandle,
     key: ChannelKey,
-    arrived: Rc<Arrived>,
+    arrived: Rc<ArrivalTotals>,
     /// Publications per second, and their size.
     publishes: Option<(u32, u32)>,
 }

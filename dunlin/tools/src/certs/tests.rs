@@ -57,7 +57,7 @@ fn greet(authority: &Pair, server: &Pair, client: &Pair, name: &str) -> Result<(
 /// The handshake uses the clock of this machine, so the certificates must as well.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "rustls reads the clock as well")]
-fn nodes_greet_each_other_and_nobody_else() {
+fn certificates_admit_only_nodes_of_the_same_authority() {
     let now = UnixTime::now();
     let ours = authority(now, 3_650).unwrap();
     let theirs = authority(now, 3_650).unwrap();
@@ -88,7 +88,7 @@ fn certificates_are_valid_from_a_day_ago_until_their_days_are_over() {
 }
 
 #[test]
-fn names_that_cannot_stand_in_a_certificate_are_refused() {
+fn invalid_certificate_names_are_refused() {
     let ca = authority(NOW, 1).unwrap();
     let longest = "x".repeat(63);
     for name in ["a", "A", "node_1", "_", "7", "a--b", &longest] {
@@ -102,7 +102,7 @@ fn names_that_cannot_stand_in_a_certificate_are_refused() {
 }
 
 #[test]
-fn an_authority_that_is_none_is_refused() {
+fn invalid_authority_is_refused() {
     let (ca, other) = (authority(NOW, 1).unwrap(), authority(NOW, 1).unwrap());
     let leaf = node(&ca, &id("a"), NOW, 1).unwrap();
     let mixed = |certificate: &str, key: &Secret| {

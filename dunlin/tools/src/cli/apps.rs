@@ -10,7 +10,7 @@ use dunlin_config::values;
 use proto::id::AppId;
 use serde_json::Value;
 
-use super::inspect::{At, print};
+use super::inspect::{AdminTarget, print};
 use super::table::Table;
 use crate::terminal::{self, note, printable};
 
@@ -23,7 +23,7 @@ pub struct Options {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// List apps with their sources. A node lists only the stored apps.
-    List(At),
+    List(AdminTarget),
     /// Store a new app. Prints its key and its secret, which are random unless they are given.
     Add(Keys),
     /// Change settings of a stored app.
@@ -37,27 +37,27 @@ enum Command {
         finish: bool,
     },
     /// Disconnect the clients of an app, and refuse its requests.
-    Disable(Named),
+    Disable(AppTarget),
     /// Serve a disabled app again.
-    Enable(Named),
+    Enable(AppTarget),
     /// Remove an app, and disconnect its clients. Its channels stay until they expire, so do not
     /// give its id to another app.
-    Remove(Named),
+    Remove(AppTarget),
 }
 
 #[derive(Debug, Args)]
-struct Named {
+struct AppTarget {
     /// Id of the app.
     #[arg(value_parser = values::text::<AppId>())]
     id: AppId,
     #[command(flatten)]
-    at: At,
+    at: AdminTarget,
 }
 
 #[derive(Debug, Args)]
 struct Keys {
     #[command(flatten)]
-    app: Named,
+    app: AppTarget,
     /// Settings of the app, such as client_events=true. Lists are written as JSON. An empty value
     /// restores the default.
     #[arg(value_name = "KEY=VALUE")]
@@ -69,7 +69,7 @@ struct Keys {
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let (verb, Named { id, at }, body) = match &options.command {
+    let (verb, AppTarget { id, at }, body) = match &options.command {
         Command::List(at) => return list(at),
         Command::Add(keys) => ("add", &keys.app, keys.read()?),
         Command::Set(keys) => ("set", &keys.app, keys.read()?),
@@ -147,8 +147,8 @@ impl Keys {
     }
 }
 
-fn list(at: &At) -> Result<(), Failure> {
-    let answer: Value = at.understand(&at.read("/admin/apps")?)?;
+fn list(at: &AdminTarget) -> Result<(), Failure> {
+    let answer: Value = at.parse_answer(&at.read("/admin/apps")?)?;
     if at.json {
         return print(&format!("{}\n", terminal::json(answer.to_string())));
     }

@@ -125,16 +125,17 @@ impl Files {
     /// Writes both files under other names first, so that a full disk does not destroy
     /// existing files.
     fn write(&self, pair: &Pair) -> Result<(), Failure> {
-        write_new(&beside(&self.key), pair.key.expose(), 0o600)?;
-        write_new(&beside(&self.certificate), &pair.certificate, 0o644)?;
+        write_new(&temporary_path(&self.key), pair.key.expose(), 0o600)?;
+        write_new(&temporary_path(&self.certificate), &pair.certificate, 0o644)?;
         for file in [&self.key, &self.certificate] {
-            std::fs::rename(beside(file), file).map_err(|error| could_not_write(file, error))?;
+            std::fs::rename(temporary_path(file), file)
+                .map_err(|error| could_not_write(file, error))?;
         }
         Ok(())
     }
 }
 
-fn beside(file: &Path) -> PathBuf {
+fn temporary_path(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".new");
     name.into()

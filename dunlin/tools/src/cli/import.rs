@@ -16,7 +16,7 @@ use super::table::Table;
 pub struct Options {
     /// The server that Dunlin replaces.
     #[arg(ignore_case = true)]
-    server: Old,
+    server: SourceServer,
     /// Its configuration (JSON, TOML), and the files that set its variables: .env, Compose,
     /// Kubernetes, a Dockerfile, systemd, Supervisor, a shell script. Their order does not matter.
     #[arg(required_unless_present = "env", value_name = "FILE", value_parser = values::path())]
@@ -30,7 +30,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Old {
+enum SourceServer {
     Soketi,
     Sockudo,
     Reverb,
@@ -38,9 +38,9 @@ enum Old {
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     let server = match options.server {
-        Old::Soketi => Server::Soketi,
-        Old::Sockudo => Server::Sockudo,
-        Old::Reverb => Server::Reverb,
+        SourceServer::Soketi => Server::Soketi,
+        SourceServer::Sockudo => Server::Sockudo,
+        SourceServer::Reverb => Server::Reverb,
     };
     let invalid = |why: String| Exit::Config.because(why);
     let sources = options.sources().map_err(invalid)?;

@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use std::io::{ErrorKind, Write};
 
 use admin_core::api::inspect::{
-    Busiest, Channel, Event, Events, Gateways, Nodes, OneShard, Ref, Shard, Shards,
+    BusiestChannels, Channel, Event, Events, Gateways, Nodes, ProcessRef, Shard, ShardDetails,
+    Shards,
 };
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
@@ -37,31 +38,31 @@ enum Question {
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// Show one shard: its state, what it is waiting for, the lag of its standbys, and its leases.
     Shard {
         /// Number of the shard.
         number: u16,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// List the nodes of the cluster.
     Nodes {
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// List the gateways that nodes receive beats from.
     Gateways {
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// List events of nodes and shards since the queried node started, newest first.
     ///
     /// Events are starts, drains and losses of nodes, and moves and takeovers of shards.
     Events {
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// List the channels with the highest load in the last 10 s, and why they are hot.
     ///
@@ -72,7 +73,7 @@ enum Question {
         #[arg(long, value_name = "NAME")]
         node: Option<NodeId>,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// Show one channel: its owner, its position, its history, and the gateways that follow it.
     Channel {
@@ -83,7 +84,7 @@ enum Question {
         #[arg(long, value_name = "ID", default_value = "app-id")]
         app: AppId,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
 }
 
@@ -97,7 +98,7 @@ fn channel(text: &str) -> Result<(ChannelName, Option<AppId>), String> {
 
 /// The server to query, and the output format.
 #[derive(Debug, Args)]
-pub(super) struct At {
+pub(super) struct AdminTarget {
     /// Admin address of a gateway or node: HOST:PORT, or a URL. If it requires a token, set
     /// DUNLIN_ADMIN_TOKEN to a token with the scope cluster:read.
     #[arg(
@@ -152,7 +153,7 @@ pub(super) fn print(text: &str) -> Result<(), Failure> {
     }
 }
 
-impl At {
+impl AdminTarget {
     /// Requests `/admin/inspect/{question}`, and returns the text to print.
     pub(super) fn ask<T: DeserializeOwned>(
         &self,
@@ -163,7 +164,7 @@ impl At {
         if self.json {
             return Ok(format!("{}\n", json(text.trim_end())));
         }
-        Ok(print(self.understand(&text)?))
+        Ok(print(self.parse_answer(&text)?))
     }
 
     pub(super) fn fetch(&self, question: &str) -> Result<String, Failure> {
@@ -181,7 +182,7 @@ impl At {
         Ok(text)
     }
 
-    pub(super) fn understand<T: DeserializeOwned>(&self, text: &str) -> Result<T, Failure> {
+    pub(super) fn parse_answer<T: DeserializeOwned>(&self, text: &str) -> Result<T, Failure> {
         let answer = serde_json::from_str(text).with_context(|| {
             format!(
                 "could not read the response of {}; does it have another version?",
@@ -219,7 +220,7 @@ impl At {
     ) -> Result<serde_json::Value, Failure> {
         let (status, text) = self.post_body(path, body.to_string())?;
         match status {
-            StatusCode::OK => self.understand(&text),
+            StatusCode::OK => self.parse_answer(&text),
             StatusCode::BAD_REQUEST => Err(Exit::Usage.because(problem(status, &text))),
             _ => Err(Exit::Unavailable.because(self.refused(status, &text))),
         }
@@ -277,7 +278,7 @@ fn print_shards(answer: &Shards, all: bool) -> String {
         answer.version,
         answer.shards.len()
     );
-    let no_owner = Ref {
+    let no_owner = ProcessRef {
         id: String::new(),
         incarnation: 0,
     };
@@ -309,7 +310,7 @@ fn print_shards(answer: &Shards, all: bool) -> String {
         let _ = write!(text, "{table}");
         return text;
     }
-    let mut owned: BTreeMap<&Ref, Vec<&Shard>> = BTreeMap::new();
+    let mut owned: BTreeMap<&ProcessRef, Vec<&Shard>> = BTreeMap::new();
     for shard in &answer.shards {
         let owner = shard.owner.as_ref().unwrap_or(&no_owner);
         owned.entry(owner).or_default().push(shard);
@@ -360,7 +361,7 @@ fn sum_up_moves(events: &[Event]) -> Vec<Event> {
 fn print_events(answer: &Events) -> String {
     let mut table = Table::new(&["at", "what", "from", "to", "shards"]);
     for event in &sum_up_moves(&answer.events) {
-        let node = |node: &Option<Ref>| {
+        let node = |node: &Option<ProcessRef>| {
             let node = node.as_ref();
             node.map(|node| format!("{} ({})", node.id, node.incarnation))
                 .unwrap_or_default()
@@ -437,7 +438,7 @@ fn print_gateways(answer: &Gateways) -> String {
     table.to_string()
 }
 
-fn print_shard(answer: &OneShard) -> String {
+fn print_shard(answer: &ShardDetails) -> String {
     let mut lines = vec![
         ("shard", answer.shard.to_string()),
         ("owner", process(&answer.owner)),
@@ -498,7 +499,7 @@ fn print_shard(answer: &OneShard) -> String {
     text
 }
 
-fn print_busiest(answer: &Busiest) -> String {
+fn print_busiest(answer: &BusiestChannels) -> String {
     let mut table = Table::new(&[
         "channel",
         "app",
@@ -512,7 +513,9 @@ fn print_busiest(answer: &Busiest) -> String {
         "reason",
     ]);
     for channel in &answer.channels {
-        let subscribers = channel.subscribers.map_or("?".into(), |it| it.to_string());
+        let subscribers = channel
+            .subscribers
+            .map_or("?".into(), |count| count.to_string());
         let reason = match channel.reason.as_deref() {
             Some("publications") => "many publications",
             Some("gateways") => "many gateways",
@@ -565,7 +568,7 @@ fn labelled(lines: Vec<(&str, String)>) -> String {
     text
 }
 
-fn process(process: &Ref) -> String {
+fn process(process: &ProcessRef) -> String {
     format!("{} (incarnation {})", process.id, process.incarnation)
 }
 
@@ -602,7 +605,7 @@ fn print_channel(answer: &Channel) -> String {
     if let Some(followers @ [_, ..]) = followers {
         let mut table = Table::new(&["gateway", "incarnation", "subscribers last reported"]);
         for follower in followers {
-            let Ref { id, incarnation } = &follower.gateway;
+            let ProcessRef { id, incarnation } = &follower.gateway;
             table.row([id, incarnation, &follower.subscribers]);
         }
         let _ = write!(text, "\n{table}");

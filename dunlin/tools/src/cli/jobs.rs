@@ -1,12 +1,12 @@
 //! `dunlin jobs`: webhook deliveries that wait or have failed.
 
-use admin_core::api::jobs::Found;
+use admin_core::api::jobs::JobList;
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use proto::webhook::{Jobs, Response};
 use serde_json::{Value, json};
 
-use super::inspect::{At, print};
+use super::inspect::{AdminTarget, print};
 use super::table::Table;
 use crate::terminal::{self, note, printable};
 
@@ -49,7 +49,7 @@ struct Filter {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    at: At,
+    at: AdminTarget,
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
@@ -79,7 +79,7 @@ impl Filter {
             .extend_pairs(self.pairs())
             .finish();
         let text = self.at.read(&format!("/admin/jobs?{query}"))?;
-        let Found { jobs, silent } = self.at.understand(&text)?;
+        let JobList { jobs, silent } = self.at.parse_answer(&text)?;
         for node in silent {
             note(format_args!(
                 "node {node} does not answer, so its jobs are missing"
@@ -136,19 +136,19 @@ fn tables(
         "failed",
         "last answer",
     ]);
-    for it in endpoints {
-        let state = match (it.unreachable, &it.response) {
+    for endpoint in endpoints {
+        let state = match (endpoint.unreachable, &endpoint.response) {
             (true, _) => "unreachable",
             (_, Some(_)) => "failing",
             _ => "well",
         };
         first.row([
-            &it.app,
-            &it.name,
+            &endpoint.app,
+            &endpoint.name,
             &state,
-            &it.waiting,
-            &it.failed,
-            &brief(it.response.as_ref()),
+            &endpoint.waiting,
+            &endpoint.failed,
+            &brief(endpoint.response.as_ref()),
         ]);
     }
     let Some(oldest) = jobs.first() else {
@@ -166,21 +166,21 @@ fn tables(
         "last answer",
     ]);
     let seconds = |ms: u64| format!("{} s", ms / 1_000);
-    for it in jobs {
+    for job in jobs {
         let (state, next) = (
-            format!("{:?}", it.state).to_lowercase(),
-            it.next_attempt_ms.map(seconds).unwrap_or_default(),
+            format!("{:?}", job.state).to_lowercase(),
+            job.next_attempt_ms.map(seconds).unwrap_or_default(),
         );
         second.row([
-            &it.id,
+            &job.id,
             &state,
-            &it.endpoint,
-            &it.event.as_str(),
-            &it.channel,
-            &seconds(it.age_ms),
-            &it.attempts,
+            &job.endpoint,
+            &job.event.as_str(),
+            &job.channel,
+            &seconds(job.age_ms),
+            &job.attempts,
             &next,
-            &brief(it.response.as_ref()),
+            &brief(job.response.as_ref()),
         ]);
     }
     if !in_detail {
@@ -190,6 +190,9 @@ fn tables(
         .body
         .as_deref()
         .unwrap_or("needs a token with the scope content:read");
-    let answer = oldest.response.as_ref().map_or("", |it| &it.text);
+    let answer = oldest
+        .response
+        .as_ref()
+        .map_or("", |response| &response.text);
     printable(&format!("{second}\nbody    {body}\nanswer  {answer}\n"))
 }

@@ -15,7 +15,7 @@ use node::Recovery;
 use proto::id::NodeId;
 use remove::Remove;
 
-use super::inspect::{At, print, print_nodes};
+use super::inspect::{AdminTarget, print, print_nodes};
 use crate::terminal::json;
 
 /// How often to check whether a draining node still owns shards.
@@ -32,7 +32,7 @@ enum Command {
     /// List the nodes of the cluster, like `dunlin inspect nodes`.
     List {
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// Remove nodes from the cluster, after they were drained or if they will not come back.
     ///
@@ -66,7 +66,7 @@ enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         wait_s: u64,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
 }
 
@@ -129,14 +129,14 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     }
 }
 
-impl At {
+impl AdminTarget {
     /// Drains a node, and waits until it owns no shards.
     fn drain(&self, name: &NodeId, patience: Duration) -> Result<String, Failure> {
         let text = self.change(&format!("/admin/nodes/{name}/drain"))?;
         let runtime = super::runtime()?;
         let until = super::now() + patience;
         loop {
-            let nodes: Nodes = self.understand(&self.fetch("nodes")?)?;
+            let nodes: Nodes = self.parse_answer(&self.fetch("nodes")?)?;
             let left = nodes.nodes.iter().find(|node| node.name == name.as_str());
             let left = left.map_or(0, |node| node.shards);
             let has_time = super::now() < until;

@@ -17,7 +17,7 @@ use tokio::io::BufReader;
 
 use self::lines::{Line, Lines};
 use super::{ServerArguments, Target, now};
-use crate::client::{Connection, Event, Failed, code, is_permanent, problem};
+use crate::client::{Connection, Event, RequestError, code, is_permanent, problem};
 use crate::terminal::note;
 
 mod lines;
@@ -89,7 +89,7 @@ enum Verdict {
 }
 
 /// What to do after an attempt.
-enum Next {
+enum NextStep {
     Done(Verdict),
     /// Repeat at once, without a key.
     AtOnce,
@@ -110,7 +110,7 @@ struct Publisher<'a> {
 }
 
 /// The state of one line.
-struct Attempted<'a> {
+struct PendingLine<'a> {
     text: &'a str,
     /// The idempotency key. With a key the line can always be sent again; without, only
     /// if it was certainly not published.
@@ -142,7 +142,7 @@ impl<'a> Publisher<'a> {
     async fn line(&mut self, number: u64, text: &str) -> Result<Verdict, Failure> {
         let began = now();
         let has_key = began >= self.keyless_until;
-        let mut line = Attempted {
+        let mut line = PendingLine {
             text,
             key: has_key.then(|| format!("{}-{number}", self.run)),
             unknown: false,
@@ -152,10 +152,10 @@ impl<'a> Publisher<'a> {
         loop {
             let had_connection = self.connection.is_some();
             let why = match self.attempt(&mut line).await {
-                Next::Done(verdict) => return Ok(verdict),
-                Next::AtOnce => continue,
-                Next::GiveUp(why) => return Err(gave_up(number, &line, &why)),
-                Next::Again(why) => why,
+                NextStep::Done(verdict) => return Ok(verdict),
+                NextStep::AtOnce => continue,
+                NextStep::GiveUp(why) => return Err(gave_up(number, &line, &why)),
+                NextStep::Again(why) => why,
             };
             let patience = if line.sent { REPEAT_FOR } else { CONNECT_FOR };
             if now().since(began) >= patience || (line.unknown && line.key.is_none()) {
@@ -173,42 +173,42 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    async fn attempt(&mut self, line: &mut Attempted<'_>) -> Next {
+    async fn attempt(&mut self, line: &mut PendingLine<'_>) -> NextStep {
         match self.send(line).await {
             Ok((status, body)) => {
                 line.sent = true;
                 self.judge(line, status, &body)
             }
-            Err(Failed::NotSent(error)) if is_permanent(&error) => {
-                Next::GiveUp(format!("{error:#}"))
+            Err(RequestError::NotSent(error)) if is_permanent(&error) => {
+                NextStep::GiveUp(format!("{error:#}"))
             }
-            Err(Failed::NotSent(error)) => {
+            Err(RequestError::NotSent(error)) => {
                 self.connection = None;
-                Next::Again(format!("{error:#}"))
+                NextStep::Again(format!("{error:#}"))
             }
-            Err(Failed::Unknown(error)) => {
+            Err(RequestError::Unknown(error)) => {
                 self.connection = None;
                 (line.sent, line.unknown) = (true, true);
-                Next::Again(format!("{error:#}"))
+                NextStep::Again(format!("{error:#}"))
             }
         }
     }
 
-    fn judge(&mut self, line: &mut Attempted<'_>, status: StatusCode, body: &str) -> Next {
+    fn judge(&mut self, line: &mut PendingLine<'_>, status: StatusCode, body: &str) -> NextStep {
         let why = problem(status, body);
         match status {
             // Many web servers answer every request with a page.
-            StatusCode::OK if !body.trim_start().starts_with('{') => Next::GiveUp(format!(
+            StatusCode::OK if !body.trim_start().starts_with('{') => NextStep::GiveUp(format!(
                 "{} did not answer like a pub/sub server; is it the client address?",
                 self.target.url
             )),
-            StatusCode::OK => Next::Done(Verdict::Acknowledged),
+            StatusCode::OK => NextStep::Done(Verdict::Acknowledged),
             // Servers with TLS answer plain HTTP with text. No other line would do better.
-            StatusCode::BAD_REQUEST if !body.trim_start().starts_with('{') => Next::GiveUp(why),
+            StatusCode::BAD_REQUEST if !body.trim_start().starts_with('{') => NextStep::GiveUp(why),
             StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => {
-                Next::Done(Verdict::Refused(why))
+                NextStep::Done(Verdict::Refused(why))
             }
-            _ if !status.is_server_error() => Next::GiveUp(why),
+            _ if !status.is_server_error() => NextStep::GiveUp(why),
             _ => {
                 match code(body) {
                     Some(
@@ -220,22 +220,28 @@ impl<'a> Publisher<'a> {
                     Some(ErrorCode::IdempotencyFull) => {
                         self.keyless_until = now() + KEYLESS_FOR;
                         if !line.unknown && line.key.take().is_some() {
-                            return Next::AtOnce;
+                            return NextStep::AtOnce;
                         }
                     }
                     // The response of a proxy does not show whether it was published.
                     _ => line.unknown = true,
                 }
-                Next::Again(why)
+                NextStep::Again(why)
             }
         }
     }
 
     /// Sends the line on the open connection, or on a new one.
-    async fn send(&mut self, line: &Attempted<'_>) -> Result<(StatusCode, String), Failed> {
+    async fn send(&mut self, line: &PendingLine<'_>) -> Result<(StatusCode, String), RequestError> {
         let open = match &mut self.connection {
             Some(open) => open,
-            none => none.insert(self.target.url.connect().await.map_err(Failed::NotSent)?),
+            none => none.insert(
+                self.target
+                    .url
+                    .connect()
+                    .await
+                    .map_err(RequestError::NotSent)?,
+            ),
         };
         let event = Event {
             channel: self.options.channel.as_str(),
@@ -247,7 +253,7 @@ impl<'a> Publisher<'a> {
     }
 }
 
-fn gave_up(number: u64, line: &Attempted<'_>, why: &str) -> Failure {
+fn gave_up(number: u64, line: &PendingLine<'_>, why: &str) -> Failure {
     let doubt = if line.unknown {
         "; it may have been published"
     } else {

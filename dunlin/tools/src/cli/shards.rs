@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use admin_core::api::inspect::OneShard;
+use admin_core::api::inspect::ShardDetails;
 use admin_core::api::shards::{Moves, Shard, Shards};
 use clap::{Args, Subcommand};
 use dunlin_config::exit::{Exit, Failure};
 use proto::id::NodeId;
 
-use super::inspect::{At, print};
+use super::inspect::{AdminTarget, print};
 use super::table::Table;
 use crate::terminal::json;
 
@@ -33,7 +33,7 @@ enum Command {
         #[arg(long)]
         pinned: bool,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// Move a shard to a node once.
     ///
@@ -48,7 +48,7 @@ enum Command {
         #[command(flatten)]
         wait: Wait,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// Keep a shard at a node, until it is unpinned.
     ///
@@ -62,7 +62,7 @@ enum Command {
         #[command(flatten)]
         wait: Wait,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
     /// Let a pinned shard move to other nodes again.
     ///
@@ -71,7 +71,7 @@ enum Command {
         /// Number of the shard.
         number: u16,
         #[command(flatten)]
-        at: At,
+        at: AdminTarget,
     },
 }
 
@@ -102,13 +102,13 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     print(&text?)
 }
 
-impl At {
+impl AdminTarget {
     fn list(&self, pinned: bool) -> Result<String, Failure> {
         let text = self.read("/admin/shards")?;
         if self.json && !pinned {
             return Ok(format!("{}\n", json(text.trim_end())));
         }
-        let mut shards: Shards = self.understand(&text)?;
+        let mut shards: Shards = self.parse_answer(&text)?;
         shards
             .shards
             .retain(|shard| !pinned || shard.pinned.is_some());
@@ -131,7 +131,7 @@ impl At {
     /// Moves or pins a shard, and waits until the node owns it.
     fn place(&self, how: &str, number: u16, node: &NodeId, wait: &Wait) -> Result<String, Failure> {
         let text = self.change(&format!("/admin/shards/{number}/{how}/{node}"))?;
-        let moves: Moves = self.understand(&text)?;
+        let moves: Moves = self.parse_answer(&text)?;
         let patience = Duration::from_secs(wait.wait_s);
         let is_there = self.waits_for(number, node, patience)?;
         if !is_there && !patience.is_zero() {
@@ -165,7 +165,7 @@ impl At {
         loop {
             // While the shard moves, there may be no answer.
             let text = self.fetch(&format!("shard?number={number}"));
-            let shard = text.and_then(|text| self.understand::<OneShard>(&text));
+            let shard = text.and_then(|text| self.parse_answer::<ShardDetails>(&text));
             if shard.is_ok_and(|shard| shard.owner.id == node.as_str()) {
                 return Ok(true);
             }

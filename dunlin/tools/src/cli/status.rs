@@ -8,7 +8,7 @@ use admin_core::words::length;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 
-use super::inspect::{At, print};
+use super::inspect::{AdminTarget, print};
 use crate::terminal::{json, one_line, printable};
 
 /// How often to ask while waiting.
@@ -24,7 +24,7 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait_s: u64,
     #[command(flatten)]
-    at: At,
+    at: AdminTarget,
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
@@ -51,7 +51,7 @@ impl Options {
     /// The text to print, and whether the expected answer is yes.
     fn ask(&self) -> Result<(String, bool), Failure> {
         let text = self.at.read("/admin/findings")?;
-        let findings: Findings = self.at.understand(&text)?;
+        let findings: Findings = self.at.parse_answer(&text)?;
         let question = if self.can_restart {
             Question::Restart
         } else {

@@ -75,14 +75,22 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
             path: stream_path(&target.app.key, channels),
             last_event_id: None,
         });
-        connections.spawn(keep(source, target.clone(), reports.clone()));
+        connections.spawn(reconnect_until_refused(
+            source,
+            target.clone(),
+            reports.clone(),
+        ));
     }
     if !private.is_empty() {
         let source = Source::Socket(Socket {
             channels: private,
             positions: BTreeMap::new(),
         });
-        connections.spawn(keep(source, target.clone(), reports.clone()));
+        connections.spawn(reconnect_until_refused(
+            source,
+            target.clone(),
+            reports.clone(),
+        ));
     }
     drop(reports);
     let terminal = std::io::stdout().is_terminal();
@@ -164,7 +172,11 @@ struct Socket {
 }
 
 /// Reconnects until the server refuses the subscription, and returns the reason.
-async fn keep(mut source: Source, server: Target, reports: mpsc::Sender<Report>) -> anyhow::Error {
+async fn reconnect_until_refused(
+    mut source: Source,
+    server: Target,
+    reports: mpsc::Sender<Report>,
+) -> anyhow::Error {
     let mut wait = BACKOFF[0];
     loop {
         let mut was_live = false;

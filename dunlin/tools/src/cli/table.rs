@@ -69,7 +69,7 @@ mod tests {
     use super::Table;
 
     #[test]
-    fn columns_are_aligned_and_numbers_stand_right() {
+    fn columns_are_aligned_with_numbers_to_the_right() {
         let mut table = Table::new(&["node", "shards", "load", "zone"]);
         table.row([&"a", &512, &"10.5", &""]);
         table.row([&"long-\u{1b}[31m", &7, &"0.1", &"ü"]);

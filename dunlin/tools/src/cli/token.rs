@@ -18,11 +18,11 @@ use super::AppOption;
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(subcommand)]
-    of: Of,
+    of: TokenKind,
 }
 
 #[derive(Debug, Subcommand)]
-enum Of {
+enum TokenKind {
     /// Create a token for the admin address. The server needs its hash in a file.
     Admin(AdminOptions),
     /// Create a token of an app, to subscribe to private channels with an event stream, or to publish
@@ -61,8 +61,8 @@ struct AppOptions {
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     match &options.of {
-        Of::Admin(options) => admin(options),
-        Of::App(options) => app(options),
+        TokenKind::Admin(options) => admin(options),
+        TokenKind::App(options) => app(options),
     }
 }
 

@@ -8,7 +8,7 @@ use admin_core::overview::Overview;
 use clap::Args;
 use dunlin_config::exit::Failure;
 
-use super::inspect::{At, print};
+use super::inspect::{AdminTarget, print};
 use super::table::Table;
 use crate::terminal::{json, one_line};
 
@@ -22,7 +22,7 @@ pub struct Options {
     #[arg(long)]
     once: bool,
     #[command(flatten)]
-    at: At,
+    at: AdminTarget,
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
@@ -30,7 +30,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     if at.json {
         return print(&format!("{}\n", json(at.read("/admin/overview")?)));
     }
-    let ask = || at.understand::<Overview>(&at.read("/admin/overview")?);
+    let ask = || at.parse_answer::<Overview>(&at.read("/admin/overview")?);
     let mut overview = ask()?;
     if options.once || !stdout().is_terminal() {
         return print(&text(&overview, usize::MAX));

@@ -6,7 +6,7 @@ use admin_core::upgrade::Upgrade;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 
-use super::inspect::{At, print};
+use super::inspect::{AdminTarget, print};
 use super::table::Table;
 use crate::terminal::{json, note, printable};
 
@@ -23,7 +23,7 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", requires = "yes")]
     wait_s: Option<u64>,
     #[command(flatten)]
-    at: At,
+    at: AdminTarget,
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
@@ -34,7 +34,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
 fn attempt(options: &Options) -> Result<(), Failure> {
     let at = &options.at;
     let mut text = at.read("/admin/upgrade")?;
-    let upgrade: Upgrade = at.understand(&text)?;
+    let upgrade: Upgrade = at.parse_answer(&text)?;
     if options.finish && upgrade.is_pending() {
         if let Some(why) = &upgrade.blocked {
             return Err(Exit::Unavailable.because(format!(
@@ -49,7 +49,7 @@ fn attempt(options: &Options) -> Result<(), Failure> {
     if at.json {
         return print(&format!("{}\n", json(text.trim_end())));
     }
-    print(&describe(&at.understand(&text)?))
+    print(&describe(&at.parse_answer(&text)?))
 }
 
 fn confirm(upgrade: &Upgrade) -> Result<(), Failure> {

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn other_addresses_are_refused_with_what_is_wrong() {
+    fn invalid_addresses_are_refused_with_the_reason() {
         for (text, word) in [
             ("", "not an address"),
             ("http://", "not an address"),

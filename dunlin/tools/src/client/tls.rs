@@ -6,7 +6,7 @@ use std::sync::{LazyLock, Once};
 use proto_bus::outgoing::{Tls, TlsStream};
 use tokio::net::TcpStream;
 
-use super::Permanent;
+use super::PermanentError;
 use crate::terminal::note;
 
 /// Sets the certificate authorities. Only a tool that may use TLS calls it, because reading
@@ -28,9 +28,9 @@ pub(super) async fn secure(stream: TcpStream, host: &str) -> anyhow::Result<TlsS
         let text = error.to_string();
         match error.kind() {
             ErrorKind::InvalidData if text.contains("does not use TLS") => {
-                Permanent(format!("{text} (write http://)")).into()
+                PermanentError(format!("{text} (write http://)")).into()
             }
-            ErrorKind::InvalidData => Permanent(text).into(),
+            ErrorKind::InvalidData => PermanentError(text).into(),
             _ => error.into(),
         }
     })

@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use super::ledger::Reader;
 use super::random::Random;
-use super::wire::{self, What};
+use super::wire::{self, StepKind};
 use super::{Run, Tasks};
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
 use crate::wire::event_stream::Parser;
 use crate::wire::pusher::{self, Frame};
-use crate::wire::{Gap, Invalid, text};
+use crate::wire::{Gap, InvalidMessage, text};
 
 /// Channels of one event stream: enough for a cursor with several positions, but not so
 /// many that the cursor dominates the traffic. The first stream of each client has one
@@ -84,7 +84,7 @@ fn add(
         random: Random::new(run.options.seed, id as u64),
         was_live: false,
     };
-    tasks.spawn_local(client.keep());
+    tasks.spawn_local(client.run_forever());
 }
 
 struct Follower {
@@ -105,11 +105,11 @@ struct Follower {
 }
 
 impl Follower {
-    async fn keep(mut self) {
+    async fn run_forever(mut self) {
         let mut wait = BACKOFF[0];
         loop {
             self.was_live = false;
-            let ended = self.until_it_ends().await;
+            let ended = self.run_connection().await;
             self.run.ledger.borrow_mut().connected(self.id, false);
             let gateways = self.run.options.urls.len();
             match ended {
@@ -141,7 +141,7 @@ impl Follower {
     }
 
     /// Runs until the connection ends. `None` means that the client closed it on purpose.
-    async fn until_it_ends(&mut self) -> Option<End> {
+    async fn run_connection(&mut self) -> Option<End> {
         let run = Rc::clone(&self.run);
         let every = run.options.reconnect_every;
         let is_kept = every.is_zero();
@@ -187,15 +187,15 @@ impl Follower {
         })
     }
 
-    fn got(&mut self, at: usize, position: Position, data: &str) {
+    fn record_delivery(&mut self, at: usize, position: Position, data: &str) {
         let number = wire::number(self.run.id, self.channels[at], data);
         let now = self.run.now();
         self.cursors[at] = Some(position);
         let mut ledger = self.run.ledger.borrow_mut();
-        ledger.got(self.readers[at], position, number, now);
+        ledger.record_delivery(self.readers[at], position, number, now);
     }
 
-    fn stated(&mut self, at: usize, position: Position, is_attached: bool) {
+    fn record_position(&mut self, at: usize, position: Position, is_attached: bool) {
         let now = self.run.now();
         self.cursors[at] = Some(position);
         let mut ledger = self.run.ledger.borrow_mut();
@@ -257,9 +257,9 @@ impl Follower {
     fn step(&mut self, step: &wire::Step, attached: &mut [bool]) -> Result<(), End> {
         let mut delivered = None;
         match &step.what {
-            What::Nothing => {}
-            What::Gap(gap) => self.gap(gap)?,
-            What::Publication { channel, data } => {
+            StepKind::Nothing => {}
+            StepKind::Gap(gap) => self.gap(gap)?,
+            StepKind::Publication { channel, data } => {
                 let at = self.position_of(channel)?;
                 let cursor = step.cursor.as_ref();
                 let position = cursor.and_then(|cursor| cursor[at]);
@@ -268,7 +268,7 @@ impl Follower {
                         format!("the server sent a publication of {channel} without a position")
                     })
                     .map_err(End::Refused)?;
-                self.got(at, position, data);
+                self.record_delivery(at, position, data);
                 attached[at] = true;
                 delivered = Some(at);
             }
@@ -280,7 +280,7 @@ impl Follower {
                 let is_new = !std::mem::replace(&mut attached[at], true);
                 // Each block has the positions of all channels; record the changes.
                 if is_new || self.cursors[at] != Some(*position) {
-                    self.stated(at, *position, is_new);
+                    self.record_position(at, *position, is_new);
                 }
             }
         }
@@ -312,16 +312,16 @@ impl Follower {
                 }
                 Frame::Subscribed { channel, position } => {
                     let at = self.position_of(&channel)?;
-                    self.stated(at, known(position)?, true);
+                    self.record_position(at, require_position(position)?, true);
                 }
                 Frame::Event(event) if event.is_publication() => {
                     let member = |name| text(&event.json, name).map_err(refused);
                     let at = self.position_of(&member("channel")?)?;
-                    self.got(at, known(event.position)?, &member("data")?);
+                    self.record_delivery(at, require_position(event.position)?, &member("data")?);
                 }
                 Frame::Moved { channel, position } => {
                     let at = self.position_of(&channel)?;
-                    self.stated(at, position, false);
+                    self.record_position(at, position, false);
                 }
                 Frame::Gap(gap) => self.gap(&gap)?,
                 Frame::Event(_) | Frame::Error(_) | Frame::Pong => {}
@@ -331,13 +331,13 @@ impl Follower {
 }
 
 /// Resuming needs positions from the server.
-fn known(position: Option<Position>) -> Result<Position, End> {
+fn require_position(position: Option<Position>) -> Result<Position, End> {
     let why = "the server sends no positions to WebSocket clients, so they cannot resume; \
                test without them with --sockets 0";
     position.context(why).map_err(End::Refused)
 }
 
 /// A server that violates the protocol fails the run.
-fn refused(error: Invalid) -> End {
+fn refused(error: InvalidMessage) -> End {
     End::Refused(error.into())
 }

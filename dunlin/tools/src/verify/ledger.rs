@@ -127,7 +127,7 @@ enum Content {
 
 /// One epoch of a channel.
 #[derive(Debug)]
-struct Life {
+struct EpochLog {
     epoch: Epoch,
     /// The known publications after `closed`.
     log: BTreeMap<Offset, Content>,
@@ -141,7 +141,7 @@ struct Life {
     previous: Option<Position>,
 }
 
-impl Life {
+impl EpochLog {
     fn new(epoch: Epoch) -> Self {
         Self {
             epoch,
@@ -197,17 +197,17 @@ struct State {
 struct Channel {
     name: String,
     /// In the order in which clients first received them.
-    lives: Vec<Life>,
+    lives: Vec<EpochLog>,
     readers: Vec<State>,
 }
 
 impl Channel {
     /// Records that the channel has reached a position.
-    fn reached(&mut self, position: Position) -> &mut Life {
+    fn reached(&mut self, position: Position) -> &mut EpochLog {
         let epoch = position.epoch;
         let known = self.lives.iter().position(|life| life.epoch == epoch);
         let at = known.unwrap_or_else(|| {
-            self.lives.push(Life::new(epoch));
+            self.lives.push(EpochLog::new(epoch));
             self.lives.len() - 1
         });
         let life = &mut self.lives[at];
@@ -231,7 +231,7 @@ impl Channel {
             Some(place) => place,
             None => (0, Offset::ZERO),
         };
-        let length = |life: &Life| {
+        let length = |life: &EpochLog| {
             let begin = life.previous.map_or(0, |previous| previous.offset.0);
             life.head.0.saturating_sub(begin)
         };
@@ -363,7 +363,7 @@ impl Ledger {
             is_new && cursor.epoch != position.epoch && cursor.offset.next() == position.offset
         });
         let Some(previous) = previous else {
-            return self.stated(reader, position);
+            return self.record_position(reader, position);
         };
         leave(state, previous.epoch);
         state.cursor = Some(position);
@@ -371,7 +371,7 @@ impl Ledger {
     }
 
     /// Records a position that a client received without a publication.
-    fn stated(&mut self, reader: Reader, position: Position) {
+    fn record_position(&mut self, reader: Reader, position: Position) {
         let channel = &mut self.channels[reader.channel];
         let state = &channel.readers[reader.index];
         let stale = state.cursor.filter(|cursor| {
@@ -498,7 +498,7 @@ impl Ledger {
     }
 
     /// Records a delivery. `number` is `None` for a publication of another program.
-    pub(super) fn got(
+    pub(super) fn record_delivery(
         &mut self,
         reader: Reader,
         position: Position,

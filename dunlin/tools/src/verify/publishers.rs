@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::ledger::Outcome;
 use super::{LOOK_EVERY, OPEN_MAX, Run, Tasks, wire};
-use crate::client::{Connection, Event, Failed, problem};
+use crate::client::{Connection, Event, RequestError, problem};
 
 /// Publications per second of one publisher. The rate is low because each publisher
 /// waits for its response, so that many publications are pending during a failure.
@@ -163,8 +163,8 @@ impl Publisher {
             Err(failed) => {
                 self.connection = None;
                 return match failed {
-                    Failed::NotSent(error) => Answer::NotYet(format!("{error:#}")),
-                    Failed::Unknown(error) => Answer::Perhaps(format!("{error:#}")),
+                    RequestError::NotSent(error) => Answer::NotYet(format!("{error:#}")),
+                    RequestError::Unknown(error) => Answer::Perhaps(format!("{error:#}")),
                 };
             }
         };

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seed_decides() {
+    fn same_seed_gives_the_same_numbers() {
         let of = |seed, stream| {
             let mut random = Random::new(seed, stream);
             (0..8).map(|_| random.below(1_000)).collect::<Vec<_>>()
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_is_the_mean() {
+    fn random_pauses_have_the_requested_mean() {
         let mut random = Random::new(1, 1);
         let total: Duration = (0..10_000)
             .map(|_| random.until(Duration::from_secs(5)))

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_shows_nothing_is_no_success() {
+    fn run_without_evidence_does_not_pass() {
         let silent = report(|report| report.findings.accepted = 0);
         assert_eq!(silent.verdict().unwrap_err().exit, Exit::Unavailable);
         let alone = report(|report| report.unreachable.push("c".into()));

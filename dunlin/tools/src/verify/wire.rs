@@ -6,7 +6,7 @@ use proto::position::Position;
 
 use super::ledger::Number;
 use crate::wire::event_stream::Block;
-use crate::wire::{Gap, Invalid, invalid, parse, text};
+use crate::wire::{Gap, InvalidMessage, invalid, parse, text};
 
 /// Event data with the run, channel, publisher and number of the publication, filled up
 /// to `size` bytes.
@@ -32,14 +32,14 @@ pub(super) fn number(run: u64, channel: usize, data: &str) -> Option<Number> {
 /// A block of an event stream: its content, and the positions after it.
 #[derive(Debug, PartialEq)]
 pub(super) struct Step {
-    pub(super) what: What,
+    pub(super) what: StepKind,
     /// The position of each channel, in the order of their names, or `None` if the block
     /// has no id.
     pub(super) cursor: Option<Vec<Option<Position>>>,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum What {
+pub(super) enum StepKind {
     Publication { channel: String, data: String },
     Gap(Gap),
     Nothing,
@@ -47,18 +47,18 @@ pub(super) enum What {
 
 /// Reads a block of a stream of these channels. Streams of several channels use
 /// envelopes.
-pub(super) fn block(block: &Block, channels: &[String]) -> Result<Step, Invalid> {
+pub(super) fn block(block: &Block, channels: &[String]) -> Result<Step, InvalidMessage> {
     let cursor = block.id.as_deref().map(|id| cursor(id, channels.len()));
     let what = match (&block.data, block.event.as_deref(), channels) {
-        (None, _, _) | (_, Some(sse::POSITION), _) => What::Nothing,
-        (Some(data), Some("gap"), _) => What::Gap(Gap::read(parse(data)?)?),
-        (Some(data), _, [channel]) => What::Publication {
+        (None, _, _) | (_, Some(sse::POSITION), _) => StepKind::Nothing,
+        (Some(data), Some("gap"), _) => StepKind::Gap(Gap::read(parse(data)?)?),
+        (Some(data), _, [channel]) => StepKind::Publication {
             channel: channel.clone(),
             data: data.clone(),
         },
         (Some(data), _, _) => {
             let envelope = parse(data)?;
-            What::Publication {
+            StepKind::Publication {
                 channel: text(&envelope, "channel")?,
                 data: text(&envelope, "data")?,
             }
@@ -70,7 +70,7 @@ pub(super) fn block(block: &Block, channels: &[String]) -> Result<Step, Invalid>
     })
 }
 
-fn cursor(id: &str, channels: usize) -> Result<Vec<Option<Position>>, Invalid> {
+fn cursor(id: &str, channels: usize) -> Result<Vec<Option<Position>>, InvalidMessage> {
     let positions: Result<Vec<_>, _> = id
         .split(',')
         .map(|part| match part {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn data_says_which_publication_it_is() {
+    fn payload_identifies_its_publication() {
         for size in [0, 60, 1_000] {
             let data = data(7, 3, 2, 45, size);
             assert!(data.len() >= size);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks() {
+    fn blocks_become_steps() {
         let of = |event: Option<&str>, data: Option<&str>, id: Option<&str>| {
             let block = Block {
                 event: event.map(Into::into),
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(
             of(None, None, Some(two)).unwrap(),
             Step {
-                what: What::Nothing,
+                what: StepKind::Nothing,
                 cursor: Some(vec![Some(at(1)), None])
             }
         );
@@ -150,7 +150,7 @@ mod tests {
         assert_eq!(
             of(None, Some(envelope), None).unwrap(),
             Step {
-                what: What::Publication {
+                what: StepKind::Publication {
                     channel: "c".into(),
                     data: "d".into()
                 },
@@ -160,7 +160,7 @@ mod tests {
         let gap = r#"{"channel":"c","reason":"epoch","earliest":1,"latest":"000000000000000a-2"}"#;
         assert!(matches!(
             of(Some("gap"), Some(gap), Some(two)).unwrap().what,
-            What::Gap(_)
+            StepKind::Gap(_)
         ));
         assert!(of(None, None, Some("000000000000000a-1")).is_err());
         assert!(of(None, None, Some("x,-")).is_err());
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(
             block(&plain, &["c".to_owned()]).unwrap(),
             Step {
-                what: What::Publication {
+                what: StepKind::Publication {
                     channel: "c".into(),
                     data: "hello".into()
                 },

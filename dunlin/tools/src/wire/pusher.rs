@@ -7,7 +7,7 @@ use proto::id::ConnectionId;
 use proto::position::{Epoch, Offset, Position};
 use serde_json::{Value, json};
 
-use super::{Gap, Invalid, invalid, parse, text};
+use super::{Gap, InvalidMessage, invalid, parse, text};
 use crate::terminal::one_line;
 
 /// A frame to a client.
@@ -52,7 +52,7 @@ impl Event {
 }
 
 impl Frame {
-    pub(crate) fn read(json: &str) -> Result<Self, Invalid> {
+    pub(crate) fn read(json: &str) -> Result<Self, InvalidMessage> {
         let mut frame = parse(json)?;
         // In events of the protocol, the data is JSON in a string.
         let data = || parse(frame["data"].as_str().unwrap_or("{}"));
@@ -102,7 +102,7 @@ impl Frame {
 }
 
 /// `{"epoch":"<16 hex digits>","offset":n}`.
-fn position(value: &Value) -> Result<Position, Invalid> {
+fn position(value: &Value) -> Result<Position, InvalidMessage> {
     let epoch = value["epoch"].as_str().filter(|text| text.len() == 16);
     let epoch = epoch.and_then(|text| u64::from_str_radix(text, 16).ok());
     match (epoch, value["offset"].as_u64()) {

@@ -127,7 +127,7 @@ fn files_get_their_roles() {
 }
 
 #[test]
-fn what_cannot_be_followed_is_refused_without_its_value() {
+fn unsupported_setting_is_refused_without_its_value() {
     for name in "sslmode ssl tls useSSL sslaccept sslidentity sslcrl sslcert ssl-cipher trustCertificateKeyStoreUrl PGSSLMODE".split(' ') {
         let error = read(Libpq, &format!("{name}=hunter2")).unwrap_err();
         assert!(error.contains(name) && !error.contains("hunter2"), "{error}");

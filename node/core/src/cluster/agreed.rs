@@ -94,7 +94,10 @@ impl Agreed {
 
     /// The number of shards without a standby.
     pub fn one_copy(&self) -> usize {
-        let replicated = self.shards.iter().filter(|it| !it.row.in_sync.is_empty());
+        let replicated = self
+            .shards
+            .iter()
+            .filter(|shard| !shard.row.in_sync.is_empty());
         self.map.rows.len().saturating_sub(replicated.count())
     }
 

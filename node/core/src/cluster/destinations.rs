@@ -121,7 +121,7 @@ impl Cluster {
         &self.destinations
     }
 
-    /// The same state with other destinations, which a snapshot contains separately.
+    /// This state with other destinations, which a snapshot contains separately.
     #[must_use]
     pub fn with_destinations(self, destinations: Destinations) -> Self {
         Self {

@@ -151,7 +151,10 @@ impl Beats {
 
     /// The time since the last beat of each member that has sent one and has not announced its end.
     pub fn silences(&self, now: Timestamp, cluster: &Cluster) -> BTreeMap<RaftId, Duration> {
-        let running = self.heard.keys().filter(|it| !self.is_over(cluster, it));
+        let running = self
+            .heard
+            .keys()
+            .filter(|node| !self.is_over(cluster, node));
         let silence = |node: &NodeRef| {
             let member = cluster.members().get(&node.id)?;
             Some((member.registration.raft_id, self.silence(now, node)?))
@@ -164,7 +167,9 @@ impl Beats {
     pub fn observe_vote(&mut self, now: Timestamp, votes: bool) {
         if std::mem::replace(&mut self.is_learner, !votes) && votes {
             (self.began, self.since) = (Some(now), Some(now));
-            self.heard.values_mut().for_each(|it| it.once = false);
+            self.heard
+                .values_mut()
+                .for_each(|record| record.once = false);
         }
     }
 
@@ -406,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_has_just_started_waits_for_a_first_word() {
+    fn started_voter_waits_for_its_first_beat() {
         let (cluster, mut beats) = (cluster(&["a", "b"]), Beats::default());
         let (a, b) = (node("a", 2), node("b", 3));
         go_on(&mut beats, &cluster, 0, 2_900, &[]);
@@ -443,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_second_of_silence_is_death() {
+    fn node_is_dead_after_half_a_second_of_silence() {
         let (cluster, mut beats) = (cluster(&["a", "b"]), Beats::default());
         let (a, b) = (node("a", 2), node("b", 3));
         go_on(&mut beats, &cluster, 0, 1_000, &[&a, &b]);
@@ -455,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_that_was_voided_or_forgotten_is_dead_at_once() {
+    fn replaced_or_forgotten_incarnation_is_dead_at_once() {
         let (mut cluster, mut beats) = (cluster(&["a", "b"]), Beats::default());
         let (a, b) = (node("a", 2), node("b", 3));
         go_on(&mut beats, &cluster, 0, 1_000, &[&a, &b]);
@@ -467,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_has_just_begun_or_has_slept_gives_all_their_time() {
+    fn started_or_paused_voter_restarts_all_timeouts() {
         let (cluster, mut beats) = (cluster(&["a"]), Beats::default());
         let a = node("a", 2);
         assert!(!beats.is_dead(at(900), &cluster, &a));
@@ -481,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_said_that_it_ends_is_dead_at_once_and_its_next_life_is_not() {
+    fn leaving_incarnation_is_dead_at_once_and_the_next_is_not() {
         let (mut cluster, mut beats) = (cluster(&["a", "b"]), Beats::default());
         let (a, b) = (node("a", 2), node("b", 3));
         go_on(&mut beats, &cluster, 0, 1_000, &[&a, &b]);
@@ -497,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_just_registered_has_all_its_time() {
+    fn newly_registered_node_gets_the_full_timeout() {
         let (mut known, mut beats) = (cluster(&["a"]), Beats::default());
         go_on(&mut beats, &known, 0, 4_000, &[]);
         known.apply(9, Command::Register(registration("b", 1)));
@@ -507,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_hears_no_majority_takes_nobody_for_dead_that_is_only_silent() {
+    fn leader_without_majority_ignores_silence() {
         let (mut cluster, mut beats) = (cluster(&["a", "b", "c"]), Beats::default());
         let (a, b, c) = (node("a", 2), node("b", 3), node("c", 4));
         let id = |name: &str| registration(name, 1).raft_id;
@@ -552,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_only_just_registered_lets_a_deaf_leader_judge_nobody() {
+    fn new_registration_gives_an_isolated_leader_no_majority() {
         let (mut cluster, mut beats) = (cluster(&["a", "b", "c"]), Beats::default());
         let (a, b, c) = (node("a", 2), node("b", 3), node("c", 4));
         cluster.apply(5, Command::Found(founding(1, 3)));
@@ -582,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_had_time_for_a_lease_and_has_none_is_unreachable() {
+    fn node_that_stays_without_a_lease_is_unreachable() {
         let (cluster, mut beats) = (cluster(&["a", "b"]), Beats::default());
         let (a, b) = (node("a", 2), node("b", 3));
         let voters = BTreeSet::new();
@@ -619,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_another_voter_hears_is_not_dead_and_is_once_nobody_does() {
+    fn node_is_dead_only_when_no_voter_receives_its_beats() {
         let (mut cluster, mut beats) = (cluster(&["a", "b", "c", "d"]), Beats::default());
         let [a, b, c, d] = [("a", 2), ("b", 3), ("c", 4), ("d", 5)].map(|(n, i)| node(n, i));
         cluster.apply(6, Command::Found(founding(1, 3)));
@@ -662,7 +667,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_misses_whom_it_has_not_heard_for_half_a_second_or_ever() {
+    fn voter_reports_nodes_silent_for_half_a_second() {
         let (cluster, mut beats) = (cluster(&["a", "b", "c"]), Beats::default());
         let (a, b) = (node("a", 2), node("b", 3));
         let id = |name: &str| registration(name, 1).raft_id;

@@ -16,7 +16,7 @@ const EVENTS_MAX: usize = 1_024;
 pub fn record(events: &mut VecDeque<EventInfo>, at: UnixTime, before: &Cluster, after: &Cluster) {
     let version = after.rows_version();
     events.extend(between(before, after).map(|happened| {
-        let Happened {
+        let Change {
             kind,
             from,
             to,
@@ -36,19 +36,19 @@ pub fn record(events: &mut VecDeque<EventInfo>, at: UnixTime, before: &Cluster, 
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Happened {
+struct Change {
     kind: EventKind,
     from: Option<NodeRef>,
     to: Option<NodeRef>,
     shards: u32,
 }
 
-fn between(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> {
+fn between(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
     members(before, after).chain(shards(before, after))
 }
 
-fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> {
-    let happened = |kind, from, to| Happened {
+fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
+    let happened = |kind, from, to| Change {
         kind,
         from,
         to,
@@ -99,7 +99,7 @@ fn members(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> 
 }
 
 /// Shards with a new owner, counted by kind, previous and new owner.
-fn shards(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> {
+fn shards(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Change> {
     let mut counts: BTreeMap<(EventKind, Option<&NodeRef>, &NodeRef), u32> = BTreeMap::new();
     let had = before.rows().iter().map(Option::as_ref);
     let had = had.chain(std::iter::repeat(None));
@@ -113,13 +113,13 @@ fn shards(before: &Cluster, after: &Cluster) -> impl Iterator<Item = Happened> {
             *counts.entry((kind, from, &has.owner)).or_default() += 1;
         }
     }
-    let happened = |((kind, from, to), shards): ((_, Option<&NodeRef>, &NodeRef), u32)| Happened {
+    let happened = |((kind, from, to), shards): ((_, Option<&NodeRef>, &NodeRef), u32)| Change {
         kind,
         from: from.cloned(),
         to: Some(to.clone()),
         shards,
     };
-    let all: Vec<Happened> = counts.into_iter().map(happened).collect();
+    let all: Vec<Change> = counts.into_iter().map(happened).collect();
     all.into_iter()
 }
 
@@ -191,7 +191,7 @@ mod tests {
                 })
             };
             seen.extend(between(&before, cluster).map(|happened| {
-                let Happened {
+                let Change {
                     kind,
                     from,
                     to,
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_happens_to_nodes_and_shards_is_seen() {
+    fn all_changes_of_nodes_and_shards_are_events() {
         let mut cluster = Cluster::default();
         let (a, b, c) = (node("a", 2), node("b", 3), node("c", 4));
         let founded = vec![
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_are_forgotten_first() {
+    fn oldest_events_are_dropped_first() {
         let mut events = VecDeque::new();
         let mut cluster = Cluster::default();
         cluster.apply(1, Command::Found(founding(1, 1)));

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_meets_a_cluster_joins_it() {
+    fn node_joins_an_existing_cluster() {
         let member = Status {
             member_of: Some(UUID),
             ..fresh(3)
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_than_expected_wait_and_so_do_those_who_were_told_otherwise() {
+    fn nodes_wait_if_too_few_or_expecting_different_numbers() {
         let decision = decide(&fresh(1), &addresses(&[2, 3]), &heard(&[fresh(2)]));
         assert!(matches!(decision, Decision::Wait(why) if why.contains("2 of the 3")));
         let all = heard(&[fresh(2), status(3, Some(5))]);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_an_earlier_attempt_undoes_nothing() {
+    fn messages_of_an_earlier_attempt_are_ignored() {
         let attempt = |attempt| Pledge {
             cluster: UUID,
             founder: 1,

@@ -61,7 +61,7 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// How often strangers are logged.
 const COMPLAIN: Duration = Duration::from_secs(10);
 
-/// See the [module](self).
+/// The gateways from which a node has received beats or requests.
 #[derive(Debug)]
 pub struct Gateways {
     known: BTreeMap<GatewayId, Gateway>,
@@ -151,8 +151,8 @@ impl Default for Gateways {
 impl Gateways {
     /// Records a request of a gateway.
     pub fn asked(&mut self, now: Timestamp, from: &GatewayRef, map_version: u64) -> SenderState {
-        let heard = self.hear(now, from);
-        if let Some(known) = self.life(from) {
+        let heard = self.observe(now, from);
+        if let Some(known) = self.incarnation_mut(from) {
             known.map_version = map_version;
         }
         heard
@@ -164,8 +164,8 @@ impl Gateways {
             let log = self.complaint.allows(now);
             return SenderState::Stranger { log };
         }
-        let heard = self.hear(now, &beat.from);
-        if let Some(known) = self.life(&beat.from) {
+        let heard = self.observe(now, &beat.from);
+        if let Some(known) = self.incarnation_mut(&beat.from) {
             known.map_version = beat.map_version;
             known.connections = beat.connections;
             known.beat_at = Some(now);
@@ -263,7 +263,7 @@ impl Gateways {
     /// afterwards.
     pub fn report(&mut self, now: Timestamp) -> Option<Silence> {
         let silence = Silence {
-            hears_echo: self.hears_echo(now) && !self.is_cut_off,
+            hears_echo: self.receives_echo(now) && !self.is_cut_off,
             gateways: self.silent(now).into_iter().collect(),
         };
         let is_any = !silence.gateways.is_empty() || !silence.hears_echo;
@@ -272,7 +272,7 @@ impl Gateways {
     }
 
     /// Whether this node's own beats come back, so that silence means something.
-    fn hears_echo(&self, now: Timestamp) -> bool {
+    fn receives_echo(&self, now: Timestamp) -> bool {
         self.echo.is_some_and(|echo| now.since(echo.last) < DEAF)
     }
 
@@ -280,7 +280,7 @@ impl Gateways {
     /// beat, or since two seconds after the echo came back. Because all of them have sent a
     /// beat since this node started, the time of the start does not matter.
     fn silent(&self, now: Timestamp) -> Vec<GatewayRef> {
-        let Some(echo) = self.echo.filter(|_| self.hears_echo(now)) else {
+        let Some(echo) = self.echo.filter(|_| self.receives_echo(now)) else {
             return Vec::new();
         };
         let from = echo.keen_since + SETTLE;
@@ -316,7 +316,7 @@ impl Gateways {
         self.known.iter().map(info).collect()
     }
 
-    fn hear(&mut self, now: Timestamp, from: &GatewayRef) -> SenderState {
+    fn observe(&mut self, now: Timestamp, from: &GatewayRef) -> SenderState {
         let through = self.gone.through(from);
         let known = self.known.get_mut(&from.id);
         match known {
@@ -342,7 +342,7 @@ impl Gateways {
         }
     }
 
-    fn life(&mut self, of: &GatewayRef) -> Option<&mut Gateway> {
+    fn incarnation_mut(&mut self, of: &GatewayRef) -> Option<&mut Gateway> {
         let known = self.known.get_mut(&of.id);
         known.filter(|known| known.incarnation == of.incarnation)
     }
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn beats_of_another_cluster_count_for_nothing_and_are_seldom_logged() {
+    fn beats_of_another_cluster_are_ignored_and_rarely_logged() {
         let mut gateways = Gateways::default();
         let stranger = GatewayBeat {
             cluster: ClusterUuid(2),
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn those_heard_of_lately_are_present() {
+    fn gateways_with_recent_beats_are_present() {
         let mut gateways = Gateways::default();
         gateways.asked(Timestamp(0), &gateway("a", 1), 1);
         gateways.asked(Timestamp(1_000), &gateway("b", 1), 1);
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_beaten_and_is_silent_for_long_is_forgotten() {
+    fn long_silent_gateway_is_forgotten() {
         let mut gateways = Gateways::default();
         gateways.beat(Timestamp(0), OURS, &beat(gateway("a", 1), 0));
         gateways.asked(Timestamp(0), &gateway("b", 1), 1);
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_beat_is_silent_whatever_it_asks() {
+    fn gateway_without_beats_is_silent_despite_requests() {
         let mut gateways = Gateways::default();
         echo(&mut gateways, 0, 9_500);
         gateways.beat(Timestamp(6_000), OURS, &beat(gateway("a", 1), 0));
@@ -473,13 +473,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bus_that_was_away_keeps_nobody_silent() {
+    fn bus_outage_resets_the_silence_of_gateways() {
         let mut gateways = Gateways::default();
-        assert!(!gateways.hears_echo(Timestamp(0)));
+        assert!(!gateways.receives_echo(Timestamp(0)));
         echo(&mut gateways, 0, 5_000);
         gateways.beat(Timestamp(5_000), OURS, &beat(gateway("a", 1), 0));
-        assert!(gateways.hears_echo(Timestamp(5_999)));
-        assert!(!gateways.hears_echo(Timestamp(6_000)));
+        assert!(gateways.receives_echo(Timestamp(5_999)));
+        assert!(!gateways.receives_echo(Timestamp(6_000)));
         assert_eq!(gateways.silent(Timestamp(9_000)), [], "we are deaf");
         echo(&mut gateways, 9_000, 13_000);
         assert_eq!(gateways.silent(Timestamp(12_999)), []);
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_told_as_long_as_somebody_is_silent_and_once_more() {
+    fn silence_is_reported_while_it_lasts_and_once_after() {
         let mut gateways = Gateways::default();
         echo(&mut gateways, 0, 8_000);
         gateways.beat(Timestamp(6_000), OURS, &beat(gateway("a", 1), 0));
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_declared_gone_is_told_so_until_it_has_another_life() {
+    fn dead_gateway_is_refused_until_its_next_incarnation() {
         let mut gateways = Gateways::default();
         let now = Timestamp(0);
         gateways.beat(now, OURS, &beat(gateway("a", 1), 0));
@@ -532,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_is_silent_for_longest_makes_room_and_all_fit_a_message() {
+    fn full_registry_evicts_the_longest_silent_gateway_and_fits_a_message() {
         let mut gateways = Gateways::default();
         let name = |n: usize| format!("{n:0ID_BYTES_MAX$}");
         for n in 0..GATEWAYS_MAX {

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 /// forgotten.
 pub const GONE_MAX: usize = 4_096;
 
-/// See the [module](self).
+/// The last dead incarnation of each gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Gone(BTreeMap<GatewayId, Ended>);
+pub struct Gone(BTreeMap<GatewayId, Declaration>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Ended {
+struct Declaration {
     /// The last dead incarnation. All earlier ones are dead too.
     incarnation: Incarnation,
     /// Index of the entry that declared it.
@@ -30,7 +30,8 @@ impl Gone {
             return;
         }
         let incarnation = gateway.incarnation;
-        self.0.insert(gateway.id, Ended { incarnation, index });
+        self.0
+            .insert(gateway.id, Declaration { incarnation, index });
         while self.0.len() > GONE_MAX {
             let oldest = self.0.iter().min_by_key(|(_, ended)| ended.index);
             let Some(id) = oldest.map(|(id, _)| id.clone()) else {
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_that_is_over_and_all_before_it_stay_so() {
+    fn dead_incarnation_and_earlier_ones_stay_dead() {
         let mut gone = Gone::default();
         gone.declare(5, gateway("g", 3));
         let before = gone.clone();
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_were_not_over_before_are_news() {
+    fn since_returns_only_newly_dead_gateways() {
         let mut gone = Gone::default();
         gone.declare(5, gateway("g", 3));
         gone.declare(5, gateway("h", 1));
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_declared_first_is_forgotten_first() {
+    fn oldest_declaration_is_dropped_first() {
         let mut gone = Gone::default();
         let id = |at: u64| format!("g{at}");
         for at in 0..=GONE_MAX as u64 {

@@ -82,10 +82,10 @@ pub type GossipStates = BTreeMap<RaftId, GossipState>;
 
 /// The age of the last report of each node, and the suspected nodes, for metrics.
 #[derive(Debug, Default)]
-pub struct Freshness(BTreeMap<RaftId, Fresh>);
+pub struct Freshness(BTreeMap<RaftId, ReportAge>);
 
 #[derive(Debug)]
-struct Fresh {
+struct ReportAge {
     edition: Option<(Incarnation, u64)>,
     heard_at: Timestamp,
     is_suspect: bool,
@@ -93,12 +93,12 @@ struct Fresh {
 
 impl Freshness {
     /// Takes the current state of all nodes. Returns how many are newly suspected.
-    pub fn hear(&mut self, now: Timestamp, states: &GossipStates) -> u64 {
+    pub fn observe(&mut self, now: Timestamp, states: &GossipStates) -> u64 {
         self.0.retain(|node, _| states.contains_key(node));
         let mut suspicions = 0;
         for (node, state) in states {
             let edition = state.report.as_ref().map(|n| (n.incarnation, n.edition));
-            let fresh = self.0.entry(*node).or_insert(Fresh {
+            let fresh = self.0.entry(*node).or_insert(ReportAge {
                 edition,
                 heard_at: now,
                 is_suspect: false,
@@ -200,12 +200,12 @@ impl Identity for GossipId {
 
 /// Identifies a report. A newer one replaces older ones of the same node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Edition {
+struct ReportVersion {
     raft_id: RaftId,
     at: (Incarnation, u64),
 }
 
-impl Invalidates for Edition {
+impl Invalidates for ReportVersion {
     fn invalidates(&self, other: &Self) -> bool {
         self.raft_id == other.raft_id && self.at > other.at
     }
@@ -230,7 +230,7 @@ impl Reports {
 }
 
 impl ReportHandler {
-    fn heard(&self) -> MutexGuard<'_, Reports> {
+    fn reports(&self) -> MutexGuard<'_, Reports> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -241,20 +241,20 @@ impl ReportHandler {
 pub struct InvalidReport(rmp_serde::decode::Error);
 
 impl BroadcastHandler<GossipId> for ReportHandler {
-    type Key = Edition;
+    type Key = ReportVersion;
     type Error = InvalidReport;
 
     fn receive_item(
         &mut self,
         data: &[u8],
         _sender: Option<&GossipId>,
-    ) -> Result<Option<Edition>, InvalidReport> {
+    ) -> Result<Option<ReportVersion>, InvalidReport> {
         let report: NodeReport = rmp_serde::from_slice(data).map_err(InvalidReport)?;
-        let mut heard = self.heard();
+        let mut heard = self.reports();
         if !heard.is_member(report.raft_id) {
             return Ok(None);
         }
-        let edition = Edition {
+        let edition = ReportVersion {
             raft_id: report.raft_id,
             at: (report.incarnation, report.edition),
         };
@@ -267,7 +267,7 @@ impl BroadcastHandler<GossipId> for ReportHandler {
     }
 }
 
-/// See the [module](self).
+/// The gossip protocol of one node.
 pub struct Gossip {
     me: GossipId,
     own: NodeReport,
@@ -298,7 +298,7 @@ impl Gossip {
             comeback: 0,
         };
         let handler = ReportHandler::default();
-        handler.heard().members = members;
+        handler.reports().members = members;
         let mut config = Config::simple();
         config.max_packet_size = PACKET_BYTES_MAX;
         config.notify_down_members = true;
@@ -328,7 +328,7 @@ impl Gossip {
     /// Applies one input. Nothing else changes the state.
     pub fn handle(&mut self, now: Timestamp, input: Input<'_>, effects: &mut Vec<Effect>) {
         match input {
-            Input::Members(members) => self.handler.heard().members = members,
+            Input::Members(members) => self.handler.reports().members = members,
             Input::Report(report) => self.own = report,
             Input::Datagram(bytes) => {
                 if let Err(error) = self.foca.handle_data(bytes, &mut self.runtime) {
@@ -341,7 +341,7 @@ impl Gossip {
                     let _ = self.foca.handle_timer(timer, &mut self.runtime);
                 }
             }
-            Input::SendReport => self.tell(now, effects),
+            Input::SendReport => self.broadcast_report(now, effects),
             Input::Leave => {
                 let _ = self.foca.leave_cluster(&mut self.runtime);
             }
@@ -349,7 +349,7 @@ impl Gossip {
         self.conclude(now, effects);
     }
 
-    fn tell(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+    fn broadcast_report(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         self.edition += 1;
         let own = NodeReport {
             edition: self.edition,
@@ -366,7 +366,7 @@ impl Gossip {
 
     /// Announces this node to members that `foca` does not know.
     fn call_missing(&mut self, now: Timestamp) {
-        let members = self.handler.heard().members.clone();
+        let members = self.handler.reports().members.clone();
         let mut before = std::mem::take(&mut self.missing_since);
         for (raft_id, incarnation) in members {
             let known = self
@@ -390,7 +390,7 @@ impl Gossip {
     /// Drops the reports of nodes that are not members, and returns the addresses of the
     /// members.
     fn read(&self, effects: &mut Vec<Effect>) {
-        let mut heard = self.handler.heard();
+        let mut heard = self.handler.reports();
         let Reports { members, latest } = &mut *heard;
         latest.retain(|node, _| members.iter().any(|(raft_id, _)| raft_id == node));
         for report in latest.values() {
@@ -405,7 +405,7 @@ impl Gossip {
     }
 
     fn states(&self, now: Timestamp) -> GossipStates {
-        let heard = self.handler.heard();
+        let heard = self.handler.reports();
         let state = |member: &foca::Member<GossipId>| {
             let raft_id = member.id().raft_id;
             let state = match member.state() {
@@ -479,9 +479,9 @@ mod tests {
     }
 
     #[test]
-    fn news_of_members_are_taken_once_and_of_others_not_at_all() {
+    fn reports_are_accepted_once_and_only_from_members() {
         let mut handler = ReportHandler::default();
-        handler.heard().members = vec![(1, Incarnation(1))];
+        handler.reports().members = vec![(1, Incarnation(1))];
         let mut is_taken = |raft_id, edition| {
             let bytes = rmp_serde::to_vec(&report(raft_id, edition)).unwrap();
             handler.receive_item(&bytes, None).unwrap().is_some()
@@ -490,7 +490,7 @@ mod tests {
         assert!(!is_taken(1, 1));
         assert!(is_taken(1, 2));
         assert!(!is_taken(2, 1));
-        assert_eq!(handler.heard().latest.len(), 1);
+        assert_eq!(handler.reports().latest.len(), 1);
     }
 
     #[test]
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn news_grow_old_and_suspicions_are_counted_once() {
+    fn reports_expire_and_suspicions_are_counted_once() {
         let state = |state: &'static str, edition: u64| GossipState {
             state,
             report: Some(report(1, edition)),
@@ -518,7 +518,7 @@ mod tests {
         let mut freshness = Freshness::default();
         let mut hear = |at, kind, edition| {
             let states = GossipStates::from([(1, state(kind, edition))]);
-            let suspicions = freshness.hear(Timestamp(at), &states);
+            let suspicions = freshness.observe(Timestamp(at), &states);
             let oldest = freshness.oldest(Timestamp(at), &states);
             (oldest.as_millis(), suspicions)
         };
@@ -533,7 +533,7 @@ mod tests {
 
     /// Nodes that died before this one started: `foca` does not report them.
     #[test]
-    fn a_member_that_is_called_in_vain_is_given_up() {
+    fn member_that_never_answers_is_given_up() {
         let members: Members = vec![(1, Incarnation(1)), (2, Incarnation(1))];
         let mut gossip = Gossip::new(report(1, 0), members, 1);
         let mut told = |at| {
@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_calls_members_that_it_does_not_know_and_hears_of_them() {
+    fn node_calls_unknown_members_and_receives_their_reports() {
         let members: Members = vec![(1, Incarnation(1)), (2, Incarnation(1))];
         let node = |id| Gossip::new(report(id, 0), members.clone(), id);
         let mut nodes = [node(1), node(2)];

@@ -47,18 +47,18 @@ pub struct NodeLease {
     asked: u64,
     /// When the renewals were sent whose answers still matter.
     sent: BTreeMap<u64, Timestamp>,
-    held: Vec<Held>,
+    held: Vec<HeldLease>,
 }
 
 /// A lease that holds until this time, for a node that has applied the log up to this
 /// index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Held {
+struct HeldLease {
     until: Timestamp,
     applied: u64,
 }
 
-impl Held {
+impl HeldLease {
     /// Whether this lease makes the other one redundant.
     fn covers(&self, other: &Self) -> bool {
         self.until >= other.until && self.applied <= other.applied
@@ -82,7 +82,7 @@ impl NodeLease {
             return;
         };
         let until = *sent + NODE_LEASE;
-        let new = Held { until, applied };
+        let new = HeldLease { until, applied };
         if !self.held.iter().any(|held| held.covers(&new)) {
             self.held.retain(|held| !new.covers(held));
             self.held.push(new);

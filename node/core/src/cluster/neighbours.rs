@@ -24,7 +24,7 @@ const WARN: Duration = Duration::from_secs(30);
 /// How often strangers are logged.
 const COMPLAIN: Duration = Duration::from_secs(10);
 
-/// See the [module](self).
+/// The other nodes whose beats this node receives on the bus.
 #[derive(Debug)]
 pub struct Neighbours {
     me: NodeRef,
@@ -158,7 +158,10 @@ fn expected(
     me: &NodeRef,
     is_alive: impl Fn(&NodeRef) -> bool,
 ) -> BTreeSet<NodeId> {
-    let on_bus = cluster.members().iter().filter(|(_, it)| !it.off_bus);
+    let on_bus = cluster
+        .members()
+        .iter()
+        .filter(|(_, member)| !member.off_bus);
     let nodes = on_bus.map(|(id, member)| NodeRef {
         id: id.clone(),
         incarnation: member.incarnation,
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beat_of_an_earlier_life_says_nothing() {
+    fn beat_of_an_earlier_incarnation_is_ignored() {
         let mut neighbours = neighbours();
         let mut hear = |incarnation, namespaces| {
             neighbours.beat(Timestamp(0), OURS, &beat("a", incarnation, namespaces))
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_life_of_this_node_replaces_it_and_an_earlier_one_does_not() {
+    fn only_a_later_incarnation_replaces_this_node() {
         let mut neighbours = neighbours();
         let mut hear =
             |incarnation| neighbours.beat(Timestamp(0), OURS, &beat("me", incarnation, 77));
@@ -261,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_changes_nothing_whatever_its_name_is() {
+    fn node_of_another_cluster_is_ignored() {
         let mut neighbours = neighbours();
         let mut hear = |at, id: &str| {
             let stranger = NodeBeat {

@@ -48,9 +48,9 @@ pub use absence::Absences;
 pub(super) use ballot::majority;
 pub use exchange::Exchanges;
 pub use outage::{Awaited, Outages, Patience, Sightings};
-pub use protection::{FirstBalance, Unprotected, protection};
+pub use protection::{FirstBalance, UnprotectedShards, protection};
 pub use targets::{MOVES_MAX, SPREAD, Target, Targets, moves, remaining, targets, unsettled};
-pub use voting::{RaftNodes, Unregistered, Voting};
+pub use voting::{RaftNodes, UnregisteredNodes, Voting};
 
 use super::detection::Unavailable;
 use super::{Assignment, AssignmentKind, Cluster, Member, RaftId, Row};
@@ -176,7 +176,7 @@ fn replace(
     // A node that is alive, or has saved a checkpoint, has all channels.
     let has_all = |node| seen.out.unreachable.contains(node) || seen.awaited.stopped.contains(node);
     let waits = row.copies().any(has_all);
-    let is_there = |standby: &&NodeRef| load.is_there(standby);
+    let is_there = |standby: &&NodeRef| load.is_available(standby);
     let restored = || row.promotable().find(is_there).filter(|_| !waits);
     if let Some(standby) = row.in_sync().find(is_there).or_else(restored) {
         load.add(standby);
@@ -193,7 +193,7 @@ fn replace(
         return;
     }
     let again = cluster.members().get(&row.owner.id).and_then(owner);
-    let again = again.filter(|again| load.is_there(again));
+    let again = again.filter(|again| load.is_available(again));
     again.iter().for_each(|again| load.add(again));
     if let Some(owner) = again.or_else(|| load.least()) {
         plan.withhold.insert(row.owner.clone());
@@ -230,7 +230,7 @@ impl Load {
         }
     }
 
-    fn is_there(&self, node: &NodeRef) -> bool {
+    fn is_available(&self, node: &NodeRef) -> bool {
         self.0.contains_key(node)
     }
 

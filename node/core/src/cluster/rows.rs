@@ -189,7 +189,7 @@ pub(super) fn assigned(
 
 /// The row after its owner has started again and claims its checkpoint with this fence;
 /// `None` if the claim is not valid.
-pub(super) fn given_back(
+pub(super) fn reclaimed(
     cluster: &Cluster,
     row: &Row,
     owner: &NodeRef,

@@ -107,7 +107,9 @@ impl Stop {
         if node == self.raft_id {
             true
         } else if view.status.voters.contains(&self.raft_id) {
-            view.silences.get(&node).is_some_and(|it| *it < silence_max)
+            view.silences
+                .get(&node)
+                .is_some_and(|silence| *silence < silence_max)
         } else {
             !view.given_up.contains(&node)
         }
@@ -120,10 +122,11 @@ impl Stop {
         }
         let running = |silence_max| {
             let members = view.cluster.members().values();
-            members.filter(move |it| self.runs(view, it.registration.raft_id, silence_max))
+            members.filter(move |member| self.runs(view, member.registration.raft_id, silence_max))
         };
         let votes = |member: &&Member| self.voters.contains(&member.registration.raft_id);
-        let is_serving = running(SILENCE_MAX).any(|it| !it.drains && !it.registration.witness);
+        let is_serving =
+            running(SILENCE_MAX).any(|member| !member.drains && !member.registration.witness);
         let needed = majority(self.voters.len());
         let others = running(NODE_SILENCE).filter(votes).filter(|member| {
             !member.is_stalled && (!member.drains || member.registration.name < self.me.id)

@@ -42,7 +42,7 @@ fn assignment(shard: u16, owner: NodeRef, under: Option<u64>) -> Command {
 }
 
 #[test]
-fn an_incarnation_is_the_index_of_its_registration_and_a_repeat_is_the_same() {
+fn repeated_registration_keeps_its_log_index_as_incarnation() {
     let mut cluster = Cluster::default();
     let register = |start| Command::Register(registration("a", start));
     let is = |index| Outcome::Registered(Incarnation(index));
@@ -72,7 +72,7 @@ fn a_name_belongs_to_one_data_directory_until_it_is_forgotten() {
 }
 
 #[test]
-fn a_node_hears_that_its_life_is_over() {
+fn replaced_incarnation_fails_its_check() {
     let mut cluster = Cluster::default();
     let raft_id = registration("a", 1).raft_id;
     cluster.apply(2, Command::Register(registration("a", 1)));
@@ -129,7 +129,7 @@ fn a_row_changes_only_under_the_fence_it_was_decided_under() {
 }
 
 #[test]
-fn a_life_that_has_ended_gets_no_shards() {
+fn ended_incarnation_gets_no_shards() {
     let mut cluster = Cluster::default();
     cluster.apply(1, Command::Found(founding(1, 1)));
     cluster.apply(2, Command::Register(registration("a", 1)));
@@ -205,7 +205,7 @@ fn assign(owner: NodeRef, under: u64, version: Option<u64>, how: AssignmentKind)
 }
 
 #[test]
-fn who_stands_by_changes_the_row_but_not_the_map() {
+fn new_standbys_change_the_row_but_not_the_map() {
     let cluster = replicated();
     assert_eq!(row(&cluster).fence, Fence(10));
     let in_sync: Vec<_> = row(&cluster).in_sync().cloned().collect();
@@ -214,7 +214,7 @@ fn who_stands_by_changes_the_row_but_not_the_map() {
 }
 
 #[test]
-fn only_the_owner_under_its_fence_and_version_says_who_stands_by() {
+fn standbys_change_only_with_current_owner_fence_and_version() {
     let before = replicated();
     let set = |owner, fence, version| {
         Command::Replicas(vec![ReplicaSet {
@@ -240,7 +240,7 @@ fn only_the_owner_under_its_fence_and_version_says_who_stands_by() {
 }
 
 #[test]
-fn who_cannot_stand_by_is_refused() {
+fn invalid_standbys_are_refused() {
     let before = replicated();
     let filling = |name, incarnation| (name, incarnation, Replica::Filling);
     for standbys in [
@@ -293,7 +293,7 @@ fn a_standby_in_sync_is_promoted_and_may_keep_another() {
 }
 
 #[test]
-fn one_that_is_filling_is_not_promoted() {
+fn filling_standby_is_not_promoted() {
     let mut cluster = replicated();
     cluster.apply(12, replicas(11, &[("b", 3, Replica::Filling)]));
     let before = cluster.clone();
@@ -303,7 +303,7 @@ fn one_that_is_filling_is_not_promoted() {
 }
 
 #[test]
-fn earlier_owners_are_remembered_until_an_owner_speaks_for_itself() {
+fn earlier_owners_are_kept_until_the_owner_proposes() {
     let mut cluster = replicated();
     let promote = AssignmentKind::Promote { keep: None };
     cluster.apply(12, assign(node("b", 3), 10, None, promote));
@@ -326,7 +326,7 @@ fn earlier_owners_are_remembered_until_an_owner_speaks_for_itself() {
 }
 
 #[test]
-fn however_often_a_node_starts_its_rows_stay_small() {
+fn rows_stay_small_over_many_restarts() {
     let mut cluster = replicated();
     for at in 0..20 {
         let index = 20 + 2 * at;
@@ -340,7 +340,7 @@ fn however_often_a_node_starts_its_rows_stay_small() {
 }
 
 #[test]
-fn only_a_later_start_from_the_same_directory_proves_that_a_life_has_ended() {
+fn only_a_restart_of_its_directory_ends_an_incarnation() {
     let mut cluster = replicated();
     assert!(!cluster.has_ended(&node("a", 2)));
     cluster.apply(20, Command::Register(registration("a", 2)));
@@ -369,7 +369,7 @@ fn back(start: u64, fence: u64) -> Command {
 }
 
 #[test]
-fn a_node_that_is_back_has_again_what_it_kept() {
+fn restarted_node_gets_back_its_claimed_shards() {
     let mut cluster = replicated();
     cluster.apply(20, back(2, 10));
     let expected = Row {
@@ -409,7 +409,7 @@ fn a_node_that_is_back_has_again_what_it_kept() {
 }
 
 #[test]
-fn what_was_kept_is_void_when_another_has_owned_the_shard() {
+fn claim_is_void_after_another_owner() {
     let mut cluster = replicated();
     let how = AssignmentKind::Promote { keep: None };
     cluster.apply(12, assign(node("b", 3), 10, None, how));

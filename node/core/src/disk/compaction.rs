@@ -10,7 +10,7 @@ const MIB: u64 = 1_024 * 1_024;
 const SLACK: u64 = 32 * MIB;
 /// How often the state is measured while the log does not grow, because histories expire.
 const MEASURE: Duration = Duration::from_secs(60);
-/// The same while the disk has little room.
+/// How often the state is measured while the disk has little room.
 const MEASURE_TIGHT: Duration = Duration::from_secs(2);
 
 /// The size of the log and the room for it, in bytes.

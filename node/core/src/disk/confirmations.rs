@@ -44,10 +44,14 @@ impl Confirmations {
 
     /// Takes the confirmations out of an echo that have to wait.
     pub fn hold(&mut self, now: Timestamp, echo: &mut Echo) {
-        let waits = |shard| self.latest.get(&shard).is_some_and(|it| *it > self.synced);
+        let waits = |shard| {
+            self.latest
+                .get(&shard)
+                .is_some_and(|write| *write > self.synced)
+        };
         let confirmed: Vec<_> = echo
             .confirmed
-            .extract_if(.., |it| waits(it.shard))
+            .extract_if(.., |confirmation| waits(confirmation.shard))
             .collect();
         if !confirmed.is_empty() {
             // Without a time, so that it extends no lease, even on a later stream.
@@ -90,7 +94,7 @@ impl Confirmations {
             echo.lost = echo
                 .confirmed
                 .drain(..)
-                .map(|it| (it.shard, it.fence))
+                .map(|confirmation| (confirmation.shard, confirmation.fence))
                 .collect();
             echo
         };

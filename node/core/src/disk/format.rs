@@ -56,7 +56,7 @@ pub enum Error {
 
 /// An entry whose records are not decoded yet.
 #[derive(Debug, Clone, Copy)]
-pub struct Encoded<'a> {
+pub struct EncodedEntry<'a> {
     /// The stamp of its group.
     pub stamp: Stamp,
     /// The shard.
@@ -70,14 +70,14 @@ pub struct Encoded<'a> {
 #[derive(Debug)]
 pub struct Segment<'a> {
     /// The entries, in order.
-    pub entries: Vec<Encoded<'a>>,
+    pub entries: Vec<EncodedEntry<'a>>,
     /// Where the last group begins in the segment.
     pub last_group: usize,
     /// Where it ends.
     pub length: usize,
 }
 
-impl Encoded<'_> {
+impl EncodedEntry<'_> {
     /// Decodes the records.
     ///
     /// # Errors
@@ -181,7 +181,7 @@ fn group(bytes: &[u8], place: usize) -> Option<&[u8]> {
     (xxh3_64_with_seed(body, place as u64) == checksum).then_some(body)
 }
 
-fn split<'a>(mut body: &'a [u8], entries: &mut Vec<Encoded<'a>>) -> Option<()> {
+fn split<'a>(mut body: &'a [u8], entries: &mut Vec<EncodedEntry<'a>>) -> Option<()> {
     let rest = &mut body;
     let stamp = Stamp {
         at: UnixTime(number(rest)?),
@@ -192,7 +192,7 @@ fn split<'a>(mut body: &'a [u8], entries: &mut Vec<Encoded<'a>>) -> Option<()> {
         let shard = ShardId(u16::from_le_bytes(*take(rest, 2)?.first_chunk()?));
         let (fence, length) = (Fence(number(rest)?), number(rest)?);
         let records = take(rest, length)?;
-        entries.push(Encoded {
+        entries.push(EncodedEntry {
             stamp,
             shard,
             fence,

@@ -9,7 +9,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
 use super::Entry;
-use super::format::{Encoded, Error};
+use super::format::{EncodedEntry, Error};
 use crate::cluster::Cluster;
 use crate::shard::record::Record;
 use crate::shard::{Shard, Tenure};
@@ -63,8 +63,8 @@ impl Recovery {
     ///
     /// # Errors
     /// [`Error::Records`].
-    pub fn replay(&mut self, entry: &Encoded<'_>) -> Result<(), Error> {
-        let Encoded {
+    pub fn replay(&mut self, entry: &EncodedEntry<'_>) -> Result<(), Error> {
+        let EncodedEntry {
             stamp,
             shard,
             fence,

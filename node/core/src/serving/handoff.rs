@@ -37,7 +37,7 @@ use crate::shard::replication::Replication;
 /// expired.
 const USELESS_AFTER: Duration = Duration::from_secs(1);
 
-/// See the [module](self).
+/// A shard that this node has stopped serving, until its next owner may begin.
 #[derive(Debug)]
 pub struct Handoff {
     shard: ShardId,

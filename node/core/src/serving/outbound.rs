@@ -42,7 +42,7 @@ use crate::shard::effect::ToEgress;
 use crate::shard::interest::Recipients;
 use crate::shard::record::Changes;
 use crate::shard::replication::Leases;
-use late::Late;
+use late::LateEffects;
 use numbering::Numbering;
 use shared::SharedLink;
 
@@ -103,7 +103,7 @@ pub struct Outbound {
     /// The number of peers that do not read the shared link.
     direct_only: usize,
     leases: Arc<Leases>,
-    late: Late,
+    late: LateEffects,
     released: Vec<(NodeRef, Changes)>,
 }
 
@@ -161,7 +161,7 @@ impl Outbound {
             from,
             direct_only: 0,
             leases: Arc::new(Leases::unlimited()),
-            late: Late::default(),
+            late: LateEffects::default(),
             released: Vec::new(),
         }
     }
@@ -172,7 +172,7 @@ impl Outbound {
     }
 
     /// Limits the direct rings to an eighth of a memory budget, and the shared ring to a sixteenth.
-    pub fn fit_into(&mut self, budget: usize) {
+    pub fn limit_to_budget(&mut self, budget: usize) {
         self.direct_bytes_max = self.direct_bytes_max.min(budget / 8);
         self.shared_bytes_max = budget / 16;
     }
@@ -457,7 +457,7 @@ impl Outbound {
             let largest = self
                 .peers
                 .values_mut()
-                .max_by_key(|it| it.link.kept_bytes());
+                .max_by_key(|peer| peer.link.kept_bytes());
             let Some(Peer { link, .. }) = largest else {
                 return;
             };

@@ -110,7 +110,7 @@ pub enum Effect {
     RefusedApps(NodeRef, Refused),
 }
 
-/// See the [module](self).
+/// The queued changes and the pair lease for each standby of a node.
 #[derive(Debug)]
 pub struct Pairs {
     me: NodeRef,
@@ -224,7 +224,7 @@ impl Pairs {
                 let mut rest = std::mem::take(&mut pair.parts);
                 loop {
                     let mut parts = rest;
-                    rest = parts.split_off(fitting(&parts));
+                    rest = parts.split_off(parts_in_batch(&parts));
                     assert!(
                         rest.is_empty() || !parts.is_empty(),
                         "a batch takes no part"
@@ -245,7 +245,7 @@ impl Pairs {
 }
 
 /// How many parts fit into one batch: at least one, if there are any.
-fn fitting(parts: &[Changes]) -> usize {
+fn parts_in_batch(parts: &[Changes]) -> usize {
     let mut bytes = 0;
     let fits = |part: &&Changes| {
         let before = bytes;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_pushed_together_goes_in_batches_of_bounded_size() {
+    fn queued_changes_are_split_into_bounded_batches() {
         let half = BATCH_BYTES / 2;
         assert_eq!(batches(vec![]), [vec![0; 0]], "a beat");
         let three = (1..=3).map(|shard| part(shard, half)).collect();

@@ -65,7 +65,7 @@ pub struct Succession {
     pub is_on_disk: bool,
 }
 
-/// See the [module](self).
+/// The replicas of a node, and the shards that it is about to take over.
 #[derive(Debug)]
 pub struct Replicas {
     me: NodeRef,
@@ -73,7 +73,7 @@ pub struct Replicas {
     agreed: Arc<Agreed>,
     replicas: BTreeMap<ShardId, Replica>,
     /// Shards that this node owns and does not serve yet.
-    coming: BTreeMap<ShardId, Coming>,
+    coming: BTreeMap<ShardId, PendingTakeover>,
     /// Shards that this node has taken over, or is about to, with their fences.
     begun: BTreeMap<ShardId, Fence>,
     /// The node stops, and takes over nothing any more.
@@ -104,7 +104,7 @@ struct Replica {
 
 /// A shard that this node is about to serve.
 #[derive(Debug)]
-struct Coming {
+struct PendingTakeover {
     fence: Fence,
     /// The earlier owners that may still have a lease, and until when. Later echoes refuse
     /// them.
@@ -238,7 +238,7 @@ impl Replicas {
                 let kept = self.replicas.get(&id);
                 let own = kept.and_then(|kept| Some((self.me.clone(), kept.waits_until?)));
                 let earlier = replicas.earlier.iter().filter_map(until);
-                let coming = Coming {
+                let coming = PendingTakeover {
                     fence,
                     earlier: earlier.chain(own).collect(),
                     in_sync: replicas.row.in_sync.clone(),
@@ -319,7 +319,7 @@ impl Replicas {
             to: batch.from.clone(),
             sent_at: batch.sent_at,
             refused: self.refusals(&batch.from),
-            confirmed: self.doubtful(now, &batch.from),
+            confirmed: self.unrecorded_confirmations(now, &batch.from),
             lost: Vec::new(),
             refused_apps: self.refused_apps.clone(),
         };

@@ -58,7 +58,7 @@ impl Reports {
         added
     }
 
-    /// The same for further figures.
+    /// Takes the latencies and subscribers of a report. Returns the latency that is new.
     pub fn take_details(&mut self, from: &GatewayRef, details: &DeliveryDetails) -> Latency {
         let Some(last) = self.last(details.shard, details.fence, from) else {
             return Latency::default();

@@ -47,7 +47,7 @@ pub fn route(sharding: &Sharding, request: &Request) -> Route {
 
 /// The answer to a request for a shard that this node does not serve.
 #[derive(Debug, PartialEq)]
-pub enum Elsewhere {
+pub enum Redirect {
     /// Send this answer.
     Answer(Reply),
     /// No answer: the request needs none, or this node has no map yet.
@@ -57,18 +57,18 @@ pub enum Elsewhere {
 }
 
 /// Answers with the owner that the map names.
-pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Elsewhere {
+pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Redirect {
     if map.rows.is_empty() {
-        return Elsewhere::Nothing;
+        return Redirect::Nothing;
     }
     let Some((owner, fence)) = map.owner(shard) else {
-        return Elsewhere::Unroutable;
+        return Redirect::Unroutable;
     };
     let refusal = Refusal::NotOwner {
         owner: owner.clone(),
         fence,
     };
-    Elsewhere::Answer(match request {
+    Redirect::Answer(match request {
         Request::Publish(publish) => published(shard, publish.place.sequence, refusal),
         Request::Command(command) => published(shard, command.place.sequence, refusal),
         Request::Skip(place) => published(shard, place.sequence, refusal),
@@ -83,7 +83,7 @@ pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Elsewhere
             version: join.version,
             result: Err(refusal),
         },
-        Request::Leave(leave) if leave.is_unanswered => return Elsewhere::Nothing,
+        Request::Leave(leave) if leave.is_unanswered => return Redirect::Nothing,
         Request::Leave(leave) => Reply::Left {
             version: leave.version,
             result: Err(refusal),
@@ -94,7 +94,7 @@ pub fn elsewhere(map: &ShardMap, shard: ShardId, request: &Request) -> Elsewhere
         | Request::Repair(_)
         | Request::NoMembersExcept(_)
         | Request::ReadShared(_) => {
-            return Elsewhere::Nothing;
+            return Redirect::Nothing;
         }
     })
 }
@@ -172,14 +172,11 @@ mod tests {
             owner: node("a"),
             fence: Fence(1),
         };
-        let answer = Elsewhere::Answer(published(ShardId(3), 4, refusal));
+        let answer = Redirect::Answer(published(ShardId(3), 4, refusal));
         assert_eq!(elsewhere(&map, ShardId(3), &skip(3)), answer);
         let outside = ShardId(1_024);
-        assert_eq!(
-            elsewhere(&map, outside, &skip(1_024)),
-            Elsewhere::Unroutable
-        );
+        assert_eq!(elsewhere(&map, outside, &skip(1_024)), Redirect::Unroutable);
         let none = ShardMap::unassigned(ClusterUuid(1), map.sharding);
-        assert_eq!(elsewhere(&none, ShardId(3), &skip(3)), Elsewhere::Nothing);
+        assert_eq!(elsewhere(&none, ShardId(3), &skip(3)), Redirect::Nothing);
     }
 }

@@ -151,7 +151,7 @@ pub struct Shards {
     live_gateways: Arc<LiveGateways>,
     member_reports: MemberReports,
     served: BTreeMap<ShardId, Shard>,
-    unsettled: leases::Unsettled,
+    unsettled: leases::UnsettledShards,
     handoffs: Handoffs,
     backlog: Backlog,
     /// The fewest gateways for which a publication takes the shared link.
@@ -188,7 +188,7 @@ impl Shards {
             live_gateways: Arc::default(),
             member_reports: MemberReports::default(),
             served: BTreeMap::new(),
-            unsettled: leases::Unsettled::default(),
+            unsettled: leases::UnsettledShards::default(),
             handoffs: Handoffs::default(),
             backlog: Backlog::default(),
             followers_min: FOLLOWERS_MIN,

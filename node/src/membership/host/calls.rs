@@ -12,14 +12,14 @@ use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::gossip::GossipState;
 use crate::core::cluster::placement::exchange::Work;
 use crate::core::cluster::{Command, RaftId, Registration};
-use crate::membership::affiliation::Current;
-use crate::peers::Serve;
+use crate::membership::affiliation::AffiliationState;
+use crate::peers::PeerHandler;
 use crate::peers::streams::Stream;
-use crate::peers::wire::{Beat, Call, Hello, Refusal, Reply, may_meet};
+use crate::peers::wire::{Beat, Call, Hello, Refusal, Reply, check_hellos};
 use crate::raft::store;
 use crate::raft::{self, Consensus, Peer};
 
-impl Serve for Host {
+impl PeerHandler for Host {
     fn hello(&self) -> Hello {
         Hello {
             cluster: self.config.cluster.clone(),
@@ -34,9 +34,9 @@ impl Serve for Host {
         self.format.get()
     }
 
-    fn meet(&self, other: &Hello) -> Result<(), Refusal> {
+    fn check_hello(&self, other: &Hello) -> Result<(), Refusal> {
         let me = self.hello();
-        may_meet(&me, other)?;
+        check_hellos(&me, other)?;
         let mine = other.raft_id == me.raft_id;
         self.addresses.set(other.raft_id, &other.address);
         let mut running = self.running();
@@ -52,14 +52,14 @@ impl Serve for Host {
         Box::pin(self.take(from, call))
     }
 
-    fn welcome(&self, from: Hello, way: Stream) {
+    fn accept_stream(&self, from: Hello, way: Stream) {
         if let Some(ways) = self.ways.get() {
             // If the queue is full, the stream is dropped and the owner opens another.
             let _ = ways.try_send((from.name, way));
         }
     }
 
-    fn heard(&self, from: &Hello, beat: &[u8]) {
+    fn receive_beat(&self, from: &Hello, beat: &[u8]) {
         match Beat::decode(beat) {
             Ok(beat) if beat.from.id == from.name => self.monitor.receive(beat),
             Ok(_) => tracing::debug!(from = %from.name, "a beat in the name of another node"),
@@ -116,7 +116,10 @@ impl Host {
         if from.name != node.id {
             return Reply::Refused("a node can report only for itself".into());
         }
-        if !self.consensus().is_some_and(|it| it.status().leads) {
+        if !self
+            .consensus()
+            .is_some_and(|consensus| consensus.status().leads)
+        {
             return Reply::Refused("this node is not the leader".into());
         }
         self.monitor.report(node, silence);
@@ -146,7 +149,7 @@ impl Host {
                 "this message is for another node, which was at this address before".into(),
             );
         }
-        let Current {
+        let AffiliationState {
             cluster: member_of,
             pledge,
         } = self.affiliation.current();
@@ -173,7 +176,7 @@ impl Host {
 
     /// On the leader: adds a node to the cluster.
     async fn take_join(&self, from: &Hello, registration: Registration) -> Reply {
-        if !speaks_for_itself(from, &registration) {
+        if !is_own_registration(from, &registration) {
             return Reply::Refused("a node can join only for itself".into());
         }
         let (consensus, cluster) = match self.leading() {
@@ -255,7 +258,7 @@ impl Host {
             Err(reply) => return *reply,
         };
         let peer = match &command {
-            Command::Register(registration) if speaks_for_itself(from, registration) => Peer {
+            Command::Register(registration) if is_own_registration(from, registration) => Peer {
                 address: registration.address.clone(),
             },
             Command::Replicas(sets) if sets.iter().all(|set| set.owner.id == from.name) => {
@@ -317,6 +320,6 @@ impl Host {
 
 /// Whether a registration belongs to the node that sends it. The certificate confirms the
 /// name in the hello.
-fn speaks_for_itself(from: &Hello, registration: &Registration) -> bool {
+fn is_own_registration(from: &Hello, registration: &Registration) -> bool {
     (registration.raft_id, &registration.name) == (from.raft_id, &from.name)
 }

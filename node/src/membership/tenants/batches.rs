@@ -4,7 +4,7 @@
 use proto::catalog::{self, Change};
 use tokio::time::timeout;
 
-use super::{DECIDE, Place, Tenants, store_here};
+use super::{CatalogStore, DECIDE, Tenants, store_here};
 use crate::core::cluster::{Command, Outcome};
 
 impl Tenants {
@@ -15,8 +15,8 @@ impl Tenants {
     /// Why there is no decision.
     pub async fn change_all(&self, changes: Vec<Change>) -> Result<bool, String> {
         let host = match &self.place {
-            Place::Here(sender, data) => return store_here(sender, data, changes).await,
-            Place::Raft(host) => host,
+            CatalogStore::Here(sender, data) => return store_here(sender, data, changes).await,
+            CatalogStore::Raft(host) => host,
         };
         if self.view.snapshot.borrow().cluster.format().is_one() {
             for change in changes {
@@ -34,7 +34,9 @@ impl Tenants {
                 let outcome = host.propose(&consensus, Command::Apps(batch)).await?;
                 // So that the next request at this node reads the changes.
                 let mut snapshot = self.view.snapshot.clone();
-                let _ = snapshot.wait_for(|it| it.catalog.version > version).await;
+                let _ = snapshot
+                    .wait_for(|known| known.catalog.version > version)
+                    .await;
                 Ok::<_, String>(outcome)
             };
             let late = "the cluster has not decided in time; there may be no majority";

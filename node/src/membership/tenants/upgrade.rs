@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::format::Format;
 use tokio::time::timeout;
 
-use super::{Place, Tenants};
+use super::{CatalogStore, Tenants};
 use crate::core::cluster::Command;
 use crate::membership::host::{DECIDE, Host};
 
@@ -21,14 +21,14 @@ impl Tenants {
     /// Why there is no decision.
     pub async fn raise_format(&self, format: Format) -> Result<(), String> {
         match &self.place {
-            Place::Raft(host) => {
+            CatalogStore::Raft(host) => {
                 let proposed = timeout(DECIDE, self.propose_format(host, format)).await;
                 proposed.unwrap_or_else(|_| {
                     Err("the cluster has not decided in time; there may be no majority".into())
                 })
             }
-            Place::Here(_, None) => Ok(()),
-            Place::Here(sender, Some(data)) => {
+            CatalogStore::Here(_, None) => Ok(()),
+            CatalogStore::Here(sender, Some(data)) => {
                 let sender = Arc::clone(sender).lock_owned().await;
                 let stored = data.format.clone();
                 // Storing and publishing both happen, even if the caller gives up.

@@ -30,9 +30,9 @@ const ME: RaftId = 1;
 const LEADER: RaftId = 2;
 
 /// A follower sends nothing.
-struct Silent;
+struct NoNetwork;
 
-impl RaftNetworkFactory<Types> for Silent {
+impl RaftNetworkFactory<Types> for NoNetwork {
     type Network = Self;
 
     async fn new_client(&mut self, _: RaftId, _: &Peer) -> Self {
@@ -42,7 +42,7 @@ impl RaftNetworkFactory<Types> for Silent {
 
 type Answer<T, E = RaftError<RaftId>> = Result<T, RPCError<RaftId, Peer, E>>;
 
-impl RaftNetwork<Types> for Silent {
+impl RaftNetwork<Types> for NoNetwork {
     async fn append_entries(
         &mut self,
         _: AppendEntriesRequest<Types>,
@@ -77,11 +77,11 @@ fn founding(uuid: u128) -> Founding {
 }
 
 /// The agreed state after the entry with this index. The first entry founds a cluster.
-fn applied(last: u64) -> Applied {
+fn applied(last: u64) -> AppliedState {
     let mut cluster = Cluster::default();
     cluster.apply(1, Command::Found(founding(5)));
     let voters = Membership::new(vec![[LEADER].into()], None);
-    Applied {
+    AppliedState {
         last: Some(id(last)),
         membership: StoredMembership::new(Some(id(2)), voters),
         cluster,
@@ -110,7 +110,7 @@ impl Follower {
         let (shows, shown) = watch::channel(Arc::default());
         let state = State::new((snapshots, applied), shows, metrics);
         let config = Arc::new(Config::default().validate().unwrap());
-        let raft = Raft::new(ME, config, Silent, log, state).await.unwrap();
+        let raft = Raft::new(ME, config, NoNetwork, log, state).await.unwrap();
         Self { raft, shown, store }
     }
 
@@ -224,7 +224,7 @@ async fn an_older_snapshot_does_not_replace_a_later_one() {
 
 /// Stored snapshots without destinations have only the first value.
 #[test]
-fn destinations_of_shards_are_in_snapshots_of_this_release_only() {
+fn destinations_follow_the_state_in_a_snapshot() {
     let scratch = Scratch::new("snapshot-destinations");
     let store = Store::open(&scratch.0).unwrap();
     let (snapshots, _) = Snapshots::open(store.clone()).unwrap();
@@ -248,13 +248,13 @@ fn destinations_of_shards_are_in_snapshots_of_this_release_only() {
     let kind = PlacementKind::Pin;
     let pin = Placement { shard, node, kind };
     whole.cluster.apply(4, Command::place([pin]));
-    snapshots.keep(&whole).unwrap();
+    snapshots.save(&whole).unwrap();
     let (_, restarted) = Snapshots::open(store.clone()).unwrap();
     assert_eq!(restarted.cluster, whole.cluster);
-    let older: Applied = store.get(SNAPSHOT).unwrap().unwrap();
+    let older: AppliedState = store.get(SNAPSHOT).unwrap().unwrap();
     assert_eq!(older.cluster, without);
     let older = rmp_serde::to_vec(&older).unwrap();
-    assert_eq!(Applied::decode(&older).unwrap().cluster, without);
+    assert_eq!(AppliedState::decode(&older).unwrap().cluster, without);
 }
 
 fn registration(name: &str) -> Registration {

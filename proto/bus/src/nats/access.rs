@@ -43,8 +43,8 @@ pub enum ConnectError {
 
 /// How a process authenticates, to choose the right advice in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Who {
-    Nobody,
+pub(super) enum LoginKind {
+    Anonymous,
     User,
     Token,
     Credentials,
@@ -54,7 +54,7 @@ pub(super) enum Who {
 /// What a process requires of a connection, to choose the right advice in the log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Access {
-    pub(super) who: Who,
+    pub(super) login_kind: LoginKind,
     /// Whether connections must use TLS.
     pub(super) tls: bool,
     pub(super) tls_first: bool,

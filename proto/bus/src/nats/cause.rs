@@ -2,11 +2,11 @@
 //! inputs are the greeting of the server, the error of the client library, and the options
 //! of this process.
 
-use super::access::{Access, Who};
+use super::access::{Access, LoginKind};
 use super::greeting::Greeting;
 use crate::outgoing::explain_printed;
 
-/// The same cause always has the same text, so that it is logged only once.
+/// A cause always has the same text, so that it is logged only once.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Cause {
     pub(super) text: String,
@@ -97,7 +97,7 @@ fn reported(failure: &str, access: Access) -> Option<Cause> {
     if has(&["authorization violation", "signing nonce", "authentication"]) {
         return mistake(format!(
             "the server refuses {}",
-            refused_identity(access.who)
+            refused_identity(access.login_kind)
         ));
     }
     if has(&["tls", "certs"]) {
@@ -117,21 +117,21 @@ fn server_certificate(said: &str, access: Access) -> String {
     }
 }
 
-fn refused_identity(who: Who) -> &'static str {
-    match who {
-        Who::Nobody => {
+fn refused_identity(login_kind: LoginKind) -> &'static str {
+    match login_kind {
+        LoginKind::Anonymous => {
             "connections without a user: use nats://USER:PASSWORD@HOST:PORT, or set a credentials file with bus_creds"
         }
-        Who::User => {
+        LoginKind::User => {
             "the user or the password in the URL: compare them with the users in its configuration"
         }
-        Who::Token => {
+        LoginKind::Token => {
             "the token in the URL: compare it with its configuration. A single word before @ is a token; a user is written as USER:PASSWORD"
         }
-        Who::Credentials => {
+        LoginKind::Credentials => {
             "the credentials file: check that its user has not expired or been revoked, and that the server knows the account"
         }
-        Who::Nkey => {
+        LoginKind::Nkey => {
             "the NKEY in the credentials file: its public key must be among the users in its configuration"
         }
     }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     const PLAIN: Access = Access {
-        who: Who::Nobody,
+        login_kind: LoginKind::Anonymous,
         tls: false,
         tls_first: false,
         ca: false,
@@ -182,22 +182,25 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_what_was_shown() {
-        for (who, words) in [
-            (Who::Nobody, "without a user"),
-            (Who::User, "password"),
-            (Who::Token, "the token"),
-            (Who::Credentials, "credentials file"),
-            (Who::Nkey, "NKEY"),
+    fn refusals_name_the_kind_of_login() {
+        for (login_kind, words) in [
+            (LoginKind::Anonymous, "without a user"),
+            (LoginKind::User, "password"),
+            (LoginKind::Token, "the token"),
+            (LoginKind::Credentials, "credentials file"),
+            (LoginKind::Nkey, "NKEY"),
         ] {
-            let access = Access { who, ..PLAIN };
+            let access = Access {
+                login_kind,
+                ..PLAIN
+            };
             let text = text(&GREETS, "authorization violation: nats: x", access);
             assert!(text.contains(words), "{text}");
         }
     }
 
     #[test]
-    fn what_is_not_known_is_passed_on() {
+    fn unknown_errors_are_passed_on() {
         let text = text(
             &GREETS,
             "IO error: nats: maximum connections exceeded",

@@ -50,7 +50,7 @@ pub(super) struct Connection {
 }
 
 /// The connection that the bus uses.
-pub(super) struct Current(RwLock<Connection>);
+pub(super) struct CurrentConnection(RwLock<Connection>);
 
 impl Connector {
     pub(super) fn new(options: NatsOptions) -> Result<Self, ConnectError> {
@@ -59,12 +59,12 @@ impl Connector {
         let tls = options.ca.is_some()
             || options.certificate.is_some()
             || options.tls_first
-            || servers.addresses.iter().any(|it| it.tls);
+            || servers.addresses.iter().any(|address| address.tls);
         let reporter = Arc::new(Reporter::new(servers.to_string()));
         let login = Login::new(servers.identity, options.credentials.as_deref())?;
         Ok(Self {
             access: Access {
-                who: login.who(),
+                login_kind: login.kind(),
                 tls,
                 tls_first: options.tls_first,
                 ca: options.ca.is_some(),
@@ -80,11 +80,11 @@ impl Connector {
     }
 
     /// The first connection. It is made in the background, for as long as it takes.
-    pub(super) async fn first(&self) -> Result<Current, ConnectError> {
+    pub(super) async fn first(&self) -> Result<CurrentConnection, ConnectError> {
         let is_current = Arc::new(AtomicBool::new(true));
         let options = self.options(&is_current, 0)?.retry_on_initial_connect();
         let client = options.connect(self.addresses.clone()).await;
-        Ok(Current(RwLock::new(Connection {
+        Ok(CurrentConnection(RwLock::new(Connection {
             // Fails only for addresses that cannot be parsed, and these have been parsed already.
             client: client.map_err(|_| servers::Error::Empty)?,
             is_current,
@@ -170,7 +170,7 @@ impl Connection {
     }
 }
 
-impl Current {
+impl CurrentConnection {
     pub(super) fn get(&self) -> RwLockReadGuard<'_, Connection> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }

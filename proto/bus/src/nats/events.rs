@@ -32,14 +32,14 @@ impl Events {
         client
             .event_callback(move |event| {
                 if self.is_current.load(Ordering::Relaxed) {
-                    self.happened(event);
+                    self.handle_event(event);
                 }
                 ready(())
             })
             // Called before each round over the servers, with the results of the last one.
             // The library chooses the server.
             .reconnect_to_server_callback(move |servers, _| {
-                if is_current.load(Ordering::Relaxed) && tries.is_to_look() {
+                if is_current.load(Ordering::Relaxed) && tries.should_diagnose() {
                     // In parallel to further attempts.
                     tokio::spawn(explain(servers, access, Arc::clone(&tries)));
                 }
@@ -47,7 +47,7 @@ impl Events {
             })
     }
 
-    fn happened(&self, event: Event) {
+    fn handle_event(&self, event: Event) {
         match event {
             Event::Connected => {
                 self.refusals
@@ -63,8 +63,9 @@ impl Events {
             }
             Event::ServerError(ServerError::Other(text)) => match permissions::refusal(&text) {
                 Some((action, subject)) => {
-                    let refused =
-                        |it: &mut Permissions| it.refused(Instant::now(), action, &subject);
+                    let refused = |permissions: &mut Permissions| {
+                        permissions.refused(Instant::now(), action, &subject)
+                    };
                     self.refusals.change(refused);
                 }
                 None => self.reporter.refused(&text),

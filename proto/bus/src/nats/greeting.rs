@@ -47,7 +47,7 @@ pub(super) async fn greeting(host: &str, port: u16) -> Greeting {
     if address.is_none() {
         return Greeting::Unresolved;
     }
-    match first_words(place, &[]).await {
+    match first_bytes(place, &[]).await {
         Err(error) => Greeting::Unreachable(error.to_string()),
         Ok(words) if words.starts_with(b"INFO ") => {
             // A flat JSON object without spaces. Missing members are false.
@@ -59,7 +59,7 @@ pub(super) async fn greeting(host: &str, port: u16) -> Greeting {
             }
         }
         Ok(words) if !words.is_empty() => Greeting::Foreign,
-        Ok(_) => match first_words(place, &client_hello(host)).await {
+        Ok(_) => match first_bytes(place, &client_hello(host)).await {
             Ok(words) => match words.first() {
                 Some(first) if TLS_RECORDS.contains(first) => Greeting::TlsFirst,
                 Some(_) => Greeting::Foreign,
@@ -72,7 +72,7 @@ pub(super) async fn greeting(host: &str, port: u16) -> Greeting {
 
 /// Sends some bytes and returns the first bytes of the answer; an empty one after a
 /// timeout.
-async fn first_words(place: (&str, u16), sent: &[u8]) -> io::Result<Vec<u8>> {
+async fn first_bytes(place: (&str, u16), sent: &[u8]) -> io::Result<Vec<u8>> {
     let connected = timeout(STEP, TcpStream::connect(place)).await;
     let mut stream = connected.map_err(|_| io::Error::other("no answer"))??;
     stream.write_all(sent).await?;

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use async_nats::{Auth, AuthError};
 use nkeys::KeyPair;
 
-use super::access::{ConnectError, Who, read};
+use super::access::{ConnectError, LoginKind, read};
 
 use super::servers::Identity;
 use crate::conditions::{self, of_processes::OUTGOING_FILE_REJECTED};
@@ -49,14 +49,16 @@ impl Login {
         }
     }
 
-    pub(super) fn who(&self) -> Who {
+    pub(super) fn kind(&self) -> LoginKind {
         match self {
-            Self::Anonymous => Who::Nobody,
-            Self::Url(Identity::User { .. }) => Who::User,
-            Self::Url(Identity::Token(_)) => Who::Token,
+            Self::Anonymous => LoginKind::Anonymous,
+            Self::Url(Identity::User { .. }) => LoginKind::User,
+            Self::Url(Identity::Token(_)) => LoginKind::Token,
             Self::File { last, .. } => {
                 let last = last.lock().unwrap_or_else(PoisonError::into_inner);
-                last.jwt.as_ref().map_or(Who::Nkey, |_| Who::Credentials)
+                last.jwt
+                    .as_ref()
+                    .map_or(LoginKind::Nkey, |_| LoginKind::Credentials)
             }
         }
     }

@@ -154,7 +154,7 @@ impl Permissions {
     /// Whether a refusal prevents this process from serving any client: it does not receive
     /// an essential subject, or cannot send to one. A refusal that concerns a single node
     /// or gateway does not.
-    pub(super) fn hinder(&self) -> bool {
+    pub(super) fn prevent_serving(&self) -> bool {
         self.refusals.keys().any(|(action, subject)| {
             let address = subject.parse().map(|subject: Subject| subject.address);
             match action {
@@ -213,8 +213,8 @@ impl Refusals {
         }
     }
 
-    pub(super) fn hinder(&self) -> bool {
-        self.count() > 0 && self.change(|permissions| permissions.hinder())
+    pub(super) fn prevent_serving(&self) -> bool {
+        self.count() > 0 && self.change(|permissions| permissions.prevent_serving())
     }
 }
 
@@ -256,11 +256,11 @@ mod tests {
         }
         now += TRY_AGAIN;
         assert_eq!(permissions.review(now, wanted).again, [MAP]);
-        assert!(permissions.hinder());
+        assert!(permissions.prevent_serving());
         now += PROVEN;
         let mended = permissions.review(now, wanted).mended;
         assert_eq!(mended, [(Action::Subscribe, MAP.to_owned())]);
-        assert!(!permissions.hinder() && permissions.count() == 0);
+        assert!(!permissions.prevent_serving() && permissions.count() == 0);
     }
 
     #[test]
@@ -297,9 +297,9 @@ mod tests {
         let now = Instant::now();
         let mut permissions = Permissions::default();
         permissions.refused(now, Action::Publish, "dunlin.c.node.n4");
-        assert!(!permissions.hinder());
+        assert!(!permissions.prevent_serving());
         permissions.refused(now, Action::Publish, "dunlin.c.beat.gw");
-        assert!(permissions.hinder());
+        assert!(permissions.prevent_serving());
     }
 
     #[test]
@@ -308,9 +308,9 @@ mod tests {
         let mut permissions = Permissions::default();
         permissions.refused(now, Action::Subscribe, "dunlin.c.shared");
         permissions.refused(now, Action::Publish, "dunlin.c.shared");
-        assert!(!permissions.hinder());
+        assert!(!permissions.prevent_serving());
         permissions.refused(now, Action::Subscribe, MAP);
-        assert!(permissions.hinder());
+        assert!(permissions.prevent_serving());
     }
 
     #[test]

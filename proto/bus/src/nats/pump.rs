@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use super::Counters;
-use super::connection::Current;
-use crate::queue::{Fed, Feed};
+use super::connection::CurrentConnection;
+use crate::queue::{Feed, FeedOutcome};
 
 /// The task of a subscription.
 #[derive(Debug)]
@@ -25,22 +25,22 @@ pub(super) struct Pump {
     pub(super) again: Arc<Notify>,
 }
 
-pub(super) type Subscribing = BoxFuture<'static, Result<Subscriber, SubscribeError>>;
+pub(super) type SubscribeFuture = BoxFuture<'static, Result<Subscriber, SubscribeError>>;
 
-pub(super) fn subscribing(client: Client, subject: String) -> Subscribing {
+pub(super) fn subscribing(client: Client, subject: String) -> SubscribeFuture {
     Box::pin(async move { client.subscribe(subject).await })
 }
 
 /// Repeats a subscription.
 pub(super) struct Source {
-    pub(super) current: Arc<Current>,
+    pub(super) current: Arc<CurrentConnection>,
     pub(super) subject: String,
     pub(super) again: Arc<Notify>,
 }
 
 /// Moves messages to the queue of a subscription, until the subscription is dropped.
 pub(super) async fn run(
-    mut subscribing: Subscribing,
+    mut subscribing: SubscribeFuture,
     source: Source,
     feed: Arc<Feed>,
     counters: Arc<Counters>,
@@ -61,7 +61,7 @@ pub(super) async fn run(
                 () = feed.gone() => return,
             };
             let Some(message) = message else { return };
-            if feed.feed(message.payload, &counters.dropped) == Fed::Gone {
+            if feed.feed(message.payload, &counters.dropped) == FeedOutcome::Gone {
                 return;
             }
         }

@@ -81,8 +81,8 @@ impl Reporter {
 
     /// A new round over all servers begins. Returns whether to find out why the last one
     /// failed.
-    pub(super) fn is_to_look(&self) -> bool {
-        self.state().is_to_look(Instant::now())
+    pub(super) fn should_diagnose(&self) -> bool {
+        self.state().should_diagnose(Instant::now())
     }
 
     /// Logs new reasons why servers cannot be used.
@@ -161,7 +161,7 @@ impl Reporter {
 }
 
 impl State {
-    fn is_to_look(&mut self, now: Instant) -> bool {
+    fn should_diagnose(&mut self, now: Instant) -> bool {
         let Some(look_at) = self.look_at else {
             // Nothing is known before the first round.
             self.look_at = Some(now);
@@ -193,19 +193,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_of_an_absence_is_looked_for_now_and_then() {
+    fn outage_is_diagnosed_periodically() {
         let start = Instant::now();
         let mut state = State::default();
-        assert!(!state.is_to_look(start), "there was no attempt yet");
-        assert!(state.is_to_look(start), "the first round has failed");
-        assert!(!state.is_to_look(start + LOOK_EVERY / 2));
-        assert!(state.is_to_look(start + LOOK_EVERY));
+        assert!(!state.should_diagnose(start), "there was no attempt yet");
+        assert!(state.should_diagnose(start), "the first round has failed");
+        assert!(!state.should_diagnose(start + LOOK_EVERY / 2));
+        assert!(state.should_diagnose(start + LOOK_EVERY));
         state.connected = true;
-        assert!(!state.is_to_look(start + LOOK_EVERY * 3), "it is there");
+        assert!(
+            !state.should_diagnose(start + LOOK_EVERY * 3),
+            "it is there"
+        );
     }
 
     #[test]
-    fn the_same_is_not_repeated_and_others_are_logged() {
+    fn only_new_messages_are_logged() {
         let start = Instant::now();
         let mut state = State::default();
         assert!(state.is_new("a", start));

@@ -36,7 +36,12 @@ pub(super) async fn search(
     let mut others = connect_to_all(&connector).await;
     others.retain(|(_, connection)| ids.insert(connection.server_id()));
     // All at the same time, so that the results can be compared.
-    let payloads = join_all(others.iter().map(|(_, it)| listen(it, subject.clone()))).await;
+    let payloads = join_all(
+        others
+            .iter()
+            .map(|(_, client)| listen(client, subject.clone())),
+    )
+    .await;
     let server = |((address, connection), payloads)| {
         let bus = Weak::clone(&bus);
         OtherServer {

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn ill_formed_lists_are_refused_with_what_to_write() {
+    fn malformed_lists_are_refused_with_advice() {
         for list in ["", ",", " , "] {
             assert_eq!(list.parse::<Servers>().err(), Some(Error::Empty));
         }

@@ -20,7 +20,7 @@ fn file(name: &str, text: &str) -> PathBuf {
 }
 
 #[tokio::test]
-async fn wrong_options_are_refused_with_what_was_attempted() {
+async fn invalid_options_are_refused_with_context() {
     assert!(refused(options("http://a")).await.contains("(http://a)"));
     let absent = PathBuf::from("/nowhere/x.creds");
     let mut wrong = options("nats://a");
@@ -34,7 +34,7 @@ async fn wrong_options_are_refused_with_what_was_attempted() {
 }
 
 #[tokio::test]
-async fn files_that_are_something_else_are_refused_and_not_shown() {
+async fn files_of_another_kind_are_refused_and_not_shown() {
     let creds = file(
         "creds",
         "-----BEGIN NATS USER JWT-----\nsecret\n------END NATS USER JWT------\n\
@@ -95,7 +95,7 @@ fn passwords_are_not_shown() {
 }
 
 #[tokio::test]
-async fn a_bus_that_is_away_takes_calls_at_once() {
+async fn calls_do_not_wait_for_an_unavailable_bus() {
     // No server listens on port 1.
     let bus = NatsBus::connect(options("nats://me:secret@127.0.0.1:1"))
         .await

@@ -11,9 +11,9 @@ const VERSIONS: &str = "enable TLS 1.2 or 1.3 there, with ECDHE and AES-GCM or C
 /// The cause of a failure, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS fails, because {0}")]
-pub(super) struct Explained(pub(super) String);
+pub(super) struct Explanation(pub(super) String);
 
-impl Explained {
+impl Explanation {
     pub(super) fn into_io(self, kind: io::ErrorKind) -> io::Error {
         io::Error::new(kind, self)
     }
@@ -22,13 +22,13 @@ impl Explained {
 /// Explains a failure of TLS that is this error or one of its causes. `None` if the error
 /// is not about TLS.
 pub fn explain(error: &(dyn StdError + 'static)) -> Option<String> {
-    if let Some(explained) = error.downcast_ref::<Explained>() {
+    if let Some(explained) = error.downcast_ref::<Explanation>() {
         return Some(explained.to_string());
     }
     if let Some(error) = error.downcast_ref::<Error>() {
         return Some(match error {
-            Error::Other(other) if other.0.is::<Explained>() => other.0.to_string(),
-            error => Explained(cause(error)).to_string(),
+            Error::Other(other) if other.0.is::<Explanation>() => other.0.to_string(),
+            error => Explanation(cause(error)).to_string(),
         });
     }
     // The `source` of an `io::Error` skips the error that it wraps.
@@ -40,8 +40,8 @@ pub fn explain(error: &(dyn StdError + 'static)) -> Option<String> {
 
 /// [`explain`] for a library that passes on only the text of an error.
 pub fn explain_printed(printed: &str) -> Option<String> {
-    if let Some((_, cause)) = printed.split_once(&Explained(String::new()).to_string()) {
-        return Some(Explained(cause.to_owned()).to_string());
+    if let Some((_, cause)) = printed.split_once(&Explanation(String::new()).to_string()) {
+        return Some(Explanation(cause.to_owned()).to_string());
     }
     let cause = match printed.split_once("received fatal alert: ") {
         Some((_, rest)) => {
@@ -52,12 +52,12 @@ pub fn explain_printed(printed: &str) -> Option<String> {
         None if printed.contains("peer is incompatible") => nothing_in_common(),
         None => return None,
     };
-    Some(Explained(cause).to_string())
+    Some(Explanation(cause).to_string())
 }
 
 pub(super) fn of_handshake(error: &io::Error) -> io::Error {
     let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(Error::Other(other)) => match other.0.downcast_ref::<Explained>() {
+        Some(Error::Other(other)) => match other.0.downcast_ref::<Explanation>() {
             Some(explained) => explained.0.clone(),
             None => other.to_string(),
         },
@@ -67,14 +67,14 @@ pub(super) fn of_handshake(error: &io::Error) -> io::Error {
             error.kind()
         ),
     };
-    Explained(cause).into_io(error.kind())
+    Explanation(cause).into_io(error.kind())
 }
 
 pub(super) fn of_silence(limit: Duration) -> io::Error {
     let cause = format!(
         "the server did not finish the handshake within {limit:?}: check that it uses TLS at this port, and is not overloaded"
     );
-    Explained(cause).into_io(io::ErrorKind::TimedOut)
+    Explanation(cause).into_io(io::ErrorKind::TimedOut)
 }
 
 fn cause(error: &Error) -> String {

@@ -11,7 +11,7 @@ use x509_parser::x509::X509Version;
 
 use super::Authorities;
 use super::authorities::Source;
-use super::failure::Explained;
+use super::failure::Explanation;
 use crate::pem::untimely;
 
 /// What a server has sent, and what it is checked against.
@@ -160,7 +160,7 @@ fn broken_rule(rule: &dyn std::fmt::Display) -> String {
 /// Unlike `InvalidCertificate`, `Other` shows the text also where a library only prints it.
 fn refused(text: &str) -> Error {
     let text = format!("the server's certificate {text}");
-    Error::Other(OtherError(Arc::new(Explained(text))))
+    Error::Other(OtherError(Arc::new(Explanation(text))))
 }
 
 /// Text that a server has chosen, fit for one line of a log.

@@ -6,7 +6,7 @@ use super::*;
 
 /// A certificate, the intermediate that signed it, the root, and the key of the
 /// certificate.
-struct Made {
+struct TestChain {
     own: String,
     between: String,
     root: String,
@@ -14,7 +14,7 @@ struct Made {
     request: String,
 }
 
-fn made() -> Made {
+fn made() -> TestChain {
     let params = |name: &str, authority: bool| {
         let mut params = CertificateParams::new([format!("{name}.example")]).unwrap();
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -30,7 +30,7 @@ fn made() -> Made {
     let key = new_key();
     let own = params("own", false).signed_by(&key, &between).unwrap();
     let request = params("own", false).serialize_request(&key).unwrap();
-    Made {
+    TestChain {
         own: own.pem(),
         between: between.pem(),
         root: root.pem(),
@@ -46,7 +46,7 @@ fn identity(certificates: &[u8], keys: &[u8]) -> Result<Identity, Error> {
 
 #[test]
 fn files_are_read_as_people_save_them() {
-    let Made {
+    let TestChain {
         own,
         between,
         root,
@@ -112,7 +112,7 @@ fn files_are_read_as_people_save_them() {
 
 #[test]
 fn messages_name_the_cause_and_no_key() {
-    let Made {
+    let TestChain {
         own, key, request, ..
     } = made();
     let other = made().key;
@@ -148,7 +148,7 @@ fn messages_name_the_cause_and_no_key() {
 }
 
 #[test]
-fn certificates_are_untimely_before_and_after() {
+fn certificates_are_invalid_outside_their_period() {
     let mut params = CertificateParams::new(["a.example".to_owned()]).unwrap();
     params.not_before = rcgen::date_time_ymd(2026, 1, 1);
     params.not_after = rcgen::date_time_ymd(2026, 3, 1);

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// One of the latest publications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Latest {
+pub struct RecentPublication {
     pub offset: u64,
     /// Milliseconds since 1970. `null` for a change of members in format 1.
     pub at: Option<u64>,
@@ -33,7 +33,7 @@ pub struct Members {
     pub connections: BTreeMap<GatewayId, u32>,
 }
 
-impl Latest {
+impl RecentPublication {
     pub fn of(excerpt: Excerpt, now: UnixTime, may_read: bool) -> Self {
         let (age_ms, made) = excerpt.made.unzip();
         let made_at = age_ms.map(|age_ms| (now.0 / 1_000).saturating_sub(age_ms));
@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    fn change(made: Option<(u64, Made)>, may_read: bool) -> Latest {
+    fn change(made: Option<(u64, Made)>, may_read: bool) -> RecentPublication {
         let excerpt = Excerpt {
             offset: Offset(1),
             accepted_at: UnixTime(0),
@@ -81,7 +81,7 @@ mod tests {
             data: String::new(),
             made,
         };
-        Latest::of(excerpt, UnixTime(9_000_000), may_read)
+        RecentPublication::of(excerpt, UnixTime(9_000_000), may_read)
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub struct Shards {
 pub struct Shard {
     pub shard: u16,
     /// `null` if the shard has no owner.
-    pub owner: Option<Ref>,
+    pub owner: Option<ProcessRef>,
     pub fence: u64,
     /// Names of the standbys that are in sync. `null` if the queried node does not know
     /// the shard under this fence.
@@ -64,9 +64,9 @@ pub struct Shard {
 
 /// `GET /admin/inspect/shard?number=N`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct OneShard {
+pub struct ShardDetails {
     pub shard: u16,
-    pub owner: Ref,
+    pub owner: ProcessRef,
     pub fence: u64,
     /// `serves`, `waits` or `begins`.
     pub state: String,
@@ -78,14 +78,14 @@ pub struct OneShard {
     pub interest: u32,
     /// `null` if the owner is the only node and needs no lease.
     pub node_lease_ms: Option<u64>,
-    pub standbys: Vec<OneStandby>,
+    pub standbys: Vec<StandbyDetails>,
     /// The next owner, if the shard is moving.
     pub moves_to: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct OneStandby {
-    pub node: Ref,
+pub struct StandbyDetails {
+    pub node: ProcessRef,
     /// `filling`, `counting`, `in_sync`, `retiring` or `leaving`.
     pub state: String,
     pub lag_records: u64,
@@ -106,15 +106,15 @@ pub struct Event {
     pub at: String,
     pub version: u64,
     pub kind: String,
-    pub from: Option<Ref>,
-    pub to: Option<Ref>,
+    pub from: Option<ProcessRef>,
+    pub to: Option<ProcessRef>,
     pub shards: u32,
 }
 
 /// `GET /admin/inspect/busiest`: the channels with the highest load in the last 10 s.
 /// `?node=NAME` lists only those of one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Busiest {
+pub struct BusiestChannels {
     /// At most 50, by load, highest first.
     pub channels: Vec<BusyChannel>,
     /// The nodes that own shards, by name.
@@ -156,7 +156,7 @@ pub struct BusyNode {
 
 /// One run of a process: its name and its incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Ref {
+pub struct ProcessRef {
     pub id: String,
     pub incarnation: u64,
 }
@@ -167,7 +167,7 @@ pub struct Channel {
     pub app: String,
     pub channel: String,
     pub shard: u16,
-    pub owner: Ref,
+    pub owner: ProcessRef,
     pub fence: u64,
     /// `null` if the channel has no subscribers and no history.
     pub state: Option<ChannelState>,
@@ -188,6 +188,6 @@ pub struct ChannelState {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Follower {
-    pub gateway: Ref,
+    pub gateway: ProcessRef,
     pub subscribers: u32,
 }

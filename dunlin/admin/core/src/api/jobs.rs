@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The answer to a request about jobs.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Found {
+pub struct JobList {
     #[serde(flatten)]
     pub jobs: Jobs,
     /// The nodes that have not answered. Their jobs are missing.

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use proto::probe::{Evidence, RECENT};
 
 use super::Answer;
-use crate::seen::{Members, Seen};
+use crate::seen::{ClusterView, Members};
 use crate::words::list;
 
 /// The answer to "Is everything served?" if evidence is lacking. Probes that fail are a condition.
-pub(super) fn doubt(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+pub(super) fn missing_evidence(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let (mut reports, mut has_older) = (Vec::new(), false);
     for (name, heard) in &seen.board.gateways {
         match heard.fresh().map(|vitals| &vitals.probes) {
@@ -31,7 +31,7 @@ pub(super) fn doubt(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
         )));
     }
     // A gateway of an earlier release has a share of the nodes, and does not probe it.
-    let nodes = unreached(&reports, members);
+    let nodes = unprobed_owners(&reports, members);
     (!has_older && !nodes.is_empty()).then(|| {
         Answer::unknown(format!(
             "No probe has come back from {} {within}. If this lasts, check that a gateway serves.",
@@ -41,7 +41,7 @@ pub(super) fn doubt(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
 }
 
 /// The owners that no gateway has reached, except those that have only just got their shards.
-fn unreached<'m>(reports: &[(&str, &Evidence)], members: &'m Members) -> Vec<&'m str> {
+fn unprobed_owners<'m>(reports: &[(&str, &Evidence)], members: &'m Members) -> Vec<&'m str> {
     let all = reports.iter().map(|(_, evidence)| evidence);
     let working = all.filter(|evidence| !evidence.reached.is_empty());
     let settled = working.clone().map(|evidence| evidence.map_version).max();
@@ -72,7 +72,7 @@ mod tests {
 
     /// The state and the first sentence.
     fn said(world: &World) -> Option<String> {
-        let Answer { state, why, .. } = doubt(&world.seen(), &world.members)?;
+        let Answer { state, why, .. } = missing_evidence(&world.seen(), &world.members)?;
         Some(format!("{state:?}: {}", why.split(". ").next()?))
     }
 
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn gateways_of_an_earlier_release_owe_no_evidence() {
+    fn gateways_without_probes_need_no_evidence() {
         let mut world = World::new(3, 2);
         world.gateway("g1").probes = None;
         probes(&mut world, "g2").reached.truncate(1);

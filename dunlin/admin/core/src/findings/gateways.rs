@@ -9,15 +9,15 @@ use super::slow::SILENT_MS;
 use super::{Answer, State};
 use crate::journal::GatewayEvent;
 use crate::messages::Clients;
-use crate::seen::{Members, Seen};
-use crate::words::{ago, briefly, left_out};
+use crate::seen::{ClusterView, Members};
+use crate::words::{ago, names_or_count, omitted_names};
 
 /// For how long a gateway that has fallen silent may still have clients that wait for it.
 const DOUBT: Duration = Duration::from_secs(20);
 
 /// A gateway that has ended, and has not come back with its clients.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ended<'a> {
+pub(crate) struct EndedGateway<'a> {
     pub(crate) at: UnixTime,
     pub(crate) name: &'a str,
     pub(crate) has_failed: bool,
@@ -27,7 +27,7 @@ pub(crate) struct Ended<'a> {
 }
 
 /// The gateways that have ended within some time, the latest first.
-pub(crate) fn ended<'a>(seen: &Seen<'a>, within: Duration) -> Vec<Ended<'a>> {
+pub(crate) fn ended<'a>(seen: &ClusterView<'a>, within: Duration) -> Vec<EndedGateway<'a>> {
     let (mut ended, mut returned, mut started) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let latest_first = seen.journal.iter().rev();
     for entry in latest_first.take_while(|entry| seen.now.since(entry.at) < within) {
@@ -35,7 +35,7 @@ pub(crate) fn ended<'a>(seen: &Seen<'a>, within: Duration) -> Vec<Ended<'a>> {
             Some((GatewayEvent::Returned, gateway, _)) => drop(returned.insert(gateway)),
             Some((GatewayEvent::Started, gateway, _)) => drop(started.insert(&gateway.id)),
             Some((GatewayEvent::Failed, gateway, _)) if returned.remove(gateway) => {}
-            Some((event, gateway, clients)) => ended.push(Ended {
+            Some((event, gateway, clients)) => ended.push(EndedGateway {
                 at: entry.at,
                 name: gateway.id.as_str(),
                 has_failed: event == GatewayEvent::Failed,
@@ -49,7 +49,10 @@ pub(crate) fn ended<'a>(seen: &Seen<'a>, within: Duration) -> Vec<Ended<'a>> {
 }
 
 /// The gateways that have failed within some time and are missing, and when the latest did.
-pub(super) fn missing<'a>(seen: &Seen<'a>, within: Duration) -> Option<(Vec<&'a str>, String)> {
+pub(super) fn missing<'a>(
+    seen: &ClusterView<'a>,
+    within: Duration,
+) -> Option<(Vec<&'a str>, String)> {
     let mut failed = ended(seen, within);
     failed.retain(|gateway| gateway.has_failed && !gateway.is_replaced);
     let ago = ago(seen.now, failed.first()?.at);
@@ -60,7 +63,7 @@ pub(super) fn missing<'a>(seen: &Seen<'a>, within: Duration) -> Option<(Vec<&'a 
 }
 
 /// Why no gateway can take a client.
-pub(super) fn without_room(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+pub(super) fn without_room(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let no = |why: String, step| Some(Answer::new(State::Bad, "No", why).step(step));
     let running = members
         .gateways
@@ -94,18 +97,18 @@ pub(super) fn without_room(seen: &Seen<'_>, members: &Members) -> Option<Answer>
 }
 
 /// Nodes cannot tell a gateway that has crashed from one that has lost NATS and keeps its clients.
-pub(super) fn silent(seen: &Seen<'_>) -> Option<Answer> {
+pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
     let (names, ago) = missing(seen, DOUBT)?;
     let why = format!(
         "{} fell silent {ago}. A gateway that still runs without NATS serves none of its clients.{}",
-        briefly(&names, "gateway"),
-        left_out(&names),
+        names_or_count(&names, "gateway"),
+        omitted_names(&names),
     );
     Some(Answer::unknown(why).step("Check whether it has crashed or lost NATS."))
 }
 
 /// A gateway that sends beats and no vitals gives no evidence. One that has just stopped owes none.
-pub(super) fn unheard(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let stopped = ended(seen, DOUBT);
     let has_stopped = |name: &str| {
         stopped

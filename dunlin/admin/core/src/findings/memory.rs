@@ -2,7 +2,7 @@
 
 use super::{Answer, State};
 use crate::messages::MemoryVitals;
-use crate::seen::{Members, Seen};
+use crate::seen::{ClusterView, Members};
 use crate::words::mebibytes;
 
 /// The pinned part of its budget at which a node refuses requests.
@@ -10,7 +10,7 @@ const REFUSES_AT_PERCENT: u64 = 80;
 
 /// The copies of a node that leaves are spread evenly over the other nodes. Of two nodes, each has
 /// all shards already.
-pub(super) fn lack_of_room(seen: &Seen<'_>, members: &Members) -> Option<Answer> {
+pub(super) fn lack_of_room(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let holders = members.nodes.iter().filter(|node| seen.can_own(node));
     let others = (holders.clone().count() as u64)
         .checked_sub(1)

@@ -7,12 +7,12 @@ use std::time::Duration;
 use proto::condition::Impact;
 use proto::inspection::EventKind;
 
-use super::gateways::{Ended, ended};
+use super::gateways::{EndedGateway, ended};
 use super::{Answer, State, alerts};
-use crate::messages::Troubles;
+use crate::messages::ClientProblems;
 use crate::problems::Problem;
-use crate::seen::{Members, Seen};
-use crate::words::{ago, briefly, channel, counted, list, shards};
+use crate::seen::{ClusterView, Members};
+use crate::words::{ago, channel, counted, list, names_or_count, shards};
 
 pub(crate) const RECENT: Duration = Duration::from_secs(3_600);
 /// Losses within this time count as one.
@@ -23,7 +23,7 @@ const MAY_HAVE: &str = "Possibly";
 const BY_CHOICE: &str = "Only by choice";
 
 /// Names all losses, the most urgent first. The answer is yes if any of them is certain.
-pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -> Answer {
+pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Problem]) -> Answer {
     let of = |impact, say| {
         let problems = problems
             .iter()
@@ -31,7 +31,7 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -
         problems.map(move |problem| Answer::of_problem(say, problem))
     };
     let ended = ended(seen, RECENT);
-    let unheard = seen.unheard_gateways(members);
+    let unheard = seen.gateways_without_vitals(members);
     let is_unknown = !unheard.is_empty() || !seen.has_bus;
     let [unexplained, by_choice] = gaps(seen);
     let mut all: Vec<Answer> = state_lost(seen)
@@ -41,7 +41,7 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -
     all.extend(unexplained);
     all.extend(of(Impact::PossibleLoss, MAY_HAVE));
 
-    all.extend(cut_off(seen, &ended, true));
+    all.extend(interrupted_clients(seen, &ended, true));
     all.extend(losses_of_ended(&ended));
     all.extend(of_gateways(seen, |troubles| troubles.plain_slow).map(|(names, clients)| {
         let why = format!(
@@ -51,7 +51,7 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -
         Answer::new(State::Wait, DID, why)
     }));
     all.extend(is_unknown.then(|| Answer::without_vitals(seen, &unheard)));
-    all.extend(cut_off(seen, &ended, false));
+    all.extend(interrupted_clients(seen, &ended, false));
     all.extend(
         of_gateways(seen, |troubles| troubles.plain_interrupted).map(|(names, clients)| {
             let clients = counted(clients, "client");
@@ -81,7 +81,7 @@ pub(super) fn missed(seen: &Seen<'_>, members: &Members, problems: &[Problem]) -
     })
 }
 
-fn state_lost(seen: &Seen<'_>) -> Option<Answer> {
+fn state_lost(seen: &ClusterView<'_>) -> Option<Answer> {
     let entries = seen.journal.iter().rev();
     let lost =
         entries.filter(|entry| entry.is(EventKind::StateLost) && seen.now.since(entry.at) < RECENT);
@@ -92,19 +92,19 @@ fn state_lost(seen: &Seen<'_>) -> Option<Answer> {
         shards(together.map(|entry| entry.shards()).sum()),
         ago(seen.now, latest.at),
     );
-    Some(Answer::new(State::Bad, DID, why).like(alerts::HISTORY_LOST))
+    Some(Answer::new(State::Bad, DID, why).with_alert(alerts::HISTORY_LOST))
 }
 
 /// The gaps that the configuration does not explain, and those that it does: a failover resets
 /// the channels that are not replicated.
-fn gaps(seen: &Seen<'_>) -> [Option<Answer>; 2] {
+fn gaps(seen: &ClusterView<'_>) -> [Option<Answer>; 2] {
     let has_failover = (seen.journal.iter())
         .any(|entry| entry.is(EventKind::FailedOver) && seen.now.since(entry.at) < RECENT);
-    let by_choice = |troubles: &Troubles| if has_failover { troubles.gaps_reset } else { 0 };
-    let unexplained = |troubles: &Troubles| {
+    let by_choice = |troubles: &ClientProblems| if has_failover { troubles.gaps_reset } else { 0 };
+    let unexplained = |troubles: &ClientProblems| {
         (troubles.gaps_reset - by_choice(troubles)).saturating_add(troubles.gaps_expired)
     };
-    let answer = |state, say, first: &str, count: &dyn Fn(&Troubles) -> u32| {
+    let answer = |state, say, first: &str, count: &dyn Fn(&ClientProblems) -> u32| {
         let (names, gaps) = of_gateways(seen, count)?;
         let gateways = seen.board.gateways.values().map(|heard| &heard.vitals);
         let mut affected = gateways.filter(|vitals| count(&vitals.last_hour) > 0);
@@ -127,7 +127,10 @@ fn gaps(seen: &Seen<'_>) -> [Option<Answer>; 2] {
 }
 
 /// The running gateways that have had a trouble, and how often.
-fn of_gateways(seen: &Seen<'_>, count: impl Fn(&Troubles) -> u32) -> Option<(String, u64)> {
+fn of_gateways(
+    seen: &ClusterView<'_>,
+    count: impl Fn(&ClientProblems) -> u32,
+) -> Option<(String, u64)> {
     let gateways = seen.board.gateways.iter();
     let counts =
         gateways.map(|(name, heard)| (name.as_str(), u64::from(count(&heard.vitals.last_hour))));
@@ -137,7 +140,11 @@ fn of_gateways(seen: &Seen<'_>, count: impl Fn(&Troubles) -> u32) -> Option<(Str
 
 /// The clients that cannot resume, of gateways that have failed, or were stopped. Such a client
 /// misses whatever is published while it reconnects.
-fn cut_off(seen: &Seen<'_>, ended: &[Ended<'_>], has_failed: bool) -> Option<Answer> {
+fn interrupted_clients(
+    seen: &ClusterView<'_>,
+    ended: &[EndedGateway<'_>],
+    has_failed: bool,
+) -> Option<Answer> {
     let ended = ended
         .iter()
         .filter(|gateway| gateway.has_failed == has_failed && gateway.clients.plain > 0);
@@ -155,12 +162,12 @@ fn cut_off(seen: &Seen<'_>, ended: &[Ended<'_>], has_failed: bool) -> Option<Ans
     let why = format!(
         "{} may have missed messages at the {end} of {}, {ago}. They cannot resume, so they did not receive what was published while they reconnected.",
         counted(clients, "client"),
-        briefly(&Vec::from_iter(names), "gateway"),
+        names_or_count(&Vec::from_iter(names), "gateway"),
     );
     Some(Answer::new(state, MAY_HAVE, why).step("Find the cause in the log there."))
 }
 
-fn losses_of_ended(ended: &[Ended<'_>]) -> Option<Answer> {
+fn losses_of_ended(ended: &[EndedGateway<'_>]) -> Option<Answer> {
     let losses = ended
         .iter()
         .map(|gateway| u64::from(gateway.clients.losses))

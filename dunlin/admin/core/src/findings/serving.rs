@@ -6,16 +6,16 @@ use proto::id::NodeRef;
 use proto::inspection::NodeInfo;
 
 use super::{Answer, State, alerts};
-use crate::seen::{Members, Seen, votes};
-use crate::words::{are, briefly, have, list, shards};
+use crate::seen::{ClusterView, Members, votes};
+use crate::words::{are, have, list, names_or_count, shards};
 
 /// The number of voters that respond, and of all voters.
-fn voters(seen: &Seen<'_>, members: &Members) -> (usize, usize) {
+fn voters(seen: &ClusterView<'_>, members: &Members) -> (usize, usize) {
     let responding = members.names(|node| votes(node) && seen.responds(node));
     (responding.len(), members.names(votes).len())
 }
 
-pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
+pub(super) fn served(seen: &ClusterView<'_>, members: &Members) -> Answer {
     let silent = seen.silent(members);
     // Gossip gives up dead nodes one after another. Without a leader, the first one is enough
     // to count the others by their vitals.
@@ -31,9 +31,12 @@ pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
             "Only {responding} of {voters} voters can be reached, and nodes do not serve without a majority. Start {}.",
             list(&members.names(is_missing)),
         );
-        let step = format!("Start {}.", briefly(&members.names(is_missing), "node"));
+        let step = format!(
+            "Start {}.",
+            names_or_count(&members.names(is_missing), "node")
+        );
         return Answer::new(State::Bad, "No", why)
-            .like(alerts::NO_LEADER)
+            .with_alert(alerts::NO_LEADER)
             .step(&step);
     }
     let living = members.nodes.iter().filter(|node| seen.responds(node));
@@ -47,7 +50,7 @@ pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
     let all = usize::from(map.sharding.count);
     if all == 0 {
         let why = "The cluster is waiting for its first nodes.";
-        return Answer::new(State::Wait, "Not yet", why).like(alerts::UNASSIGNED);
+        return Answer::new(State::Wait, "Not yet", why).with_alert(alerts::UNASSIGNED);
     }
     let away = all.saturating_sub(served.count());
     if away > 0 {
@@ -57,15 +60,20 @@ pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
             format!(", because {} cannot be reached", list(&silent))
         };
         let why = format!("{} {} waiting{cause}.", shards(away), are(away));
-        return Answer::new(State::Wait, "Not yet", why).like(alerts::UNASSIGNED);
+        return Answer::new(State::Wait, "Not yet", why).with_alert(alerts::UNASSIGNED);
     }
     if !members.has_leader() {
-        return Answer::unknown("They serve until their leases expire.").like(alerts::NO_LEADER);
+        return Answer::unknown("They serve until their leases expire.")
+            .with_alert(alerts::NO_LEADER);
     }
     if !seen.has_bus {
         return Answer::without_bus(seen);
     }
-    let paused = members.names(|node| seen.board.node(&node.name).is_some_and(|it| it.is_paused));
+    let paused = members.names(|node| {
+        seen.board
+            .node(&node.name)
+            .is_some_and(|vitals| vitals.is_paused)
+    });
     if !paused.is_empty() {
         let why = format!("Shards of {} are waiting for a lease.", list(&paused));
         return Answer::new(State::Wait, "Not yet", why);
@@ -78,7 +86,7 @@ pub(super) fn served(seen: &Seen<'_>, members: &Members) -> Answer {
     Answer::new(State::Good, "Yes", why)
 }
 
-pub(super) fn restart(seen: &Seen<'_>, members: &Members, served: &Answer) -> Answer {
+pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer) -> Answer {
     if served.state != State::Good {
         return Answer::new(
             served.state,
@@ -98,22 +106,22 @@ pub(super) fn restart(seen: &Seen<'_>, members: &Members, served: &Answer) -> An
     let one_copy = format!("{} {} one copy", shards(alone), have(alone));
     if alone > 0 && members.names(|node| seen.can_own(node)).len() < 2 {
         let why = format!("{one_copy}, and no node can hold a second one. {remedy}");
-        return Answer::new(State::Bad, "No", why).like(alerts::NO_STANDBY);
+        return Answer::new(State::Bad, "No", why).with_alert(alerts::NO_STANDBY);
     }
     // Before the answers that mean "wait": waiting does not bring a voter back.
     let (responding, voters) = voters(seen, members);
     if responding.saturating_sub(1) * 2 <= voters {
         let why = format!("{responding} of {voters} voters can be reached. {remedy}");
-        return Answer::new(State::Bad, "No", why).like(alerts::QUORUM_AT_RISK);
+        return Answer::new(State::Bad, "No", why).with_alert(alerts::QUORUM_AT_RISK);
     }
     if alone > 0 {
         let why = format!("{one_copy}; the nodes are making the second one.");
-        return Answer::new(State::Wait, "Not yet", why).like(alerts::NO_STANDBY);
+        return Answer::new(State::Wait, "Not yet", why).with_alert(alerts::NO_STANDBY);
     }
     let moving = members
         .standbys
         .iter()
-        .filter(|it| it.moves_to.is_some())
+        .filter(|standby| standby.moves_to.is_some())
         .count();
     if moving > 0 {
         let why = format!("{} {} moving to another node.", shards(moving), are(moving));

@@ -4,14 +4,14 @@ use super::{Answer, State, alerts};
 use crate::delays::{LASTING, stands_out};
 use crate::messages::Trend;
 use crate::meter::PERIOD;
-use crate::seen::{Members, Seen, is_off_bus};
-use crate::words::{are, briefly, channel, counted, duration, left_out, list};
+use crate::seen::{ClusterView, Members, is_off_bus};
+use crate::words::{are, channel, counted, duration, list, names_or_count, omitted_names};
 
 /// A gateway that has been silent for longer is reported, in milliseconds.
 pub(crate) const SILENT_MS: u64 = 2_000;
 
 /// The names whose last points all stand out, and the longest of their delays.
-fn slow_ones<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a str>, u64) {
+fn outliers<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a str>, u64) {
     let trends: Vec<_> = trends.collect();
     let points = |back: u64| -> Vec<Option<u32>> {
         let point = |trend: &Trend| trend.iter().rev().nth(back as usize).copied();
@@ -33,18 +33,18 @@ fn slow_ones<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a
 }
 
 /// The slow gateways, and their longest delay.
-pub(crate) fn gateways<'a>(seen: &Seen<'a>) -> (Vec<&'a str>, u64) {
+pub(crate) fn gateways<'a>(seen: &ClusterView<'a>) -> (Vec<&'a str>, u64) {
     let all = seen.board.gateways.iter();
-    slow_ones(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.delay_trend))))
+    outliers(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.delay_trend))))
 }
 
 /// The nodes whose standbys are slow, and their longest delay.
-pub(crate) fn nodes<'a>(seen: &Seen<'a>) -> (Vec<&'a str>, u64) {
+pub(crate) fn nodes<'a>(seen: &ClusterView<'a>) -> (Vec<&'a str>, u64) {
     let all = seen.board.nodes.iter();
-    slow_ones(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.standby_trend))))
+    outliers(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.standby_trend))))
 }
 
-pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
+pub(super) fn slow(seen: &ClusterView<'_>, members: &Members) -> Answer {
     let bad = |names: &[&str], (one, some), why: String| {
         Answer::new(State::Bad, if names.len() == 1 { one } else { some }, why)
     };
@@ -55,18 +55,18 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
     let off_bus = members.names(is_off_bus);
     if !off_bus.is_empty() {
         let why = format!("Other nodes take over from {}.", list(&off_bus));
-        return bad(&off_bus, of_nodes, why).like(alerts::BUS_DISCONNECTED);
+        return bad(&off_bus, of_nodes, why).with_alert(alerts::BUS_DISCONNECTED);
     }
     let silent = members
         .gateways
         .iter()
-        .filter(|it| it.heard_ms >= SILENT_MS);
+        .filter(|info| info.heard_ms >= SILENT_MS);
     let silent: Vec<_> = silent.map(|gateway| gateway.name.as_str()).collect();
     if !silent.is_empty() {
         let why = format!(
             "No beats arrive from {}. Clients there receive nothing.{}",
-            briefly(&silent, "gateway"),
-            left_out(&silent)
+            names_or_count(&silent, "gateway"),
+            omitted_names(&silent)
         );
         return bad(&silent, of_gateways, why);
     }
@@ -77,15 +77,15 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
             list(&names),
             duration(delay)
         );
-        return bad(&names, of_nodes, why).like(alerts::REPLICATION_SLOW);
+        return bad(&names, of_nodes, why).with_alert(alerts::REPLICATION_SLOW);
     }
     let takes = |names: &[&str], noun, delay| {
         format!(
             "{} {} slow. Deliveries take up to {}.{}",
-            briefly(names, noun),
+            names_or_count(names, noun),
             are(names.len()),
             duration(delay),
-            left_out(names)
+            omitted_names(names)
         )
     };
     let traces = seen
@@ -109,7 +109,7 @@ pub(super) fn slow(seen: &Seen<'_>, members: &Members) -> Answer {
     if !names.is_empty() {
         return bad(&names, of_gateways, takes(&names, "gateway", delay));
     }
-    let unheard = seen.unheard();
+    let unheard = seen.without_current_vitals();
     if !unheard.is_empty() {
         return Answer::without_vitals(seen, &unheard);
     }

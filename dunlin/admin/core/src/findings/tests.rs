@@ -168,7 +168,7 @@ fn a_restart_needs_room_for_the_shards_of_the_node() {
 }
 
 #[test]
-fn half_a_view_never_says_yes() {
+fn incomplete_view_gives_no_positive_answer() {
     let after = |change: fn(&mut World)| {
         let mut world = World::new(3, 2);
         change(&mut world);
@@ -197,7 +197,7 @@ fn half_a_view_never_says_yes() {
     };
     assert_eq!(after(suspect), [Good, Unknown, Good, Unknown]);
     let world = World::new(3, 2);
-    let nothing = Findings::of(&Seen {
+    let nothing = Findings::of(&ClusterView {
         members: Err("it is starting"),
         ..world.seen()
     });
@@ -226,7 +226,7 @@ fn lost_state_is_reported_for_an_hour() {
 }
 
 #[test]
-fn gaps_are_by_choice_only_if_the_configuration_explains_them() {
+fn gaps_are_expected_only_if_the_configuration_explains_them() {
     let mut world = World::new(3, 2);
     world.gateway("g1").last_hour.late_resumes = 3;
     world.expect(
@@ -265,7 +265,7 @@ fn a_silent_gateway_is_named() {
 }
 
 #[test]
-fn slow_is_a_long_delay_that_stands_out_for_thirty_seconds() {
+fn outlying_delay_is_slow_after_thirty_seconds() {
     let headline = |first: [u32; 3], second: u32| {
         let mut world = World::new(3, 2);
         world.gateway("g1").delay_trend = first.map(|ms| ms * 1_000).into();

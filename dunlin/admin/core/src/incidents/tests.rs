@@ -5,7 +5,7 @@ use crate::journal::{Journal, Observation, Recorder};
 use crate::world::{before, event};
 
 fn summaries(journal: &Journal) -> Vec<String> {
-    let told = tell(journal.entries()).into_iter();
+    let told = from_journal(journal.entries()).into_iter();
     told.map(|incident| format!("{} {}", incident.text, incident.more))
         .collect()
 }
@@ -40,7 +40,7 @@ fn the_death_of_a_leader_is_one_incident_with_all_its_steps() {
         summaries(&journal),
         ["c failed. a and b took over 8 shards. The failover took 2.5 s."]
     );
-    let incident = &tell(journal.entries())[0];
+    let incident = &from_journal(journal.entries())[0];
     let steps: Vec<_> = incident
         .steps
         .iter()
@@ -65,7 +65,7 @@ fn the_death_of_a_leader_is_one_incident_with_all_its_steps() {
 #[test]
 fn moves_belong_to_the_drain_or_the_start_that_caused_them() {
     let mut journal = Journal::default();
-    let what = Happening::Acted {
+    let what = EventDetails::Acted {
         by: "on-call".into(),
         did: "drained c".into(),
         subject: "c".into(),

@@ -30,7 +30,8 @@ fn the_stream_of_a_large_cluster_is_bounded() {
     };
     let (before, after) = (state(1), state(7));
     assert_eq!(after["hot"].as_object().unwrap().len(), 50);
-    let [whole, change] = [&after, &patch::between(&before, &after)].map(|it| it.to_string().len());
+    let [whole, change] =
+        [&after, &patch::between(&before, &after)].map(|state| state.to_string().len());
     assert!(
         whole < 80_000 && change < 20_000,
         "{whole} and {change} bytes"

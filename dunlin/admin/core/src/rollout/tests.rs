@@ -3,7 +3,7 @@ use super::*;
 /// One word for each member, by ordinal: its revision, then `l` (learner), `d` (down),
 /// `s` (starts), `u` (serves, but waits for standbys).
 fn check(cluster: &str, replicas: u32, revision: Option<&str>) -> Result<(), String> {
-    let planned = Planned {
+    let planned = PlannedPods {
         name: "a-node",
         replicas,
         revision,
@@ -100,7 +100,7 @@ fn unsafe_changes_are_refused_with_a_way_out() {
 
 #[test]
 fn only_pods_of_the_statefulset_are_dropped() {
-    let planned = Planned {
+    let planned = PlannedPods {
         name: "a-node",
         replicas: 3,
         revision: None,

@@ -37,7 +37,7 @@ pub(super) fn fields(prefix: &str, app: &Value) -> Fields {
         ];
         let short = groups
             .iter()
-            .find_map(|it| name.strip_prefix(it))
+            .find_map(|group| name.strip_prefix(group))
             .unwrap_or(&name);
         let key = plain(short);
         (
@@ -73,7 +73,11 @@ fn limit(field: &str) -> Option<(&'static str, f64, Option<usize>)> {
 
 /// The verdict on a setting that has no key of its own.
 fn explain(server: Server, field: &str) -> Option<(Verdict, &'static str)> {
-    let starts = |beginnings: &[&str]| beginnings.iter().any(|it| field.starts_with(it));
+    let starts = |beginnings: &[&str]| {
+        beginnings
+            .iter()
+            .any(|beginning| field.starts_with(beginning))
+    };
     Some(match field {
         "authenticationtimeout" => (
             Taken,
@@ -176,7 +180,7 @@ fn setting<'a>(
     let other = |field: &str, unit, default| {
         fields
             .get(field)
-            .map_or(Ok(default), |(name, it)| number(name, it, unit))
+            .map_or(Ok(default), |(name, value)| number(name, value, unit))
     };
     Ok(Some(match field {
         "id" | "key" | "secret" => (field, text(value).into()),
@@ -209,7 +213,9 @@ fn setting<'a>(
         "webhooks" => {
             let batches = fields
                 .get("batching")
-                .map_or(Ok(server == Server::Sockudo), |(name, it)| flag(name, it))?;
+                .map_or(Ok(server == Server::Sockudo), |(name, value)| {
+                    flag(name, value)
+                })?;
             let size = if batches {
                 other("batchsize", 1.0, 100)?
             } else {
@@ -259,7 +265,7 @@ fn webhook(
             "event_types" => {
                 let (known, others): (Vec<_>, Vec<_>) = list(&name, &value)?
                     .into_iter()
-                    .partition(|it| text(it).parse::<Kind>().is_ok());
+                    .partition(|event| text(event).parse::<Kind>().is_ok());
                 for other in others {
                     import.note(
                         &format!("{name}: {}", text(&other)),

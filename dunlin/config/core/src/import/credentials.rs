@@ -23,7 +23,7 @@ const KNOWN_DEFAULTS: [&str; 12] = [
 pub(super) fn is_known_default(secret: &str) -> bool {
     KNOWN_DEFAULTS
         .iter()
-        .any(|it| it.eq_ignore_ascii_case(secret))
+        .any(|default| default.eq_ignore_ascii_case(secret))
 }
 
 impl Server {
@@ -66,7 +66,7 @@ pub(super) fn check(server: Server, app: &Fields, import: &mut Import) -> Result
         return Err(format!("the app has no {fields}: set {names}"));
     }
     for (name, value) in FIELDS.iter().filter_map(|field| app.get(*field)) {
-        if value.as_str().is_some_and(|it| it.trim() != it) {
+        if value.as_str().is_some_and(|text| text.trim() != text) {
             import.warnings.push(format!(
                 "{name} begins or ends with white space, which is removed; remove it in your application too"
             ));

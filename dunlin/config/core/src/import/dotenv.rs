@@ -28,10 +28,11 @@ static QUOTED: LazyLock<Regex> = LazyLock::new(|| {
 
 /// The variables of a file. Of two values for a name, the later one counts.
 pub fn read(text: &str) -> BTreeMap<String, String> {
-    let is_space = |it: char| it == '\u{feff}' || it.is_whitespace() && it != '\u{85}';
+    let is_space =
+        |letter: char| letter == '\u{feff}' || letter.is_whitespace() && letter != '\u{85}';
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let variable = |found: regex::Captures| {
-        let written = found.get(2).map_or("", |it| it.as_str());
+        let written = found.get(2).map_or("", |group| group.as_str());
         let written = written.trim_matches(is_space);
         let mut value = QUOTED.replace_all(written, "$1$2$3").into_owned();
         if written.starts_with('"') {

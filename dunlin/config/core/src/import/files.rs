@@ -54,13 +54,13 @@ pub struct Sources {
 }
 
 /// Reads a file that another one names. `Ok(None)`: it does not exist.
-pub type Open<'a> = &'a dyn Fn(&Path) -> Result<Option<String>, String>;
+pub type FileReader<'a> = &'a dyn Fn(&Path) -> Result<Option<String>, String>;
 
-/// What the reader of a format needs besides its file.
+/// What the reader of a format needs in addition to its file.
 struct Context<'a> {
     server: Server,
     files: &'a [(Format, File)],
-    open: Open<'a>,
+    open: FileReader<'a>,
     scope: Scope,
 }
 
@@ -69,7 +69,7 @@ impl Server {
     ///
     /// # Errors
     /// A file that is not valid, or the settings whose values are unknown or cannot be used.
-    pub fn import_files(self, sources: &Sources, open: Open) -> Result<Import, String> {
+    pub fn import_files(self, sources: &Sources, open: FileReader) -> Result<Import, String> {
         let mut files = Vec::new();
         for file in &sources.files {
             let file = File::new(&file.path, &file.text);
@@ -85,7 +85,10 @@ impl Server {
         };
         let settings = context.settings(sources)?;
         let mut import = self.import_settings(&settings).map_err(|why| {
-            let warnings = settings.warnings.iter().map(|it| format!("{it}\n"));
+            let warnings = settings
+                .warnings
+                .iter()
+                .map(|warning| format!("{warning}\n"));
             warnings.collect::<String>() + &why
         })?;
         import.warnings.splice(..0, settings.warnings);
@@ -110,7 +113,7 @@ impl File {
     }
 
     fn name(&self) -> &str {
-        let name = self.path.file_name().and_then(|it| it.to_str());
+        let name = self.path.file_name().and_then(|name| name.to_str());
         name.unwrap_or_default()
     }
 
@@ -124,13 +127,13 @@ impl File {
 }
 
 /// The path that a file means by a path in it.
-fn beside(file: &Path, path: &str) -> PathBuf {
+fn resolve_path(file: &Path, path: &str) -> PathBuf {
     File::new(&file.parent().unwrap_or(file).join(path), "").path
 }
 
 impl Context<'_> {
     fn of(&self, format: Format) -> impl Iterator<Item = &File> {
-        let files = self.files.iter().filter(move |(it, _)| *it == format);
+        let files = self.files.iter().filter(move |(other, _)| *other == format);
         files.map(|(_, file)| file)
     }
 
@@ -145,12 +148,12 @@ impl Context<'_> {
             [copy] => Some(copy.clone()),
             _ => None,
         };
-        if path.is_absolute() && copy.as_ref().is_some_and(|it| it.path.is_relative()) {
+        if path.is_absolute() && copy.as_ref().is_some_and(|file| file.path.is_relative()) {
             return Ok(copy);
         }
         let text = (self.open)(path).map_err(|why| format!("{}: {why}", path.display()))?;
         // Each folder of a project can have its own `.env`.
-        let copy = copy.filter(|it| it.name() != ".env" || path.is_absolute());
+        let copy = copy.filter(|file| file.name() != ".env" || path.is_absolute());
         Ok(text.map(|text| File::new(path, &text)).or(copy))
     }
 
@@ -169,7 +172,9 @@ impl Context<'_> {
             launched.extend(script::launch(self, service)?);
         }
         let included = included(&launched);
-        launched.retain(|it| !included.contains(&it.file) || it.includes.contains(&it.file));
+        launched.retain(|service| {
+            !included.contains(&service.file) || service.includes.contains(&service.file)
+        });
         Ok(launched)
     }
 
@@ -221,12 +226,17 @@ impl Context<'_> {
 }
 
 fn included(services: &[Service]) -> BTreeSet<PathBuf> {
-    services.iter().flat_map(|it| it.includes.clone()).collect()
+    services
+        .iter()
+        .flat_map(|service| service.includes.clone())
+        .collect()
 }
 
 /// Makes a value unknown that a tool or a word processor has left in a file.
 fn reject_leftovers(value: &mut String) {
-    let is_template = value.split_once("{{").is_some_and(|it| it.1.contains("}}"));
+    let is_template = value
+        .split_once("{{")
+        .is_some_and(|halves| halves.1.contains("}}"));
     let why = if why_unknown(value).is_some() {
         return;
     } else if is_template || value.contains(yaml::TEMPLATE) {

@@ -364,7 +364,7 @@ pub(super) fn find(server: Server, name: &str, is_in_file: bool) -> Option<Rule>
     }
     if ["PUSHER_", "VITE_PUSHER_", "VITE_REVERB_"]
         .iter()
-        .any(|it| name.starts_with(it))
+        .any(|prefix| name.starts_with(prefix))
     {
         return Some(OF_CLIENTS);
     }
@@ -375,10 +375,12 @@ pub(super) fn find(server: Server, name: &str, is_in_file: bool) -> Option<Rule>
         tables
             .into_iter()
             .flatten()
-            .flat_map(|(names, rule)| names.split(' ').map(move |it| (it, rule)))
+            .flat_map(|(names, rule)| names.split(' ').map(move |name| (name, rule)))
     };
     let wanted = plain(short);
-    if let Some((_, rule)) = rows().find(|(it, _)| proto::namespace::matches(&plain(it), &wanted)) {
+    if let Some((_, rule)) =
+        rows().find(|(pattern, _)| proto::namespace::matches(&plain(pattern), &wanted))
+    {
         return Some(rule.clone());
     }
     if let Some(field) = own?
@@ -388,12 +390,12 @@ pub(super) fn find(server: Server, name: &str, is_in_file: bool) -> Option<Rule>
         return Some(Rule::OfFirstApp(plain(field)));
     }
     let nearest = rows()
-        .map(|(it, _)| (strsim::levenshtein(&plain(it), &wanted), it))
+        .map(|(known, _)| (strsim::levenshtein(&plain(known), &wanted), known))
         .min();
     let nearest = nearest.filter(|(distance, _)| *distance <= wanted.len() / 3);
-    Some(Rule::Unknown(nearest.map(|(_, it)| {
+    Some(Rule::Unknown(nearest.map(|(_, known)| {
         format!(
-            "{}{it}",
+            "{}{known}",
             if server == Server::Sockudo {
                 ""
             } else {

@@ -42,7 +42,7 @@ impl Server {
     /// The setting whose value cannot be used.
     pub fn import(self, file: &Value, variables: &Values) -> Result<Import, String> {
         let mut variables = variables.clone();
-        for value in variables.values_mut().filter(|it| it.contains("${")) {
+        for value in variables.values_mut().filter(|value| value.contains("${")) {
             *value = unknown("it refers to a variable that is not set; set it, or write the value");
         }
         self.import_settings(&Settings {
@@ -96,7 +96,7 @@ impl Server {
             let advice = (!settings.fills_from_application).then_some(ADVICE);
             return Err(describe(&unknowns, advice));
         }
-        if is_table && own_password.is_none_or(|it| is_known_default(it)) {
+        if is_table && own_password.is_none_or(|password| is_known_default(password)) {
             let warning = format!("{password} is a known default");
             reader.import.warnings.push(warning);
         }
@@ -120,7 +120,11 @@ impl Server {
             let Some(rule) = rules::find(self, name, false) else {
                 continue;
             };
-            if let Some((option, ..)) = settings.arguments.iter().find(|it| it.1 == name) {
+            if let Some((option, ..)) = settings
+                .arguments
+                .iter()
+                .find(|argument| argument.1 == name)
+            {
                 import.note_replaced(name, option, self);
             } else if text.is_empty() {
                 import.note(name, Verdict::NotNeeded, "it is empty");

@@ -18,7 +18,7 @@ fn settings_of_an_app_that_variables_replace_are_reported() {
 }
 
 #[test]
-fn the_variables_of_soketi() {
+fn variables_of_soketi_are_imported() {
     let import = of_text(Server::Soketi, r#"
         PUSHER_APP_KEY: overruled
         SOKETI_DEFAULT_APP_ID: 007

@@ -26,10 +26,10 @@ pub(super) fn why_unknown(value: &str) -> Option<&str> {
 
 /// The length of the name at the beginning of a text.
 pub(super) fn name_length(text: &str) -> usize {
-    if text.starts_with(|it: char| it.is_ascii_digit()) {
+    if text.starts_with(|letter: char| letter.is_ascii_digit()) {
         return 0;
     }
-    text.find(|it: char| !it.is_ascii_alphanumeric() && it != '_')
+    text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_')
         .unwrap_or(text.len())
 }
 
@@ -64,8 +64,8 @@ pub(super) fn merge(places: impl IntoIterator<Item = (String, Values)>) -> Value
 /// The length of a text up to the bracket that closes one before it.
 pub(super) fn closing(text: &str, open: char, close: char) -> Option<usize> {
     let mut depth = 1;
-    text.find(|it| {
-        depth += i32::from(it == open) - i32::from(it == close);
+    text.find(|letter| {
+        depth += i32::from(letter == open) - i32::from(letter == close);
         depth == 0
     })
 }
@@ -171,11 +171,11 @@ impl Scope {
             return self.get(name);
         }
         let value = self.values.get(name);
-        if let Some(value) = value.filter(|it| why_unknown(it).is_some()) {
+        if let Some(value) = value.filter(|value| why_unknown(value).is_some()) {
             return value.clone();
         }
         let (value, operation) = match operation.strip_prefix(':') {
-            Some(operation) => (value.filter(|it| !it.is_empty()), operation),
+            Some(operation) => (value.filter(|value| !value.is_empty()), operation),
             None => (value, operation),
         };
         let (operator, word) = operation.split_at_checked(1).unwrap_or_default();

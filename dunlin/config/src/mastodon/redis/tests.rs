@@ -12,7 +12,7 @@ fn read(variables: &str) -> Result<Address, String> {
 }
 
 #[test]
-fn a_url_means_what_its_author_meant() {
+fn redis_urls_are_parsed_in_their_usual_forms() {
     for (url, expected) in [
         ("redis://h", "h:6379 0  "),
         ("h:1", "h:1 0  "),
@@ -43,7 +43,7 @@ fn a_url_means_what_its_author_meant() {
 }
 
 #[test]
-fn a_wish_for_tls_is_followed() {
+fn tls_settings_are_applied() {
     let sentinel = "REDIS_SENTINEL_MASTER=m REDIS_SENTINELS";
     for (variables, expected) in [
         ("REDIS_URL=rediss://h?ssl=false", "Full"),
@@ -68,7 +68,7 @@ fn a_wish_for_tls_is_followed() {
 }
 
 #[test]
-fn what_cannot_be_followed_is_refused_without_its_value() {
+fn unsupported_setting_is_refused_without_its_value() {
     for (variables, expected) in [
         ("REDIS_NAMESPACE=secret", "since 4.4"),
         ("REDIS_URL=redis://h?keyPrefix=secret", "since 4.4"),

@@ -1,11 +1,11 @@
 use admin_core::api::inspect::{
-    BusyChannel, BusyNode, ChannelState, Event, Follower, Gateway, Node, OneStandby,
+    BusyChannel, BusyNode, ChannelState, Event, Follower, Gateway, Node, StandbyDetails,
 };
 
 use super::*;
 
-fn life(id: &str, incarnation: u64) -> Ref {
-    Ref {
+fn life(id: &str, incarnation: u64) -> ProcessRef {
+    ProcessRef {
         id: id.to_owned(),
         incarnation,
     }
@@ -13,7 +13,7 @@ fn life(id: &str, incarnation: u64) -> Ref {
 
 #[test]
 fn shards_are_summed_up_by_owner() {
-    let shard = |shard: u16, owner: Option<Ref>, fence: u64| Shard {
+    let shard = |shard: u16, owner: Option<ProcessRef>, fence: u64| Shard {
         shard,
         owner,
         fence,
@@ -55,14 +55,14 @@ fn shards_are_summed_up_by_owner() {
 
 #[test]
 fn a_shard_is_shown_with_its_leases_and_how_far_its_standbys_are() {
-    let standby = |id: &str, state: &str, lag_records, lag_ms, lease_ms| OneStandby {
+    let standby = |id: &str, state: &str, lag_records, lag_ms, lease_ms| StandbyDetails {
         node: life(id, 7),
         state: state.into(),
         lag_records,
         lag_ms,
         lease_ms,
     };
-    let mut shard = OneShard {
+    let mut shard = ShardDetails {
         shard: 9,
         owner: life("n", 4),
         fence: 11,
@@ -170,7 +170,7 @@ fn nodes_and_gateways_are_rows() {
 }
 
 #[test]
-fn a_channel_is_told_with_its_followers() {
+fn channel_is_printed_with_its_followers() {
     let mut channel = Channel {
         app: "a".into(),
         channel: "news".into(),
@@ -221,7 +221,7 @@ fn busy_channels_are_rows_and_missing_nodes_are_named() {
         period_ms,
         problem: problem.map(Into::into),
     };
-    let mut busiest = Busiest {
+    let mut busiest = BusiestChannels {
         channels: vec![
             channel("#server-to-user-\u{202e}x", Some(12), Some("publications")),
             channel("b", None, None),

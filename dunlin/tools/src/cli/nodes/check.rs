@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use admin_core::api::inspect::{Node, Nodes};
-use admin_core::rollout::{Planned, Pod, Pods};
+use admin_core::rollout::{PlannedPods, Pod, Pods};
 use anyhow::{Context, ensure};
 use clap::Args;
 use dunlin_config::environment;
@@ -53,7 +53,7 @@ struct Status {
 }
 
 /// The result of asking one pod.
-enum Asked {
+enum PodAnswer {
     /// With the members that it knows.
     Runs(Pod, Vec<Node>),
     /// Its name does not exist, or nothing listens there.
@@ -75,8 +75,8 @@ impl Check {
         })?)
     }
 
-    fn planned(&self) -> Planned<'_> {
-        Planned {
+    fn planned(&self) -> PlannedPods<'_> {
+        PlannedPods {
             name: &self.statefulset,
             replicas: self.replicas,
             revision: self.revision.as_deref(),
@@ -97,15 +97,15 @@ impl Check {
             let answers = join_all(next.iter().map(|ordinal| self.ask(*ordinal))).await;
             for (ordinal, answer) in next.iter().zip(answers) {
                 match answer? {
-                    Asked::Runs(pod, known) => {
+                    PodAnswer::Runs(pod, known) => {
                         // A node without a leader may have an old list.
                         if members.is_empty() || (pod.serves && !known.is_empty()) {
                             members = known;
                         }
                         pods.insert(*ordinal, pod);
                     }
-                    Asked::Absent => {}
-                    Asked::Silent(error) => silent = Some(error),
+                    PodAnswer::Absent => {}
+                    PodAnswer::Silent(error) => silent = Some(error),
                 }
             }
             asked.append(&mut next);
@@ -130,7 +130,7 @@ impl Check {
         })
     }
 
-    async fn ask(&self, ordinal: u32) -> Result<Asked, Failure> {
+    async fn ask(&self, ordinal: u32) -> Result<PodAnswer, Failure> {
         let (address, name) = (self.address(ordinal)?, self.planned().pod(ordinal));
         let answers = async { Answers::of(address.connect().await?).await };
         match answers.await {
@@ -140,8 +140,8 @@ impl Check {
                     .with_context(|| format!("could not ask {address}"));
                 read.map_err(|error| Exit::Unavailable.with(error))
             }
-            Err(error) if is_absent(&error) => Ok(Asked::Absent),
-            Err(error) => Ok(Asked::Silent(error)),
+            Err(error) if is_absent(&error) => Ok(PodAnswer::Absent),
+            Err(error) => Ok(PodAnswer::Silent(error)),
         }
     }
 }
@@ -168,7 +168,7 @@ impl Answers {
         })
     }
 
-    fn read(self, name: &str) -> anyhow::Result<Asked> {
+    fn read(self, name: &str) -> anyhow::Result<PodAnswer> {
         let (code, text) = &self.status;
         ensure!(
             code.is_success(),
@@ -196,7 +196,7 @@ impl Answers {
             serves,
             unready: (!code.is_success()).then(why),
         };
-        Ok(Asked::Runs(pod, members))
+        Ok(PodAnswer::Runs(pod, members))
     }
 }
 

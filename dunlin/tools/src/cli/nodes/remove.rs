@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use admin_core::api::inspect::Nodes;
-use admin_core::rollout::Planned;
+use admin_core::rollout::PlannedPods;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use hyper::StatusCode;
 use proto::id::NodeId;
 use serde_json::json;
 
-use crate::cli::inspect::{At, print};
+use crate::cli::inspect::{AdminTarget, print};
 use crate::client::problem;
 use crate::terminal;
 
@@ -37,7 +37,7 @@ pub(super) struct Remove {
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait_s: u64,
     #[command(flatten)]
-    at: At,
+    at: AdminTarget,
 }
 
 /// The result of an attempt to remove a node.
@@ -85,12 +85,12 @@ impl Remove {
         let Some((name, replicas)) = self.statefulset.as_deref().zip(self.replicas) else {
             return Ok(self.names.clone());
         };
-        let planned = Planned {
+        let planned = PlannedPods {
             name,
             replicas,
             revision: None,
         };
-        let members: Nodes = self.at.understand(&self.at.fetch("nodes")?)?;
+        let members: Nodes = self.at.parse_answer(&self.at.fetch("nodes")?)?;
         let dropped = members
             .nodes
             .iter()
@@ -157,7 +157,7 @@ impl Remove {
     /// The nodes that have not stopped, as far as the others know.
     fn running(&self) -> Result<Vec<String>, String> {
         let nodes = self.at.fetch("nodes");
-        let nodes = nodes.and_then(|text| self.at.understand::<Nodes>(&text));
+        let nodes = nodes.and_then(|text| self.at.parse_answer::<Nodes>(&text));
         let nodes = nodes.map_err(|failure| format!("{:#}", failure.error))?;
         let running = nodes.nodes.into_iter().filter(|node| node.gossip != "down");
         Ok(running.map(|node| node.name).collect())
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_missing_member_is_as_good_as_removed() {
+    fn only_a_missing_member_counts_as_removed() {
         let attempt = |status: u16, text: &str| {
             let status = StatusCode::from_u16(status).unwrap();
             Attempt::of(status, text.to_owned(), "why".into())

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_bytes_are_refused_by_their_place() {
+    async fn invalid_bytes_are_refused_with_their_position() {
         let read = lines(b"one\ncaf\xe9\ntwo\na\0b\n", 1_000).await.unwrap();
         assert_eq!(read[0].as_deref(), Ok("one"));
         let problem = read[1].as_ref().unwrap_err();

@@ -63,15 +63,15 @@ impl Trace {
         number
     }
 
-    fn got(&mut self, client: usize, position: Position, number: Number) {
+    fn record_delivery(&mut self, client: usize, position: Position, number: Number) {
         let now = self.tick();
         self.ledger
-            .got(self.readers[client], position, Some(number), now);
+            .record_delivery(self.readers[client], position, Some(number), now);
     }
 
     fn all_got(&mut self, position: Position, number: Number) {
         for client in 0..self.readers.len() {
-            self.got(client, position, number);
+            self.record_delivery(client, position, number);
         }
     }
 
@@ -111,7 +111,7 @@ impl Trace {
 }
 
 #[test]
-fn what_everybody_got_in_order_is_clean_and_forgotten() {
+fn complete_ordered_deliveries_pass_and_are_compacted() {
     let mut trace = Trace::new(3);
     for offset in 1..=100 {
         trace.publish(at(1, offset));
@@ -125,13 +125,13 @@ fn what_everybody_got_in_order_is_clean_and_forgotten() {
 }
 
 #[test]
-fn what_somebody_still_needs_is_kept() {
+fn undelivered_publications_are_not_compacted() {
     let mut trace = Trace::new(2);
     let first = trace.accepted();
-    trace.got(0, at(1, 1), first);
+    trace.record_delivery(0, at(1, 1), first);
     assert!(!trace.complete());
     assert_eq!(trace.ledger.open(), 1);
-    trace.got(1, at(1, 1), first);
+    trace.record_delivery(1, at(1, 1), first);
     assert!(trace.complete());
     assert_eq!(trace.ledger.open(), 0);
     // A delivered publication without a response is kept until the response arrives.
@@ -144,7 +144,7 @@ fn what_somebody_still_needs_is_kept() {
 }
 
 #[test]
-fn what_nobody_got_is_lost_for_each() {
+fn undelivered_publication_is_lost_for_each_client() {
     let mut trace = Trace::new(2);
     trace.accepted();
     assert!(!trace.complete());
@@ -152,11 +152,11 @@ fn what_nobody_got_is_lost_for_each() {
 }
 
 #[test]
-fn what_one_did_not_get_in_the_end_is_lost() {
+fn publication_missing_at_the_end_is_lost() {
     let mut trace = Trace::new(2);
     trace.publish(at(1, 1));
     let last = trace.accepted();
-    trace.got(0, at(1, 2), last);
+    trace.record_delivery(0, at(1, 2), last);
     assert!(!trace.complete());
     let found = trace.finish();
     assert_eq!((found.lost, found.silent_gaps), (1, 0), "{found:?}");
@@ -164,13 +164,13 @@ fn what_one_did_not_get_in_the_end_is_lost() {
 }
 
 #[test]
-fn what_is_left_out_without_a_word_is_a_silent_gap_and_lost() {
+fn unannounced_hole_is_a_silent_gap_and_a_loss() {
     let mut trace = Trace::new(2);
     let (one, two, three) = (trace.accepted(), trace.accepted(), trace.accepted());
     for (offset, number) in [(1, one), (2, two), (3, three)] {
-        trace.got(0, at(1, offset), number);
+        trace.record_delivery(0, at(1, offset), number);
     }
-    trace.got(1, at(1, 3), three);
+    trace.record_delivery(1, at(1, 3), three);
     let found = trace.finish();
     assert_eq!((found.lost, found.silent_gaps), (2, 1), "{found:?}");
     assert_eq!(found.breaches(), 3);
@@ -185,7 +185,7 @@ fn a_server_that_does_not_resume_is_caught() {
     trace.ledger.connected(client, false);
     for offset in 2..=4 {
         let number = trace.accepted();
-        trace.got(0, at(1, offset), number);
+        trace.record_delivery(0, at(1, offset), number);
     }
     trace.ledger.connected(client, true);
     trace.attached(1, at(1, 4));
@@ -195,32 +195,32 @@ fn a_server_that_does_not_resume_is_caught() {
 }
 
 #[test]
-fn who_resumes_gets_what_it_missed() {
+fn resumed_client_receives_missed_publications() {
     let mut trace = Trace::new(2);
     let client = trace.clients[1];
     trace.publish(at(1, 1));
     trace.ledger.connected(client, false);
     let missed: Vec<_> = (2..=4).map(|_| trace.accepted()).collect();
     for (offset, number) in (2..).zip(&missed) {
-        trace.got(0, at(1, offset), *number);
+        trace.record_delivery(0, at(1, offset), *number);
     }
     trace.ledger.connected(client, true);
     trace.attached(1, at(1, 1));
     for (offset, number) in (2..).zip(&missed) {
-        trace.got(1, at(1, offset), *number);
+        trace.record_delivery(1, at(1, offset), *number);
     }
     trace.clean();
 }
 
 #[test]
-fn what_comes_again_is_duplicated() {
+fn repeated_delivery_is_a_duplicate() {
     let mut trace = Trace::new(2);
     let first = trace.publish(at(1, 1));
     trace.publish(at(1, 2));
-    trace.got(1, at(1, 1), first);
+    trace.record_delivery(1, at(1, 1), first);
     // Also when the publication has been removed already.
     trace.ledger.compact();
-    trace.got(0, at(1, 1), first);
+    trace.record_delivery(0, at(1, 1), first);
     let found = trace.finish();
     assert_eq!(found.duplicated, 2, "{found:?}");
     assert_eq!(found.breaches(), 2, "{found:?}");
@@ -260,13 +260,13 @@ fn an_unknown_publication_that_one_client_got_is_owed_to_all() {
     let mut trace = Trace::new(2);
     let number = trace.sent();
     trace.answered(number, Outcome::Unknown);
-    trace.got(0, at(1, 1), number);
+    trace.record_delivery(0, at(1, 1), number);
     assert!(!trace.complete());
     assert_eq!(trace.finish().lost, 1);
 }
 
 #[test]
-fn what_was_refused_must_not_appear() {
+fn refused_publication_must_not_appear() {
     for refused_first in [true, false] {
         let mut trace = Trace::new(2);
         let number = trace.sent();
@@ -287,24 +287,24 @@ fn what_was_refused_must_not_appear() {
 }
 
 #[test]
-fn what_comes_after_later_ones_is_reordered_and_not_lost() {
+fn late_delivery_is_reordered_and_not_lost() {
     let mut trace = Trace::new(2);
     let numbers: Vec<_> = (0..4).map(|_| trace.accepted()).collect();
     for (offset, number) in (1..).zip(&numbers) {
-        trace.got(0, at(1, offset), *number);
+        trace.record_delivery(0, at(1, offset), *number);
     }
     for offset in [1, 4, 3, 2] {
-        trace.got(1, at(1, offset), numbers[offset as usize - 1]);
+        trace.record_delivery(1, at(1, offset), numbers[offset as usize - 1]);
     }
     // A second time counts as another error.
-    trace.got(1, at(1, 2), numbers[1]);
+    trace.record_delivery(1, at(1, 2), numbers[1]);
     let found = trace.finish();
     assert_eq!((found.reordered, found.duplicated), (2, 1), "{found:?}");
     assert_eq!(found.breaches(), 3, "{found:?}");
 }
 
 #[test]
-fn what_was_acknowledged_first_comes_first() {
+fn publications_follow_the_order_of_acknowledgement() {
     let mut trace = Trace::new(2);
     let first = trace.accepted();
     let second = trace.accepted();
@@ -316,7 +316,7 @@ fn what_was_acknowledged_first_comes_first() {
 }
 
 #[test]
-fn what_was_under_way_together_has_any_order() {
+fn concurrent_publications_may_have_any_order() {
     let mut trace = Trace::new(2);
     let (first, second) = (trace.sent(), trace.sent());
     trace.answered(first, Outcome::Accepted);
@@ -330,14 +330,14 @@ fn what_was_under_way_together_has_any_order() {
 fn two_clients_must_get_the_same_at_a_position() {
     let mut trace = Trace::new(2);
     let (one, two) = (trace.sent(), trace.sent());
-    trace.got(0, at(1, 1), one);
-    trace.got(1, at(1, 1), two);
+    trace.record_delivery(0, at(1, 1), one);
+    trace.record_delivery(1, at(1, 1), two);
     let found = trace.finish();
     assert_eq!(found.contradictions, 1, "{found:?}");
 }
 
 #[test]
-fn what_belongs_elsewhere_is_a_contradiction() {
+fn misplaced_publication_is_a_contradiction() {
     let mut trace = Trace::new(1);
     let elsewhere = trace.ledger.sent(1, 0);
     trace.all_got(at(1, 1), elsewhere);
@@ -347,12 +347,14 @@ fn what_belongs_elsewhere_is_a_contradiction() {
 }
 
 #[test]
-fn others_may_publish_too() {
+fn foreign_publications_are_allowed() {
     let mut trace = Trace::new(2);
     trace.publish(at(1, 1));
     for client in 0..2 {
         let now = trace.tick();
-        trace.ledger.got(trace.readers[client], at(1, 2), None, now);
+        trace
+            .ledger
+            .record_delivery(trace.readers[client], at(1, 2), None, now);
     }
     trace.publish(at(1, 3));
     trace.clean();
@@ -366,7 +368,7 @@ fn an_announced_gap_is_counted_and_no_breach() {
         trace.publish(at(1, 1));
         for offset in 2..=4 {
             let number = trace.accepted();
-            trace.got(0, at(1, offset), number);
+            trace.record_delivery(0, at(1, offset), number);
         }
         if acknowledged_first {
             trace.attached(1, at(1, 4));
@@ -431,7 +433,7 @@ fn a_branch_that_skips_an_offset_is_a_silent_gap() {
 }
 
 #[test]
-fn a_new_epoch_without_a_word_is_a_silent_gap() {
+fn unannounced_epoch_is_a_silent_gap() {
     let mut trace = Trace::new(1);
     trace.publish(at(1, 1));
     trace.publish(at(2, 1));
@@ -440,12 +442,12 @@ fn a_new_epoch_without_a_word_is_a_silent_gap() {
 }
 
 #[test]
-fn who_stays_behind_in_an_old_epoch_has_lost_something() {
+fn client_left_in_an_old_epoch_has_a_loss() {
     let mut trace = Trace::new(2);
     trace.publish(at(1, 1));
     trace.gap(0, "epoch", at(2, 0));
     let number = trace.accepted();
-    trace.got(0, at(2, 1), number);
+    trace.record_delivery(0, at(2, 1), number);
     assert!(!trace.complete());
     let found = trace.finish();
     assert_eq!((found.lost, found.breaches()), (1, 1), "{found:?}");
@@ -472,7 +474,7 @@ fn positions_that_go_back_are_stale() {
         trace.publish(at(1, offset));
     }
     trace.attached(0, at(1, 2));
-    trace.ledger.stated(trace.readers[0], at(1, 1));
+    trace.ledger.record_position(trace.readers[0], at(1, 1));
     trace.gap(0, "ahead", at(1, 2));
     let found = trace.finish();
     assert_eq!((found.stale_answers, found.breaches()), (3, 3), "{found:?}");
@@ -489,7 +491,7 @@ fn an_epoch_that_was_left_is_stale() {
     let found = trace.ledger.findings();
     assert_eq!(found.stale_answers, 2, "{found:?}");
     // A publication from the former epoch is a duplicate.
-    trace.got(0, at(1, 1), first);
+    trace.record_delivery(0, at(1, 1), first);
     let found = trace.finish();
     assert_eq!((found.duplicated, found.breaches()), (1, 3), "{found:?}");
 }
@@ -500,7 +502,7 @@ fn nothing_is_expected_of_a_server_that_cannot_be_reached() {
     let client = trace.clients[1];
     trace.ledger.connected(client, false);
     let number = trace.accepted();
-    trace.got(0, at(1, 1), number);
+    trace.record_delivery(0, at(1, 1), number);
     assert!(!trace.complete(), "it is waited for");
     assert_eq!(trace.ledger.unreachable(), ["client 1"]);
     assert_eq!(trace.finish().breaches(), 0);
@@ -510,10 +512,10 @@ fn nothing_is_expected_of_a_server_that_cannot_be_reached() {
 fn the_delay_counts_from_the_answer_or_the_return() {
     let mut trace = Trace::new(2);
     let number = trace.accepted();
-    trace.got(0, at(1, 1), number);
+    trace.record_delivery(0, at(1, 1), number);
     trace.now += 10 * SECOND;
     trace.attached(1, at(1, 0));
-    trace.got(1, at(1, 1), number);
+    trace.record_delivery(1, at(1, 1), number);
     let max = trace.ledger.delays.max();
     assert!((900_000..1_100_000).contains(&max), "{max}");
     // A delivery before the response has no delay.
@@ -528,7 +530,7 @@ fn examples_and_memories_are_bounded() {
     let mut trace = Trace::new(1);
     for step in 1..=500 {
         let number = trace.accepted();
-        trace.got(0, at(1, 2 * step), number);
+        trace.record_delivery(0, at(1, 2 * step), number);
     }
     assert_eq!(trace.ledger.channels[0].readers[0].holes.len(), HOLES_MAX);
     for epoch in 2..200 {
@@ -623,7 +625,7 @@ fn run_model(seed: u64, mistake: Option<Mistake>) -> Findings {
                 }
                 let next = cursors[client];
                 let deliver = |trace: &mut Trace, index: usize| {
-                    trace.got(client, at(1, index as u64 + 1), log[index]);
+                    trace.record_delivery(client, at(1, index as u64 + 1), log[index]);
                 };
                 let now = mistake.take_if(|mistake| {
                     next >= due && (*mistake != Mistake::Swap || next + 1 < log.len())

@@ -20,23 +20,23 @@ const LOST: Duration = Duration::from_secs(1);
 /// After this time with the bus, a node gets shards again.
 const WELL: Duration = Duration::from_secs(5);
 
-/// See the [module](self).
+/// Which nodes report that they have lost the bus, and since when.
 #[derive(Debug, Default)]
 pub struct Buses {
-    lost: BTreeMap<NodeId, Lost>,
+    lost: BTreeMap<NodeId, BusLoss>,
     /// Since when the nodes that are agreed to be off the bus have reported no loss.
     well_since: BTreeMap<NodeRef, Timestamp>,
 }
 
 #[derive(Debug)]
-struct Lost {
+struct BusLoss {
     incarnation: Incarnation,
     since: Timestamp,
     at: Timestamp,
 }
 
-impl Lost {
-    fn lasts(&self, now: Timestamp) -> bool {
+impl BusLoss {
+    fn is_current(&self, now: Timestamp) -> bool {
         now.since(self.at) <= REPORT_LASTS
     }
 }
@@ -48,13 +48,15 @@ impl Buses {
             self.lost.remove(&from.id);
             return;
         }
-        let fresh = Lost {
+        let fresh = BusLoss {
             incarnation: from.incarnation,
             since: now,
             at: now,
         };
         match self.lost.get_mut(&from.id) {
-            Some(lost) if lost.incarnation == from.incarnation && lost.lasts(now) => lost.at = now,
+            Some(lost) if lost.incarnation == from.incarnation && lost.is_current(now) => {
+                lost.at = now
+            }
             Some(lost) if lost.incarnation > from.incarnation => {}
             _ => {
                 self.lost.insert(from.id.clone(), fresh);
@@ -68,7 +70,7 @@ impl Buses {
         let members = cluster.members();
         self.lost.retain(|id, lost| {
             let member = members.get(id);
-            lost.lasts(now) && member.is_some_and(|m| m.incarnation <= lost.incarnation)
+            lost.is_current(now) && member.is_some_and(|m| m.incarnation <= lost.incarnation)
         });
         let hear = members.len() - self.lost.len();
         if 2 * hear < members.len() {
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_lost_the_bus_for_a_second_gives_away_what_it_has() {
+    fn node_without_bus_for_a_second_gives_away_its_shards() {
         let (mut cluster, mut buses) = (cluster(), Buses::default());
         lose(&mut buses, 0, 750, &[node("b", 3)]);
         assert_eq!(buses.changes(Timestamp(999), &cluster), []);
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn who_hears_itself_again_is_trusted_after_a_while() {
+    fn node_back_on_the_bus_is_trusted_after_a_delay() {
         let (mut cluster, mut buses) = (cluster(), Buses::default());
         cluster.apply(9, bus(node("b", 3), false));
         let mut changes = |at| buses.changes(Timestamp(at), &cluster);
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn when_the_bus_has_left_the_most_nothing_moves() {
+    fn no_shard_moves_when_most_nodes_lose_the_bus() {
         let (mut cluster, mut buses) = (cluster(), Buses::default());
         lose(&mut buses, 0, 2_000, &[node("b", 3), node("a", 2)]);
         assert_eq!(buses.changes(Timestamp(2_000), &cluster), []);
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_back_to_the_bus_a_little_later_than_others_has_not_lost_it() {
+    fn slightly_late_reconnection_is_no_loss_of_the_bus() {
         let (cluster, mut buses) = (cluster(), Buses::default());
         let all = [node("a", 2), node("b", 3), node("c", 4)];
         for at in (0..=8_000).step_by(250) {
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn another_life_has_not_lost_anything_yet() {
+    fn new_incarnation_inherits_no_loss_of_the_bus() {
         let (mut cluster, mut buses) = (cluster(), Buses::default());
         lose(&mut buses, 0, 2_000, &[node("b", 3)]);
         cluster.apply(9, Command::Register(registration("b", 2)));

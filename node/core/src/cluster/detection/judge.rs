@@ -15,7 +15,7 @@ const GONE_PER_ENTRY: usize = 1_024;
 /// How long a report counts. Nodes must report more often.
 pub const REPORT_LASTS: Duration = Duration::from_secs(1);
 
-/// See the [module](self).
+/// The reports of the nodes about silent gateways, at the leader.
 #[derive(Debug, Default)]
 pub struct Judge {
     reports: BTreeMap<NodeId, Report>,
@@ -76,7 +76,7 @@ impl Judge {
         if votes.is_empty() {
             return Vec::new();
         }
-        let dead = dead().iter().filter(|it| cluster.is_living(it)).count();
+        let dead = dead().iter().filter(|node| cluster.is_living(node)).count();
         let majority = (members.len() - dead) / 2 + 1;
         let silent = votes.into_iter().filter(|(_, votes)| *votes >= majority);
         let silent = silent.map(|(gateway, _)| gateway);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_does_not_hear_itself_says_nothing() {
+    fn report_of_a_node_without_bus_does_not_count() {
         let (cluster, mut judge) = (cluster(), Judge::default());
         judge.report(at(0), node("a", 2), silent());
         let deaf = Silence {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_long_ago_or_taken_back_does_not_count() {
+    fn expired_or_withdrawn_reports_do_not_count() {
         let (cluster, mut judge) = (cluster(), Judge::default());
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(1_000), node("b", 3), silent());
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_members_in_their_present_lives_are_heard() {
+    fn only_reports_of_current_incarnations_count() {
         let (mut cluster, mut judge) = (cluster(), Judge::default());
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(0), node("x", 1), silent());

@@ -49,7 +49,7 @@ struct DiskRecord {
 }
 
 impl DiskRecord {
-    fn has_been(&self, is_slow: bool, time: Duration) -> bool {
+    fn has_lasted(&self, is_slow: bool, time: Duration) -> bool {
         self.is_slow == is_slow && self.last.since(self.first) >= time
     }
 }
@@ -95,11 +95,11 @@ impl Stalls {
             let disk = self.disks.get(&node);
             let must_change = if member.is_stalled {
                 // One slow sync of another node changes nothing.
-                disk.is_some_and(|it| it.has_been(false, RECOVERED_AFTER))
-                    || others(&node, |it| !it.has_been(true, STALLED_AFTER)) < FAST_NODES_MIN
+                disk.is_some_and(|disk| disk.has_lasted(false, RECOVERED_AFTER))
+                    || others(&node, |disk| !disk.has_lasted(true, STALLED_AFTER)) < FAST_NODES_MIN
             } else {
-                disk.is_some_and(|it| it.has_been(true, STALLED_AFTER))
-                    && others(&node, |it| !it.is_slow) >= FAST_NODES_MIN
+                disk.is_some_and(|disk| disk.has_lasted(true, STALLED_AFTER))
+                    && others(&node, |disk| !disk.is_slow) >= FAST_NODES_MIN
             };
             if must_change {
                 changes.push((node, !member.is_stalled));

@@ -42,7 +42,7 @@ impl Gateways {
         let is_settled = self
             .echo
             .is_some_and(|echo| now.since(echo.since) >= SETTLE);
-        if !is_settled || !self.hears_echo(now) || self.is_cut_off {
+        if !is_settled || !self.receives_echo(now) || self.is_cut_off {
             return Err(Missing::Bus);
         }
         let (mut connections, mut gateways) = (0, 0);
@@ -103,8 +103,8 @@ mod tests {
         for now in (from..=to).step_by(500).map(Timestamp) {
             gateways.echo(now);
             for (name, connections) in beats {
-                gateways.hear(now, &gateway(name));
-                let known = gateways.life(&gateway(name)).unwrap();
+                gateways.observe(now, &gateway(name));
+                let known = gateways.incarnation_mut(&gateway(name)).unwrap();
                 (known.connections, known.beat_at) = (*connections, Some(now));
             }
         }

@@ -21,24 +21,24 @@ pub const ROUND_PACE: Duration = Duration::from_millis(100);
 pub struct LeaseTable {
     elected: Option<Timestamp>,
     /// Renewals that have arrived since the last round began.
-    waiting: BTreeMap<NodeRef, Asked>,
+    waiting: BTreeMap<NodeRef, Renewal>,
     /// Renewals that arrived before the current round.
-    round: Option<BTreeMap<NodeRef, Asked>>,
+    round: Option<BTreeMap<NodeRef, Renewal>>,
     round_began: Option<Timestamp>,
     /// Sorted by time. No lease in a list makes another one redundant.
-    granted: BTreeMap<NodeRef, Vec<Lasting>>,
+    granted: BTreeMap<NodeRef, Vec<GrantedLease>>,
     withheld: BTreeSet<NodeRef>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct Renewal {
     renewal: u64,
     received: Timestamp,
 }
 
 /// A lease that was granted.
 #[derive(Debug, Clone, Copy)]
-struct Lasting {
+struct GrantedLease {
     until: Timestamp,
     /// The holder must have applied the log up to this index to use it.
     applied: u64,
@@ -81,7 +81,7 @@ impl LeaseTable {
         let newer = self.waiting.get(&node).is_none_or(|w| w.renewal < renewal);
         if newer {
             let received = now;
-            self.waiting.insert(node, Asked { renewal, received });
+            self.waiting.insert(node, Renewal { renewal, received });
         }
     }
 
@@ -120,7 +120,7 @@ impl LeaseTable {
             "a node that does not lead grants leases"
         );
         let mut grants = Vec::new();
-        for (node, Asked { renewal, received }) in asking {
+        for (node, Renewal { renewal, received }) in asking {
             if !cluster.is_living(&node) {
                 continue;
             }
@@ -134,7 +134,7 @@ impl LeaseTable {
             lasting.retain(|other| other.until > received);
             // Drop leases that end no later than the new one and need no less.
             lasting.retain(|other| other.until > until || other.applied < applied);
-            lasting.push(Lasting { until, applied });
+            lasting.push(GrantedLease { until, applied });
             grants.push(Grant {
                 node,
                 renewal,
@@ -156,7 +156,7 @@ impl LeaseTable {
         let Some(elected) = self.elected else {
             return false;
         };
-        let is_over = |lease: &Lasting| lease.until <= now || lease.applied >= told;
+        let is_over = |lease: &GrantedLease| lease.until <= now || lease.applied >= told;
         let granted = self.granted.get(node);
         elected + NODE_LEASE_AT_LEADER <= now && granted.is_none_or(|all| all.iter().all(is_over))
     }

@@ -31,7 +31,7 @@ fn grant(node: NodeRef, renewal: u64, applied: u64) -> Grant {
 }
 
 #[test]
-fn the_holder_counts_from_when_it_asked() {
+fn holder_counts_its_lease_from_the_renewal() {
     let mut lease = NodeLease::default();
     assert!(!lease.holds(at(0), 9));
     let renewal = lease.renew(at(100));
@@ -77,7 +77,7 @@ fn a_renewal_is_granted_by_a_round_that_began_after_it_arrived() {
 }
 
 #[test]
-fn a_life_that_was_voided_gets_no_lease() {
+fn replaced_incarnation_gets_no_lease() {
     let mut table = LeaseTable::default();
     table.elected(at(0));
     table.asked(at(0), node("a", 1), 9);
@@ -111,7 +111,7 @@ fn a_new_leader_treats_every_lease_as_just_granted() {
 }
 
 #[test]
-fn whoever_is_withheld_gets_nothing_until_a_round_that_tells_it() {
+fn withheld_node_gets_no_lease_until_a_later_round() {
     let mut table = LeaseTable::default();
     table.elected(at(0));
     table.asked(at(0), node("a", 2), 1);
@@ -128,7 +128,7 @@ fn whoever_is_withheld_gets_nothing_until_a_round_that_tells_it() {
 }
 
 #[test]
-fn a_pair_lease_lasts_from_what_was_echoed() {
+fn pair_lease_counts_from_the_echoed_time() {
     let mut lease = PairLease::new(at(1_000));
     assert!(!lease.holds(at(1_000)));
     assert!(!lease.is_lost(at(1_399)) && lease.is_lost(at(1_400)));
@@ -145,7 +145,7 @@ proptest! {
     /// considers the leases of an incarnation ended, the holder does too. Times are in
     /// hundredths of a millisecond; the holder's clock is slower.
     #[test]
-    fn the_holder_ends_first(
+    fn lease_ends_at_its_holder_first(
         slow in 0_u64..=1,
         steps in prop::collection::vec((0_u64..400, 0_u8..5), 1..200),
     ) {

@@ -70,7 +70,9 @@ fn reference(member: &Member) -> NodeRef {
 /// voters are left, most of which answer.
 fn is_dispensable(cluster: &Cluster, seen: &RaftNodes, node: &NodeRef) -> bool {
     let mut rows = cluster.rows().iter().flatten();
-    if rows.any(|row| row.owner == *node || row.standbys.iter().any(|it| it.node == *node)) {
+    if rows
+        .any(|row| row.owner == *node || row.standbys.iter().any(|standby| standby.node == *node))
+    {
         return false;
     }
     let registered = cluster.members().values();

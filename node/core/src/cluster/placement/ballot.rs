@@ -65,20 +65,20 @@ pub(super) fn next(
     members: &[Candidate<'_>],
 ) -> Option<BTreeSet<RaftId>> {
     let next = step(voting, &goal(voting.len(), members), members);
-    let answering = members.iter().filter(|it| it.answers);
-    let answering = answering.filter(|it| next.contains(&it.id)).count();
+    let answering = members.iter().filter(|member| member.answers);
+    let answering = answering.filter(|member| next.contains(&member.id)).count();
     (next != *voting && answering >= majority(next.len())).then_some(next)
 }
 
 fn goal(voters: usize, members: &[Candidate<'_>]) -> BTreeSet<RaftId> {
-    let present = || members.iter().filter(|it| it.votes);
-    let is_at_risk = present().filter(|it| it.is_steady()).count() < majority(voters);
+    let present = || members.iter().filter(|member| member.votes);
+    let is_at_risk = present().filter(|member| member.is_steady()).count() < majority(voters);
     let rescue = is_at_risk.then(|| best(members, Candidate::is_steady));
     let rescue = rescue.flatten().filter(|(score, _)| score.has_majority);
     match rescue.or_else(|| best(members, Candidate::is_usable)) {
         Some((_, chosen)) => chosen,
         // Fewer than three nodes can vote, and two are no better than one.
-        None => present().map(|it| it.id).collect(),
+        None => present().map(|member| member.id).collect(),
     }
 }
 
@@ -118,17 +118,20 @@ fn choice<'a>(
     {
         chosen.push(open.remove(at));
     }
-    let largest_zone = chosen.iter().map(|it| in_zone(&chosen, it.zone)).max();
+    let largest_zone = chosen
+        .iter()
+        .map(|member| in_zone(&chosen, member.zone))
+        .max();
     let score = Score {
         has_majority: chosen.len() >= majority(size),
         survives_any_zone: chosen.len() - largest_zone.unwrap_or(0) >= majority(size),
         spare: chosen.len().saturating_sub(majority(size)),
         size,
     };
-    others.retain(|it| it.votes);
-    others.sort_by_key(|it| (!it.answers, it.has_failed));
+    others.retain(|member| member.votes);
+    others.sort_by_key(|member| (!member.answers, member.has_failed));
     let all = chosen.iter().chain(&others).take(size);
-    let all: BTreeSet<RaftId> = all.map(|it| it.id).collect();
+    let all: BTreeSet<RaftId> = all.map(|member| member.id).collect();
     (all.len() == size).then_some((score, all))
 }
 
@@ -139,14 +142,19 @@ fn step(
     goal: &BTreeSet<RaftId>,
     members: &[Candidate<'_>],
 ) -> BTreeSet<RaftId> {
-    let is_member = |id: &RaftId| members.iter().any(|it| it.id == *id);
+    let is_member = |id: &RaftId| members.iter().any(|member| member.id == *id);
     let removed = voting.iter().copied().find(|id| !is_member(id));
     let surplus = members
         .iter()
-        .filter(|it| it.votes && !goal.contains(&it.id));
-    let least_useful =
-        surplus.max_by_key(|it| (!it.answers, !it.is_steady(), it.drains || !it.leads));
-    let Some(leaving) = removed.or(least_useful.map(|it| it.id)) else {
+        .filter(|member| member.votes && !goal.contains(&member.id));
+    let least_useful = surplus.max_by_key(|member| {
+        (
+            !member.answers,
+            !member.is_steady(),
+            member.drains || !member.leads,
+        )
+    });
+    let Some(leaving) = removed.or(least_useful.map(|member| member.id)) else {
         return goal.clone();
     };
     let staying = voting.iter().copied().filter(|id| *id != leaving);

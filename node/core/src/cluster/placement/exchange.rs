@@ -87,7 +87,7 @@ impl Exchanges {
     /// Whether all members that own shards report their work. The others would seem idle.
     fn all_report(&self, now: Timestamp, cluster: &Cluster, out: &Unavailable) -> bool {
         let mut nodes = cluster.members().values().filter_map(owner);
-        nodes.all(|node| out.has(&node) || self.loads.knows(now, &node))
+        nodes.all(|node| out.has(&node) || self.loads.has_reported(now, &node))
     }
 
     /// The moves that take too long, or whose node is out.

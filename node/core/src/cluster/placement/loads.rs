@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// Units of work per second, by shard. Shards without work are left out.
 pub type Work = Vec<(ShardId, u32)>;
 
-/// See the [module](self).
+/// The reports of the last [`WINDOW`], by shard.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     /// The term in which this node leads, and when it began to collect.
@@ -70,7 +70,7 @@ impl Loads {
     }
 
     /// Whether a node has reported within [`SILENCE`].
-    pub(super) fn knows(&self, now: Timestamp, node: &NodeRef) -> bool {
+    pub(super) fn has_reported(&self, now: Timestamp, node: &NodeRef) -> bool {
         let last = self.nodes.get(node);
         last.is_some_and(|last| now.since(*last) < SILENCE)
     }

@@ -18,7 +18,7 @@ const BALANCE_WAIT: Duration = Duration::from_secs(120);
 
 /// Shards that wait for another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unprotected {
+pub enum UnprotectedShards {
     /// Shards that never had an owner. A new cluster has them until its nodes have met.
     #[error("{0} shards have no owner yet")]
     NoOwner(usize),
@@ -43,13 +43,13 @@ impl FirstBalance {
     /// Takes the number of [unsettled](super::unsettled) shards of a protected cluster.
     ///
     /// # Errors
-    /// [`Unprotected::Balancing`].
-    pub fn check(&mut self, now: Timestamp, unsettled: usize) -> Result<(), Unprotected> {
+    /// [`UnprotectedShards::Balancing`].
+    pub fn check(&mut self, now: Timestamp, unsettled: usize) -> Result<(), UnprotectedShards> {
         let waited = now.since(*self.since.get_or_insert(now));
         self.is_over |= unsettled == 0 || waited >= BALANCE_WAIT;
         match self.is_over {
             true => Ok(()),
-            false => Err(Unprotected::Balancing(unsettled)),
+            false => Err(UnprotectedShards::Balancing(unsettled)),
         }
     }
 }
@@ -58,8 +58,8 @@ impl FirstBalance {
 /// `given_up` are the nodes that gossip has given up.
 ///
 /// # Errors
-/// [`Unprotected`].
-pub fn protection(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Result<(), Unprotected> {
+/// [`UnprotectedShards`].
+pub fn protection(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Result<(), UnprotectedShards> {
     let nodes: BTreeSet<NodeRef> = eligible(cluster, given_up).collect();
     let wanted = nodes.len().min(2);
     let has_few = |row: &&Row| {
@@ -71,8 +71,8 @@ pub fn protection(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Result<(), 
     let no_standby = rows.iter().flatten().filter(has_few).count();
     match (no_owner, no_standby) {
         (0, 0) => Ok(()),
-        (0, waiting) => Err(Unprotected::NoStandby(waiting)),
-        (new, _) => Err(Unprotected::NoOwner(new)),
+        (0, waiting) => Err(UnprotectedShards::NoStandby(waiting)),
+        (new, _) => Err(UnprotectedShards::NoOwner(new)),
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
         registration(name, 1).raft_id
     }
 
-    fn protected(cluster: &Cluster, given_up: &[&str]) -> Result<(), Unprotected> {
+    fn protected(cluster: &Cluster, given_up: &[&str]) -> Result<(), UnprotectedShards> {
         let given_up = given_up.iter().map(|name| id(name));
         protection(cluster, &given_up.collect())
     }
@@ -95,17 +95,23 @@ mod tests {
     #[test]
     fn a_new_cluster_waits_for_owners_and_then_for_standbys() {
         let mut cluster = cluster(12, 3, &["a", "b"]);
-        assert_eq!(protected(&cluster, &[]), Err(Unprotected::NoOwner(12)));
+        assert_eq!(
+            protected(&cluster, &[]),
+            Err(UnprotectedShards::NoOwner(12))
+        );
         cluster.apply(9, Command::Register(registration("c", 1)));
         cluster.apply(10, Command::Assign(to_do(&cluster)));
-        assert_eq!(protected(&cluster, &[]), Err(Unprotected::NoStandby(12)));
+        assert_eq!(
+            protected(&cluster, &[]),
+            Err(UnprotectedShards::NoStandby(12))
+        );
         stand_by(&mut cluster, 11);
         assert_eq!(protected(&cluster, &[]), Ok(()));
     }
 
     #[test]
     fn only_the_first_balance_is_waited_for_and_not_forever() {
-        let (start, waits) = (Timestamp(0), Err(Unprotected::Balancing(7)));
+        let (start, waits) = (Timestamp(0), Err(UnprotectedShards::Balancing(7)));
         let mut balance = FirstBalance::default();
         assert_eq!(balance.check(start, 7), waits);
         assert_eq!(balance.check(start, 0), Ok(()));
@@ -116,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_node_is_enough_for_itself() {
+    fn single_node_needs_no_standby() {
         let mut cluster = cluster(12, 1, &["a"]);
         cluster.apply(10, Command::Assign(to_do(&cluster)));
         assert_eq!(protected(&cluster, &[]), Ok(()));
@@ -127,7 +133,10 @@ mod tests {
         cluster.apply(11, Command::Register(witness));
         assert_eq!(protected(&cluster, &[]), Ok(()), "it cannot be a standby");
         cluster.apply(12, Command::Register(registration("b", 1)));
-        assert_eq!(protected(&cluster, &[]), Err(Unprotected::NoStandby(12)));
+        assert_eq!(
+            protected(&cluster, &[]),
+            Err(UnprotectedShards::NoStandby(12))
+        );
         assert_eq!(protected(&cluster, &["b"]), Ok(()), "it is gone");
     }
 
@@ -137,17 +146,23 @@ mod tests {
         let mut cluster = replicated();
         assert_eq!(protected(&cluster, &[]), Ok(()));
         cluster.apply(20, Command::Register(registration("c", 2)));
-        assert_eq!(protected(&cluster, &[]), Err(Unprotected::NoStandby(8)));
+        assert_eq!(
+            protected(&cluster, &[]),
+            Err(UnprotectedShards::NoStandby(8))
+        );
     }
 
     #[test]
     fn nothing_may_depend_on_a_node_that_drains() {
         let mut cluster = replicated();
         cluster.apply(20, Command::Drain(node("c", 4)));
-        assert_eq!(protected(&cluster, &[]), Err(Unprotected::NoStandby(8)));
+        assert_eq!(
+            protected(&cluster, &[]),
+            Err(UnprotectedShards::NoStandby(8))
+        );
         // Only `a` is left. It has its own shards and is the standby of others.
         let left = protected(&cluster, &["b"]);
-        assert_eq!(left, Err(Unprotected::NoStandby(4)));
+        assert_eq!(left, Err(UnprotectedShards::NoStandby(4)));
         assert_eq!(protected(&cluster, &["a", "b"]), Ok(()), "no node is left");
     }
 }

@@ -69,7 +69,7 @@ pub fn requested(
         PlacementRequest::Unpin => return refused(format!("shard {shard} is not pinned")),
         PlacementRequest::Move(name) | PlacementRequest::Pin(name) => name,
     };
-    let to = able(cluster, given_up, name)?;
+    let to = available_node(cluster, given_up, name)?;
     if *request == PlacementRequest::Pin(name.clone()) {
         return Ok(vec![place(shard, &to, PlacementKind::Pin)]);
     }
@@ -82,14 +82,14 @@ pub fn requested(
         return refused(format!("node {name} owns shard {shard} already"));
     }
     let mut placements = vec![place(shard, &to, PlacementKind::Move)];
-    if let Some(other) = returned(cluster, &row.owner, &to) {
+    if let Some(other) = exchange_partner(cluster, &row.owner, &to) {
         placements.push(place(other, &row.owner, PlacementKind::Move));
     }
     Ok(placements)
 }
 
 /// The present incarnation of a node, if it can take shards.
-fn able(
+fn available_node(
     cluster: &Cluster,
     given_up: &BTreeSet<RaftId>,
     name: &NodeId,
@@ -127,7 +127,7 @@ fn able(
 
 /// A shard that moves back in exchange, so that balancing by number does not undo the move.
 /// `None`: it is not necessary. Shards with a standby at the other node move fastest.
-fn returned(cluster: &Cluster, from: &NodeRef, to: &NodeRef) -> Option<ShardId> {
+fn exchange_partner(cluster: &Cluster, from: &NodeRef, to: &NodeRef) -> Option<ShardId> {
     let of = |node: &NodeRef| {
         let rows = shards(cluster).filter_map(|(shard, row)| Some((shard, row?)));
         let node = node.clone();

@@ -74,7 +74,7 @@ pub fn targets(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Targets {
     let mut choice = Candidates::new(cluster, given_up);
     let mut targets = Targets::new();
     for (shard, row) in owned(cluster) {
-        let standby = recorded(cluster, row).cloned();
+        let standby = existing_standby(cluster, row).cloned();
         if let Some(node) = &standby {
             choice.count(&row.owner, node);
         }
@@ -192,7 +192,7 @@ fn owned(cluster: &Cluster) -> impl Iterator<Item = (ShardId, &Row)> {
 /// The existing standby that stays. Of two, it is the one further away, or the newer
 /// one, which was added to replace the other. A shard that its owner gives away moves to
 /// the older one.
-fn recorded<'a>(cluster: &Cluster, row: &'a Row) -> Option<&'a NodeRef> {
+fn existing_standby<'a>(cluster: &Cluster, row: &'a Row) -> Option<&'a NodeRef> {
     let standbys = row.standbys.iter().map(|standby| &standby.node);
     let able = standbys.filter(|node| {
         node.id != row.owner.id && cluster.may_hold(node) && !cluster.gives_away(node)
@@ -212,7 +212,9 @@ fn drain(row: &Row, target: &mut Target, choice: &mut Candidates<'_>) {
     let Some(to) = to.or_else(|| choice.best(&[&row.owner])) else {
         return;
     };
-    let stays = row.in_sync().find(|node| **node != to && choice.can(node));
+    let stays = row
+        .in_sync()
+        .find(|node| **node != to && choice.is_eligible(node));
     target.standby = stays.cloned().or_else(|| choice.best(&[&to, &row.owner]));
     if let Some(node) = &target.standby {
         choice.count(&to, node);
@@ -227,7 +229,7 @@ fn destination(
     (shard, row): (ShardId, &Row),
 ) -> Option<NodeRef> {
     let to = cluster.destinations().of(cluster, shard)?;
-    (to != row.owner && choice.can(&to)).then_some(to)
+    (to != row.owner && choice.is_eligible(&to)).then_some(to)
 }
 
 /// Moves shards that have a destination. A third node must be able to be the standby.
@@ -239,7 +241,7 @@ fn move_to_destinations(cluster: &Cluster, choice: &Candidates<'_>, targets: &mu
     });
     let moving = rows.filter_map(|(shard, row)| {
         let owner = destination(cluster, choice, (shard, row))?;
-        let standby = staying(choice, row, &owner)?;
+        let standby = standby_after_move(choice, row, &owner)?;
         let (owner, standby) = (Some(owner), Some(standby));
         Some((shard, Target { owner, standby }))
     });
@@ -281,7 +283,7 @@ fn spread_owners(cluster: &Cluster, choice: &mut Candidates<'_>, targets: &mut T
             owns.remove(&from);
             continue;
         };
-        let Some(standby) = staying(choice, row, &to) else {
+        let Some(standby) = standby_after_move(choice, row, &to) else {
             return;
         };
         *owns.entry(from).or_default() -= 1;
@@ -341,15 +343,19 @@ fn candidates<'a>(
         .filter(|(shard, row)| row.owner == *from && !cluster.destinations().has(*shard));
     let mut candidates: Vec<_> = of.collect();
     candidates.sort_by_cached_key(|(shard, row)| {
-        let stays = row.in_sync().any(|node| node != to && choice.can(node));
+        let stays = row
+            .in_sync()
+            .any(|node| node != to && choice.is_eligible(node));
         (!(row.is_in_sync(to) && stays), !stays, shard.0)
     });
     candidates.into_iter()
 }
 
 /// The standby after a move: an existing one.
-fn staying(choice: &Candidates<'_>, row: &Row, to: &NodeRef) -> Option<NodeRef> {
-    let mut stays = row.in_sync().filter(|node| *node != to && choice.can(node));
+fn standby_after_move(choice: &Candidates<'_>, row: &Row, to: &NodeRef) -> Option<NodeRef> {
+    let mut stays = row
+        .in_sync()
+        .filter(|node| *node != to && choice.is_eligible(node));
     let stays = stays.next().cloned();
     stays.or_else(|| choice.best(&[to, &row.owner]))
 }
@@ -384,7 +390,7 @@ impl<'a> Candidates<'a> {
         self.load.keys().map(|node| (node.clone(), 0)).collect()
     }
 
-    fn can(&self, node: &NodeRef) -> bool {
+    fn is_eligible(&self, node: &NodeRef) -> bool {
         self.load.contains_key(node)
     }
 

@@ -55,7 +55,7 @@ fn a_witness_counts_as_expected_but_owns_nothing() {
 }
 
 #[test]
-fn nothing_begins_anew_for_a_new_node_and_a_restarted_one_gets_its_own_back() {
+fn new_node_resets_no_shard_and_restarted_node_gets_its_own() {
     let mut cluster = cluster(8, 2, &["a", "b"]);
     cluster.apply(10, Command::Assign(to_do(&cluster)));
     cluster.apply(11, Command::Register(registration("c", 1)));
@@ -73,7 +73,7 @@ fn nothing_begins_anew_for_a_new_node_and_a_restarted_one_gets_its_own_back() {
 }
 
 #[test]
-fn what_belonged_to_a_forgotten_name_waits_for_it() {
+fn shards_of_a_forgotten_node_wait_for_its_name() {
     let mut cluster = cluster(2, 1, &["a"]);
     cluster.apply(3, Command::Assign(to_do(&cluster)));
     cluster.apply(4, Command::Forget(registration("a", 1).raft_id));
@@ -157,7 +157,7 @@ fn the_standbys_of_a_dead_owner_are_promoted_whatever_lease_it_has() {
 }
 
 #[test]
-fn a_node_that_starts_anew_leaves_its_shards_to_its_standbys() {
+fn shards_of_a_restarted_node_go_to_their_standbys() {
     let mut cluster = replicated();
     cluster.apply(12, Command::Register(registration("a", 2)));
     let plan = plan(&cluster, &LeaderView::nothing());
@@ -194,7 +194,7 @@ fn orphaned() -> (Cluster, [NodeRef; 2]) {
 }
 
 #[test]
-fn the_lease_of_an_earlier_owner_is_waited_for_too_unless_it_was_told() {
+fn lease_of_an_earlier_owner_is_awaited_unless_granted_after_the_fence() {
     let (cluster, [a, b]) = orphaned();
     let of_b = |node: &NodeRef, _| *node == b;
     let dead = [a.clone(), b.clone()];
@@ -211,7 +211,7 @@ fn the_lease_of_an_earlier_owner_is_waited_for_too_unless_it_was_told() {
 }
 
 #[test]
-fn a_life_that_has_ended_is_not_waited_for_but_one_elsewhere_is() {
+fn lease_is_awaited_unless_its_data_directory_has_restarted() {
     let never = |_: &NodeRef, _| false;
     let mut cluster = cluster(4, 1, &["a"]);
     cluster.apply(10, Command::Assign(to_do(&cluster)));
@@ -235,7 +235,7 @@ fn a_life_that_has_ended_is_not_waited_for_but_one_elsewhere_is() {
 }
 
 #[test]
-fn a_standby_stays_though_gossip_has_given_it_up_but_none_is_chosen_so() {
+fn node_given_up_by_gossip_stays_a_standby_but_is_not_chosen() {
     let mut cluster = replicated();
     let shard = ShardId(0);
     let before = standby_for(&cluster, shard, &BTreeSet::new()).unwrap();
@@ -467,7 +467,7 @@ fn of_two_nodes_one_can_be_drained_and_nothing_moves_to_spread_the_load() {
 }
 
 #[test]
-fn what_an_unreachable_node_has_is_taken_over_by_others_who_have_it_or_waited_for() {
+fn shards_of_an_unreachable_node_go_to_a_standby_or_wait() {
     let mut cluster = replicated();
     let (a, b, c) = (node("a", 2), node("b", 3), node("c", 4));
     let plan_with = |cluster: &Cluster, dead: &[&NodeRef], unreachable: &NodeRef| {
@@ -510,7 +510,7 @@ fn what_an_unreachable_node_has_is_taken_over_by_others_who_have_it_or_waited_fo
 }
 
 #[test]
-fn a_node_is_removed_when_it_has_nothing_and_in_the_life_that_is_meant() {
+fn removal_needs_the_current_incarnation_without_shards() {
     let mut cluster = cluster(8, 2, &["a", "b"]);
     cluster.apply(10, Command::Assign(to_do(&cluster)));
     settle(&mut cluster, 9_000);
@@ -573,7 +573,7 @@ fn pairs(cluster: &Cluster) -> BTreeMap<(NodeId, NodeId), usize> {
 }
 
 #[test]
-fn after_all_have_been_restarted_everybody_stands_by_for_everybody() {
+fn standbys_are_spread_after_a_rolling_restart() {
     let mut cluster = cluster(96, 3, &["a", "b", "c"]);
     cluster.apply(10, Command::Assign(to_do(&cluster)));
     stand_by(&mut cluster, 11);
@@ -598,7 +598,7 @@ fn after_all_have_been_restarted_everybody_stands_by_for_everybody() {
 }
 
 #[test]
-fn a_shard_moves_on_only_once_its_owner_has_said_that_it_serves() {
+fn shard_moves_again_only_after_its_owner_serves() {
     let mut cluster = replicated();
     let moving = |cluster: &Cluster| {
         let targets = targets(cluster, &BTreeSet::new());
@@ -619,7 +619,7 @@ fn a_shard_moves_on_only_once_its_owner_has_said_that_it_serves() {
 }
 
 #[test]
-fn nothing_moves_to_the_dead_and_only_once_they_have_all() {
+fn shard_moves_only_to_a_live_standby_in_sync() {
     let mut cluster = replicated();
     cluster.apply(500, Command::Drain(node("a", 2)));
     let ready = |cluster: &Cluster, dead: &[NodeRef]| {

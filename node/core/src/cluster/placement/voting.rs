@@ -42,7 +42,7 @@ impl RaftNodes {
 
     /// Whether a majority of these voters answers.
     pub(super) fn can_decide(&self, voters: &BTreeSet<RaftId>) -> bool {
-        voters.iter().filter(|it| self.answers(it)).count() >= majority(voters.len())
+        voters.iter().filter(|voter| self.answers(voter)).count() >= majority(voters.len())
     }
 }
 
@@ -64,7 +64,7 @@ impl Voting {
     ) -> Option<BTreeSet<RaftId>> {
         self.observe(now, seen);
         let members = cluster.members().values();
-        let members = members.filter(|it| seen.present.contains(&it.registration.raft_id));
+        let members = members.filter(|member| seen.present.contains(&member.registration.raft_id));
         let members = members.map(|member| {
             let id = member.registration.raft_id;
             let missing = self.missing_since.get(&id);
@@ -96,7 +96,7 @@ impl Voting {
         if before.is_none_or(|before| now.since(before) >= GAP) {
             self.missing_since.clear();
         }
-        let missing = seen.voting.iter().filter(|it| !seen.answers(it));
+        let missing = seen.voting.iter().filter(|voter| !seen.answers(voter));
         let since = |id: &RaftId| (*id, self.missing_since.get(id).copied().unwrap_or(now));
         self.missing_since = missing.map(since).collect();
     }
@@ -109,9 +109,9 @@ const REGISTER: Duration = Duration::from_secs(60);
 /// have lost its directory again, or another node has taken its name. The leader would
 /// otherwise contact it forever.
 #[derive(Debug, Default)]
-pub struct Unregistered(BTreeMap<RaftId, Timestamp>);
+pub struct UnregisteredNodes(BTreeMap<RaftId, Timestamp>);
 
-impl Unregistered {
+impl UnregisteredNodes {
     /// A node that has had enough time. `listening` are the nodes that do not vote.
     pub fn overdue(
         &mut self,
@@ -140,8 +140,8 @@ mod tests {
     use crate::cluster::{Command, Outcome};
 
     #[test]
-    fn whoever_was_let_in_and_never_registers_is_struck() {
-        let mut unregistered = Unregistered::default();
+    fn admitted_node_that_never_registers_is_removed() {
+        let mut unregistered = UnregisteredNodes::default();
         let mut cluster = cluster(1, 1, &["a"]);
         let (late, lost) = (registration("b", 1).raft_id, 7);
         let listening = [late, lost].into();
@@ -196,7 +196,10 @@ mod tests {
             let mut cluster = cluster(last as u16, names.len() as u16, names);
             cluster.apply(10, Command::Assign(to_do(&cluster)));
             let all = |names: &[&str]| -> BTreeSet<RaftId> {
-                names.iter().map(|it| registration(it, 1).raft_id).collect()
+                names
+                    .iter()
+                    .map(|name| registration(name, 1).raft_id)
+                    .collect()
             };
             let seen = RaftNodes {
                 voting: all(names),
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_registered_or_was_given_up_is_not_made_to_vote() {
+    fn unregistered_or_given_up_node_gets_no_vote() {
         let id = |name: &str| registration(name, 1).raft_id;
         let (a, b, c) = (id("a"), id("b"), id("c"));
         let seen = RaftNodes {

@@ -40,7 +40,10 @@ impl Scene {
                 voters: members.chars().map(id).collect(),
                 ..RaftStatus::default()
             },
-            silences: running.chars().map(|it| (id(it), Duration::ZERO)).collect(),
+            silences: running
+                .chars()
+                .map(|name| (id(name), Duration::ZERO))
+                .collect(),
         }
     }
 

@@ -81,7 +81,7 @@ struct Node {
 }
 
 /// The three nodes, with one clock.
-struct Three {
+struct TestCluster {
     now: Timestamp,
     agreed: Agreed,
     nodes: BTreeMap<&'static str, Node>,
@@ -101,7 +101,7 @@ fn name_of(node: &NodeRef) -> &'static str {
         .expect("one of three")
 }
 
-impl Three {
+impl TestCluster {
     /// `a` owns the shard. The others are standbys in sync.
     fn new() -> Self {
         let agreed = agreed("a", 1);
@@ -376,7 +376,7 @@ impl Three {
 
 #[test]
 fn the_next_owner_begins_at_once_and_the_other_standby_stays() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     three.move_to_b();
     for name in ["c", "b"] {
         three.hear(name);
@@ -394,7 +394,7 @@ fn the_next_owner_begins_at_once_and_the_other_standby_stays() {
 
 #[test]
 fn all_remaining_replicas_get_the_last_records_of_the_earlier_owner() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     three.ask("a", 1);
     let before = three.told.len();
     three.move_to_b();
@@ -415,7 +415,7 @@ fn all_remaining_replicas_get_the_last_records_of_the_earlier_owner() {
 
 #[test]
 fn unreplicated_channels_move_to_the_next_owner_only() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     let alone = named("alone");
     for _ in 0..300 {
         three.ask_of("a", 1, alone.clone());
@@ -455,7 +455,7 @@ fn unreplicated_channels_move_to_the_next_owner_only() {
 
 #[test]
 fn without_a_release_the_next_owner_waits_for_all_leases() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     three.silent.insert("a");
     three.move_to_b();
     three.hear("b");
@@ -479,7 +479,7 @@ fn without_a_release_the_next_owner_waits_for_all_leases() {
 
 #[test]
 fn a_remaining_standby_with_other_records_is_dropped() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     three.move_to_b();
     three.hear("b");
     three.hear("c");
@@ -518,7 +518,7 @@ fn a_remaining_standby_with_other_records_is_dropped() {
 
 #[test]
 fn nothing_is_handed_over_after_a_second() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     three.silent.insert("c");
     three.ask("a", 1);
     three.move_to_b();
@@ -539,7 +539,7 @@ fn nothing_is_handed_over_after_a_second() {
 
 #[test]
 fn waiting_requests_are_answered_when_the_shard_starts_here_again() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     // Another node is the owner, and this node does not know it yet.
     let refused = pairs::Effect::Refused(node("b"), SHARD, Fence(9));
     three.tell("a", Input::Pair(refused));
@@ -561,7 +561,7 @@ fn waiting_requests_are_answered_when_the_shard_starts_here_again() {
 
 #[test]
 fn waiting_requests_are_bounded_and_answered_with_the_owner() {
-    let mut three = Three::new();
+    let mut three = TestCluster::new();
     let refused = pairs::Effect::Refused(node("b"), SHARD, Fence(9));
     three.tell("a", Input::Pair(refused));
     let before = three.told.len();

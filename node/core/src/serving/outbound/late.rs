@@ -15,12 +15,12 @@ use proto::time::Timestamp;
 use crate::shard::effect::{Leased, ToEgress};
 use crate::shard::replication::Leases;
 
-/// See the [module](self).
+/// The effects that wait for a lease, by shard and fence.
 #[derive(Debug, Default)]
-pub(super) struct Late(BTreeMap<(ShardId, Fence), Waiting>);
+pub(super) struct LateEffects(BTreeMap<(ShardId, Fence), WaitingEffects>);
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingEffects {
     standbys: Arc<[NodeRef]>,
     effects: Vec<ToEgress>,
 }
@@ -29,7 +29,7 @@ fn is_over(map: &ShardMap, shard: ShardId, fence: Fence) -> bool {
     map.owner(shard).is_some_and(|(_, known)| known > fence)
 }
 
-impl Late {
+impl LateEffects {
     /// Takes effects of an owner. Returns those that may be performed now.
     pub(super) fn admit(
         &mut self,
@@ -59,14 +59,14 @@ impl Late {
             return all;
         }
         let effects = all;
-        let waiting = Waiting { standbys, effects };
+        let waiting = WaitingEffects { standbys, effects };
         self.0.insert((shard, fence), waiting);
         Vec::new()
     }
 
     /// The waiting effects whose leases hold again.
     pub(super) fn due(&mut self, now: Timestamp, leases: &Leases) -> Vec<ToEgress> {
-        let holds = |waiting: &mut Waiting| leases.hold(now, &*waiting.standbys);
+        let holds = |waiting: &mut WaitingEffects| leases.hold(now, &*waiting.standbys);
         let due = self.0.extract_if(.., |_, waiting| holds(waiting));
         due.flat_map(|(_, waiting)| waiting.effects).collect()
     }

@@ -25,7 +25,7 @@ const COLLECT: Duration = Duration::from_millis(250);
 /// Entries are sent again for all gateways if one in this many has asked.
 const SHARE_OF_ALL: usize = 4;
 
-/// See the [module](self).
+/// The sending end of the shared link, with the repairs that gateways have requested.
 #[derive(Debug)]
 pub(super) struct SharedLink {
     pub(super) format: Format,
@@ -103,7 +103,7 @@ impl SharedLink {
         let own = Address::Gateway(from.clone());
         let mut turns = self.turns.iter_mut();
         // Otherwise a gateway that repeats its request would receive the entries twice.
-        if let Some(turn) = turns.find(|it| it.to == own || it.to == Address::Shared) {
+        if let Some(turn) = turns.find(|turn| turn.to == own || turn.to == Address::Shared) {
             return self.link.want_for(&mut turn.wanted, spans);
         }
         let mut wanted = self.asked.remove(from).unwrap_or_default();

@@ -159,7 +159,7 @@ fn a_forgotten_gateway_has_no_link() {
     let beats = |outbound: &mut Outbound| {
         let mut parcels = Vec::new();
         outbound.tail_beats(Timestamp(10_000), &mut parcels);
-        let direct = parcels.iter().filter(|it| it.to != Address::Shared);
+        let direct = parcels.iter().filter(|parcel| parcel.to != Address::Shared);
         direct.count()
     };
     sent(&mut outbound, vec![deliver(2)]);
@@ -413,7 +413,7 @@ fn repairs_are_paced_by_link_and_by_node_and_gateways_take_turns() {
 #[test]
 fn direct_rings_take_an_eighth_of_the_memory_budget() {
     let mut outbound = outbound();
-    outbound.fit_into(16_000_000);
+    outbound.limit_to_budget(16_000_000);
     for _ in 0..30 {
         sent(&mut outbound, vec![deliver_to([&named("g")], 100_000)]);
     }
@@ -603,7 +603,7 @@ fn waiting_effects_are_dropped_when_the_shard_has_another_owner() {
         outbound.lease(leases(400));
         let mut parcels = Vec::new();
         outbound.tick(Timestamp(400), &mut parcels);
-        parcels.retain(|it| it.kind != Kind::Beat);
+        parcels.retain(|parcel| parcel.kind != Kind::Beat);
         assert_eq!(parcels, []);
         if !stops {
             let late = vec![leased(vec![deliver(1)])];

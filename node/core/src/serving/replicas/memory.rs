@@ -67,7 +67,11 @@ impl Replicas {
 
     /// Confirms again, now and then, the replicas of an owner that are not recorded as in sync. The
     /// owner dismisses those that it no longer fills.
-    pub(super) fn doubtful(&mut self, now: Timestamp, from: &NodeRef) -> Vec<Confirmation> {
+    pub(super) fn unrecorded_confirmations(
+        &mut self,
+        now: Timestamp,
+        from: &NodeRef,
+    ) -> Vec<Confirmation> {
         let owner = self.owners.entry(from.clone()).or_default();
         let asked_at = *owner.asked_at.get_or_insert(now);
         if self.agreed.format.is_one() || now.since(asked_at) < ASK_EVERY {

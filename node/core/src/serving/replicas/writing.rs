@@ -55,7 +55,10 @@ impl Replicas {
     /// The node writes a log from now on.
     pub fn use_disk(&mut self, now: Timestamp) {
         if self.unwritten.is_none() {
-            let missing = self.replicas.values_mut().filter(|it| !it.is_on_disk);
+            let missing = self
+                .replicas
+                .values_mut()
+                .filter(|replica| !replica.is_on_disk);
             let write = |replica: &mut Replica| {
                 replica.is_on_disk = true;
                 replica.durable_state(now)

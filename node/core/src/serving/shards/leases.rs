@@ -22,9 +22,9 @@ pub enum Lease {
 
 /// The shards that may wait for a lease or for time to pass.
 #[derive(Debug, Default)]
-pub(super) struct Unsettled(BTreeSet<ShardId>);
+pub(super) struct UnsettledShards(BTreeSet<ShardId>);
 
-impl Unsettled {
+impl UnsettledShards {
     /// Call this after each change of a shard.
     pub(super) fn update(&mut self, id: ShardId, shard: &Shard) {
         if is_settled(shard) {
@@ -50,7 +50,7 @@ impl Shards {
 
     /// The lease without which this node may not act as the owner of a shard that it
     /// serves. `None`: it has all leases.
-    pub fn lacks(&self, now: Timestamp) -> Option<Lease> {
+    pub fn missing_lease(&self, now: Timestamp) -> Option<Lease> {
         if self.served.is_empty() {
             return None;
         }
@@ -74,7 +74,7 @@ impl Shards {
         debug_assert!(
             self.served
                 .iter()
-                .all(|(id, it)| is_settled(it) || self.unsettled.0.contains(id))
+                .all(|(id, shard)| is_settled(shard) || self.unsettled.0.contains(id))
         );
         let was_unlimited = *std::mem::replace(&mut self.leases, leases) == Leases::unlimited();
         let concerns_all = self.leases.is_any_silent(now)

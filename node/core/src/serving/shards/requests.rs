@@ -9,7 +9,7 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use super::{Shards, has_room};
-use crate::serving::routing::{Elsewhere, elsewhere};
+use crate::serving::routing::{Redirect, elsewhere};
 use crate::shard::Input;
 use crate::shard::effect::{Count, Effect, ToEgress};
 
@@ -103,9 +103,9 @@ impl Shards {
             self.backlog.push(id, received);
         } else {
             effects.extend(match elsewhere(&self.agreed.map, id, request) {
-                Elsewhere::Answer(reply) => Some(to_sender(reply)),
-                Elsewhere::Nothing => None,
-                Elsewhere::Unroutable => Some(Effect::Count(Count::Unroutable)),
+                Redirect::Answer(reply) => Some(to_sender(reply)),
+                Redirect::Nothing => None,
+                Redirect::Unroutable => Some(Effect::Count(Count::Unroutable)),
             });
         }
     }

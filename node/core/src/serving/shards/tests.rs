@@ -189,10 +189,14 @@ fn an_expired_lease_of_the_leader_is_reported() {
         Input::Leases(Arc::new(until(100))),
         &mut Vec::new(),
     );
-    assert_eq!(shards.lacks(Timestamp(200)), None, "no shard is served");
+    assert_eq!(
+        shards.missing_lease(Timestamp(200)),
+        None,
+        "no shard is served"
+    );
     told(&mut shards, agreed(&map(2, [(&me, 2); 4])));
-    assert_eq!(shards.lacks(Timestamp(99)), None);
-    assert_eq!(shards.lacks(Timestamp(100)), Some(Lease::Node));
+    assert_eq!(shards.missing_lease(Timestamp(99)), None);
+    assert_eq!(shards.missing_lease(Timestamp(100)), Some(Lease::Node));
     let mut leases = until(300);
     leases
         .pairs
@@ -203,7 +207,7 @@ fn an_expired_lease_of_the_leader_is_reported() {
         &mut Vec::new(),
     );
     assert_eq!(
-        shards.lacks(Timestamp(200)),
+        shards.missing_lease(Timestamp(200)),
         None,
         "no shard has this standby"
     );

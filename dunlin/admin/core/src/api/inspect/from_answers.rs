@@ -13,14 +13,14 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{
-    Busiest, BusyChannel, BusyNode, Channel, ChannelState, Event, Events, Follower, Gateway,
-    Gateways, Node, Nodes, OneShard, OneStandby, Ref, Shard, Shards,
+    BusiestChannels, BusyChannel, BusyNode, Channel, ChannelState, Event, Events, Follower,
+    Gateway, Gateways, Node, Nodes, ProcessRef, Shard, ShardDetails, Shards, StandbyDetails,
 };
 
 /// Most channels in the list of the busiest.
 const BUSIEST_MAX: usize = 50;
 
-impl From<NodeRef> for Ref {
+impl From<NodeRef> for ProcessRef {
     fn from(node: NodeRef) -> Self {
         Self {
             id: node.id.to_string(),
@@ -29,7 +29,7 @@ impl From<NodeRef> for Ref {
     }
 }
 
-impl From<GatewayRef> for Ref {
+impl From<GatewayRef> for ProcessRef {
     fn from(gateway: GatewayRef) -> Self {
         Self {
             id: gateway.id.to_string(),
@@ -78,8 +78,8 @@ impl From<Vec<EventInfo>> for Events {
             at: rfc3339(info.at),
             version: info.version,
             kind: info.kind.as_str().to_owned(),
-            from: info.from.map(Ref::from),
-            to: info.to.map(Ref::from),
+            from: info.from.map(ProcessRef::from),
+            to: info.to.map(ProcessRef::from),
             shards: info.shards,
         };
         Self {
@@ -107,7 +107,7 @@ impl Shards {
             let known = known.get(&(*shard, row.fence));
             Shard {
                 shard: shard.0,
-                owner: map.owner(row).cloned().map(Ref::from),
+                owner: map.owner(row).cloned().map(ProcessRef::from),
                 fence: row.fence.0,
                 standbys: known
                     .map(|known| known.in_sync.iter().map(ToString::to_string).collect()),
@@ -122,7 +122,7 @@ impl Shards {
     }
 }
 
-impl Busiest {
+impl BusiestChannels {
     /// The list for all nodes that have answered, and why others have not.
     pub fn of(answers: Vec<(NodeId, Answer)>) -> Self {
         let (mut channels, mut nodes) = (Vec::new(), Vec::new());
@@ -145,7 +145,7 @@ impl Busiest {
         }
         channels.sort_by(|this, other| {
             let loads = other.load_per_s.total_cmp(&this.load_per_s);
-            let name = |it: &BusyChannel| (it.app.clone(), it.channel.clone());
+            let name = |busy: &BusyChannel| (busy.app.clone(), busy.channel.clone());
             loads.then_with(|| name(this).cmp(&name(other)))
         });
         channels.truncate(BUSIEST_MAX);
@@ -181,9 +181,9 @@ impl BusyChannel {
     }
 }
 
-impl From<ShardInfo> for OneShard {
+impl From<ShardInfo> for ShardDetails {
     fn from(info: ShardInfo) -> Self {
-        let standby = |standby: ReplicaInfo| OneStandby {
+        let standby = |standby: ReplicaInfo| StandbyDetails {
             node: standby.node.into(),
             state: standby.state.as_str().to_owned(),
             lag_records: standby.lag_records,

@@ -4,7 +4,7 @@ use proto::condition::{Condition, Depth, Impact};
 
 use super::{Bad, Good, Missed, Served, Slow, Unknown, Wait};
 use crate::findings::Findings;
-use crate::journal::{Entry, GatewayEvent, Happening};
+use crate::journal::{Entry, EventDetails, GatewayEvent};
 use crate::world::{World, before, notice};
 
 fn condition(summary: &str, impact: Impact, depth: Depth, subjects: &[&str]) -> Condition {
@@ -26,7 +26,7 @@ impl World {
     /// An event of g3, which has five clients that cannot resume.
     fn happened(&mut self, event: GatewayEvent, incarnation: u64, secs: u64) {
         let notice = notice("g3", incarnation, 5).gateway.unwrap();
-        let what = Happening::Gateway {
+        let what = EventDetails::Gateway {
             gateway: notice.gateway,
             rebirths: 0,
             event,
@@ -61,7 +61,7 @@ fn serving_needs_a_ready_gateway_with_room() {
 }
 
 #[test]
-fn a_cause_is_named_before_its_symptoms_and_a_risk_only_needs_attention() {
+fn causes_precede_symptoms_and_risks_only_need_attention() {
     let mut world = World::new(3, 2);
     let expires = condition("A certificate expires", Impact::Risk, Depth::Cause, &[""]);
     world.gateway("g1").conditions = vec![expires.clone()];
@@ -148,7 +148,7 @@ fn certain_and_possible_losses_are_told_apart() {
 }
 
 #[test]
-fn a_silent_gateway_is_in_doubt_until_it_is_replaced_and_its_clients_may_have_missed_messages() {
+fn silent_gateway_is_a_possible_loss_until_it_is_replaced() {
     let after = |events: &[(GatewayEvent, u64, u64)]| {
         let mut world = World::new(3, 2);
         for (event, incarnation, secs) in events {

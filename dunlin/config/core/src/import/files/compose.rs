@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::format::Format;
 use super::service::{Build, Service};
 use super::yaml::{self, items, scalar};
-use super::{Context, File, beside, env_file, manifest};
+use super::{Context, File, env_file, manifest, resolve_path};
 use crate::import::variables::{Scope, Syntax, Values, assignment, is_name, merge, unknown};
 
 const EXTENDS_MAX: usize = 16;
@@ -32,7 +32,7 @@ pub(super) fn env_files(context: &Context) -> Result<Vec<File>, String> {
     let mut found = BTreeMap::new();
     for file in context.of(Format::Yaml) {
         if yaml::documents(&file.text)?.iter().any(is_project) {
-            let path = beside(&file.path, ".env");
+            let path = resolve_path(&file.path, ".env");
             found.insert(path.clone(), context.find(&path)?);
         }
     }
@@ -49,7 +49,7 @@ pub(super) fn services(
         for name in document["services"]
             .as_object()
             .into_iter()
-            .flat_map(|it| it.keys())
+            .flat_map(|services| services.keys())
         {
             let mut definition = read(context, file, document, name, 0)?;
             let unread = unread(context, file, document);
@@ -58,7 +58,7 @@ pub(super) fn services(
         }
     }
     let service = |layers: [Vec<Definition>; 2]| {
-        let layers = layers.iter().filter_map(|equals| agree(equals));
+        let layers = layers.iter().filter_map(|equals| merge_unordered(equals));
         layers
             .reduce(Definition::replaced_by)
             .map(Definition::finish)
@@ -68,7 +68,7 @@ pub(super) fn services(
 
 /// Warnings about files that Compose may have read as well.
 fn unread(context: &Context, file: &File, document: &Value) -> Vec<String> {
-    let path = beside(&file.path, &file.name().replace(".y", ".override.y"));
+    let path = resolve_path(&file.path, &file.name().replace(".y", ".override.y"));
     let is_given = context.files.iter().any(|(_, given)| given.path == path);
     let mut names = Vec::new();
     if !is_given && matches!((context.open)(&path), Ok(Some(_))) {
@@ -81,21 +81,22 @@ fn unread(context: &Context, file: &File, document: &Value) -> Vec<String> {
 }
 
 /// Joins definitions whose order only the command line of Compose knew.
-fn agree(all: &[Definition]) -> Option<Definition> {
+fn merge_unordered(all: &[Definition]) -> Option<Definition> {
     let mut joined = all.iter().cloned().reduce(Definition::replaced_by)?;
     let merged = |values: fn(&Definition) -> &Values| {
         merge(
             all.iter()
-                .map(|it| (it.service.place(), values(it).clone())),
+                .map(|definition| (definition.service.place(), values(definition).clone())),
         )
     };
-    joined.environment = merged(|it| &it.environment);
-    joined.service.values = merged(|it| &it.service.values);
-    let mut commands = all.iter().filter(|it| it.command.is_some());
-    if let Some(other) = commands.find(|it| it.command != joined.command) {
+    joined.environment = merged(|definition| &definition.environment);
+    joined.service.values = merged(|definition| &definition.service.values);
+    let mut commands = all.iter().filter(|definition| definition.command.is_some());
+    if let Some(other) = commands.find(|definition| definition.command != joined.command) {
         let (first, second) = (other.service.place(), joined.service.place());
         let why = unknown(format!("the commands of {first} and {second} differ"));
-        let both = [&other.command, &joined.command].map(|it| it.clone().unwrap_or_default());
+        let both =
+            [&other.command, &joined.command].map(|command| command.clone().unwrap_or_default());
         let mut command = both.concat();
         for option in ["--host", "--port", "--config"] {
             let values = both.clone().map(|command| {
@@ -154,7 +155,7 @@ fn read(
     depth: usize,
 ) -> Result<Definition, String> {
     let (keys, scope) = (&document["services"][name], &context.scope);
-    let text = |value: &Value| scalar(value).map(|it| scope.expand(&it, Syntax::Compose));
+    let text = |value: &Value| scalar(value).map(|text| scope.expand(&text, Syntax::Compose));
     let command = |value: &Value| match value {
         Value::Null => None,
         Value::Array(words) => Some(words.iter().filter_map(text).collect()),
@@ -169,7 +170,7 @@ fn read(
             .unwrap_or(".".into());
         let name = text(&build["dockerfile"]).unwrap_or("Dockerfile".into());
         Build {
-            dockerfile: beside(&file.path, &format!("{folder}/{name}")),
+            dockerfile: resolve_path(&file.path, &format!("{folder}/{name}")),
             arguments: variables(&build["args"], scope),
             stage: text(&build["target"]),
         }
@@ -205,7 +206,7 @@ fn read(
             let missing =
                 || file.error(format!("{name} extends a file that is not among the files"));
             let other = context
-                .find(&beside(&file.path, &path))?
+                .find(&resolve_path(&file.path, &path))?
                 .ok_or_else(missing)?;
             let mut documents = yaml::documents(&other.text).map_err(|why| other.error(why))?;
             (other, documents.pop().unwrap_or_default())
@@ -229,12 +230,12 @@ fn variables(list: &Value, scope: &Scope) -> Values {
         };
         return all
             .iter()
-            .map(|(name, it)| (name.clone(), value(name, it)))
+            .map(|(name, given)| (name.clone(), value(name, given)))
             .collect();
     }
     let variable = |item: &Value| {
         // `- NAME=a: b` and `- NAME: b` are mappings, which Compose refuses.
-        if let Some(key) = item.as_object().and_then(|it| it.keys().next()) {
+        if let Some(key) = item.as_object().and_then(|object| object.keys().next()) {
             let why = "YAML reads its line as a mapping; write \"NAME=value\" in quotes";
             return Some((key.split('=').next()?.into(), unknown(why)));
         }

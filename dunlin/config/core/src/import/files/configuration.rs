@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::format::Format;
 use super::service::Service;
-use super::{Context, File, beside, manifest, reject_leftovers};
+use super::{Context, File, manifest, reject_leftovers, resolve_path};
 use crate::import::variables::{Scope, Syntax, Values, why_unknown};
 use crate::import::{flatten, plain};
 
@@ -19,7 +19,12 @@ pub(super) fn parse(file: &File, scope: &Scope) -> Result<Value, String> {
         }
         toml::from_str(text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
-            let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
+            let line = text
+                .bytes()
+                .take(start)
+                .filter(|byte| *byte == b'\n')
+                .count()
+                + 1;
             format!("not valid TOML in line {line}: {}", error.message())
         })
     };
@@ -104,7 +109,7 @@ fn of_service(
     };
     // The paths of a container are not those of this machine.
     let local = if service.is_container { name } else { path };
-    let found = context.find(&beside(&service.file, local))?;
+    let found = context.find(&resolve_path(&service.file, local))?;
     if found.is_none() {
         service.add_gap(context.server, path, false);
     }
@@ -118,7 +123,9 @@ fn fill(value: &mut Value, scope: &Scope) -> bool {
         Value::Array(all) => all.iter_mut().fold(false, each),
         Value::Object(all) => all.values_mut().fold(false, each),
         Value::String(text) => {
-            let has_reference = text.split_once("${").is_some_and(|it| it.1.contains('}'));
+            let has_reference = text
+                .split_once("${")
+                .is_some_and(|halves| halves.1.contains('}'));
             if has_reference {
                 *text = scope.expand(text, Syntax::Braces);
             }

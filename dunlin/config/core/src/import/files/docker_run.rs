@@ -10,13 +10,13 @@ const SHORT_SWITCHES: [char; 5] = ['d', 'i', 't', 'P', 'q'];
 
 /// `None`: the command of `parent` is another one.
 pub(super) fn container(context: &Context, parent: &Service) -> Option<Service> {
-    let is_docker = |it: &&String| matches!(it.rsplit('/').next(), Some("docker" | "podman"));
+    let is_docker = |word: &&String| matches!(word.rsplit('/').next(), Some("docker" | "podman"));
     let mut words = parent
         .command
         .iter()
-        .skip_while(|it| !is_docker(it))
+        .skip_while(|word| !is_docker(word))
         .skip(1);
-    let verb = words.find(|it| !["container", "service"].contains(&it.as_str()))?;
+    let verb = words.find(|word| !["container", "service"].contains(&word.as_str()))?;
     if verb != "run" && verb != "create" {
         return None;
     }
@@ -37,15 +37,16 @@ pub(super) fn container(context: &Context, parent: &Service) -> Option<Service> 
             let short = short.trim_start_matches(SHORT_SWITCHES);
             let (option, value) = short.split_at_checked(1).unwrap_or_default();
             let value = value.strip_prefix('=').unwrap_or(value);
-            (option, Some(value).filter(|it| !it.is_empty()))
-        } else if why_unknown(word).is_some() && words.clone().any(|it| it.starts_with("-e")) {
+            (option, Some(value).filter(|value| !value.is_empty()))
+        } else if why_unknown(word).is_some() && words.clone().any(|later| later.starts_with("-e"))
+        {
             service.add_gap(context.server, "options of unknown value", false);
             continue;
         } else {
             service.image = word.clone();
             break;
         };
-        if option.is_empty() || SWITCHES.split(' ').any(|it| it == option) {
+        if option.is_empty() || SWITCHES.split(' ').any(|switch| switch == option) {
             continue;
         }
         let value = attached.or_else(|| words.next().map(String::as_str));

@@ -20,7 +20,7 @@ pub(super) fn apply(context: &Context, service: &mut Service) -> Result<(), Stri
     let own = service
         .build
         .as_ref()
-        .map(|it| context.find(&it.dockerfile));
+        .map(|build| context.find(&build.dockerfile));
     let files = match own.transpose()?.flatten() {
         Some(file) => vec![file],
         None => context.of(Format::Dockerfile).cloned().collect(),
@@ -42,7 +42,8 @@ pub(super) fn apply(context: &Context, service: &mut Service) -> Result<(), Stri
         image.command = command;
         image.file.clone_from(&file.path);
         let mut started = script::launch(context, image)?.into_iter();
-        if let Some(found) = started.find(|it| is_command_of(context.server, &it.command)) {
+        if let Some(found) = started.find(|command| is_command_of(context.server, &command.command))
+        {
             *service = found;
         }
     }
@@ -89,11 +90,13 @@ fn read(context: &Context, file: &File, build: &Build) -> Result<Stage, String> 
         match verb.to_uppercase().as_str() {
             "FROM" if name.is_some() && name == build.stage => break,
             "FROM" => {
-                let all: Vec<_> = all.iter().filter(|it| !it.starts_with("--")).collect();
+                let all: Vec<_> = all.iter().filter(|word| !word.starts_with("--")).collect();
                 stages.extend(name.map(|name| (name, stage)));
-                let base = all.first().and_then(|it| stages.get(&it.to_lowercase()));
+                let base = all
+                    .first()
+                    .and_then(|image| stages.get(&image.to_lowercase()));
                 stage = base.cloned().unwrap_or_default();
-                name = all.get(2).map(|it| it.to_lowercase());
+                name = all.get(2).map(|alias| alias.to_lowercase());
             }
             "ARG" => {
                 for word in all {
@@ -113,7 +116,7 @@ fn read(context: &Context, file: &File, build: &Build) -> Result<Stage, String> 
                 }
                 _ => stage
                     .values
-                    .extend(all.iter().filter_map(|it| assignment(it))),
+                    .extend(all.iter().filter_map(|word| assignment(word))),
             },
             "ENTRYPOINT" => stage.entrypoint = command(rest),
             "CMD" => stage.command = command(rest),

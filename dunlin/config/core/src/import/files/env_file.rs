@@ -34,7 +34,7 @@ pub(super) fn of_docker(text: &str, scope: &Scope) -> Values {
 }
 
 fn skip_blanks(text: &str) -> &str {
-    text.trim_start_matches(|it: char| it.is_whitespace() && it != '\n')
+    text.trim_start_matches(|letter: char| letter.is_whitespace() && letter != '\n')
 }
 
 /// In references, `outer` takes precedence over earlier lines.
@@ -108,7 +108,7 @@ fn systemd_value(rest: &mut &str, scope: &Scope) -> String {
         && let Some(next) = take(rest)
     {
         match next {
-            '\\' => value.extend(take(rest).filter(|it| *it != '\n')),
+            '\\' => value.extend(take(rest).filter(|letter| *letter != '\n')),
             _ => value.push(next),
         }
         if !next.is_whitespace() {

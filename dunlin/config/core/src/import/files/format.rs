@@ -19,11 +19,12 @@ pub(super) enum Format {
 impl Format {
     pub(super) fn of(file: &File) -> Result<Self, String> {
         let name = file.name().to_lowercase();
-        let extension = name.rsplit_once('.').map_or("", |(_, it)| it);
+        let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
         let start = file.text.trim_start();
         let lines = || file.text.lines().map(str::trim);
-        let begins = |starts: &[&str]| lines().any(|it| starts.iter().any(|s| it.starts_with(s)));
-        let has_command = lines().filter(|it| !it.starts_with('#')).any(|line| {
+        let begins =
+            |starts: &[&str]| lines().any(|line| starts.iter().any(|s| line.starts_with(s)));
+        let has_command = lines().filter(|line| !line.starts_with('#')).any(|line| {
             ["docker run", "podman run", "soketi start", "reverb:start"]
                 .iter()
                 .any(|command| line.contains(command))

@@ -30,13 +30,13 @@ pub(super) fn services(context: &Context, documents: &[(&File, Value)]) -> Vec<S
             listed
                 .unwrap_or(items(document))
                 .iter()
-                .map(|it| (*file, it)),
+                .map(|object| (*file, object)),
         );
     }
     let is_store = |object: &Value| object["kind"] == "ConfigMap" || object["kind"] == "Secret";
     let stores = objects.iter().filter(|(_, object)| is_store(object));
     let stores: Vec<_> = stores
-        .map(|(file, it)| Store::new(context, file, it))
+        .map(|(file, object)| Store::new(context, file, object))
         .collect();
     let mut all = Vec::new();
     for (file, object) in objects {
@@ -68,7 +68,11 @@ pub(super) fn services(context: &Context, documents: &[(&File, Value)]) -> Vec<S
     if all.is_empty()
         && let Some(first) = stores.first()
     {
-        let values = merge(stores.iter().map(|it| (it.place(), it.values.clone())));
+        let values = merge(
+            stores
+                .iter()
+                .map(|store| (store.place(), store.values.clone())),
+        );
         all.push(Service {
             is_container: true,
             mounted: values.clone(),
@@ -126,14 +130,20 @@ fn lookup(stores: &[&Store], kind: &str, reference: &Value) -> Result<Values, St
         return Err(format!("the {kind} {}", name.replace(TEMPLATE, "…")));
     }
     Ok(merge(
-        found.iter().map(|it| (it.place(), it.values.clone())),
+        found
+            .iter()
+            .map(|store| (store.place(), store.values.clone())),
     ))
 }
 
 fn read(context: &Context, service: &mut Service, container: &Value, stores: &[&Store]) {
     service.is_container = true;
     service.image = scalar(&container["image"]).unwrap_or_default();
-    service.mounted = merge(stores.iter().map(|it| (it.place(), it.values.clone())));
+    service.mounted = merge(
+        stores
+            .iter()
+            .map(|store| (store.place(), store.values.clone())),
+    );
     for source in items(&container["envFrom"]) {
         let prefix = scalar(&source["prefix"]).unwrap_or_default();
         let (kind, reference) = match &source["secretRef"] {
@@ -144,7 +154,7 @@ fn read(context: &Context, service: &mut Service, container: &Value, stores: &[&
             Ok(values) => {
                 let prefixed = values
                     .into_iter()
-                    .map(|(name, it)| (format!("{prefix}{name}"), it));
+                    .map(|(name, value)| (format!("{prefix}{name}"), value));
                 service.values.extend(prefixed);
             }
             Err(object) => service.add_gap(context.server, &object, reference["optional"] != true),
@@ -168,7 +178,7 @@ fn read(context: &Context, service: &mut Service, container: &Value, stores: &[&
         .chain(items(&container["args"]));
     service.command = words
         .filter_map(scalar)
-        .map(|it| expand(&it, service))
+        .map(|word| expand(&word, service))
         .collect();
 }
 
@@ -191,7 +201,9 @@ fn expand(mut rest: &str, service: &Service) -> String {
     let mut done = String::new();
     while let Some((before, after)) = rest.split_once('$') {
         done += before;
-        let reference = after.strip_prefix('(').and_then(|it| it.split_once(')'));
+        let reference = after
+            .strip_prefix('(')
+            .and_then(|inner| inner.split_once(')'));
         let value = reference.and_then(|(name, after)| match service.values.get(name) {
             Some(value) if done.len() < 1 << 20 => Some((value.clone(), after)),
             Some(_) => Some((unknown("it is too long"), after)),

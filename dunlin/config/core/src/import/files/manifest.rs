@@ -24,7 +24,10 @@ const LISTS: [&str; 8] = [
 
 /// Whether a document is the configuration of the server itself.
 pub(super) fn is_configuration(document: &Value) -> bool {
-    let mut keys = document.as_object().into_iter().flat_map(|it| it.keys());
+    let mut keys = document
+        .as_object()
+        .into_iter()
+        .flat_map(|object| object.keys());
     if keys.any(|key| plain(key).starts_with("appmanager")) {
         return true;
     }
@@ -74,7 +77,8 @@ fn holders<'a>(key: &'a str, value: &'a Value, found: &mut Vec<(&'a str, &'a Val
         Value::Array(all) => all.iter().for_each(|item| holders(key, item, found)),
         Value::Object(all) => {
             let is_list = |key: &&str| value[key].is_array() || value[key].is_object();
-            if LISTS.iter().any(is_list) || all.keys().any(|it| it.contains('_') && is_variable(it))
+            if LISTS.iter().any(is_list)
+                || all.keys().any(|key| key.contains('_') && is_variable(key))
             {
                 return found.push((key, value));
             }
@@ -95,10 +99,12 @@ fn variables(list: &Value, scope: &Scope) -> Values {
     };
     if let Some(all) = list.as_object() {
         let all = all.iter().filter(|(name, _)| is_variable(name));
-        return all.map(|(name, it)| (name.clone(), value(it))).collect();
+        return all
+            .map(|(name, given)| (name.clone(), value(given)))
+            .collect();
     }
     let variable = |item: &Value| match item.as_str() {
-        Some(text) => assignment(text).map(|(name, it)| (name, scope.fill_placeholder(&it))),
+        Some(text) => assignment(text).map(|(name, text)| (name, scope.fill_placeholder(&text))),
         None => Some((
             scalar(&item["name"]).or(scalar(&item["key"]))?,
             value(&item["value"]),
@@ -123,7 +129,7 @@ fn of_fly(context: &Context, file: &File, document: &Value) -> Service {
     service.image = scalar(&document["build"]["image"]).unwrap_or_default();
     let processes = document["processes"].as_object().into_iter().flatten();
     let commands = processes
-        .map(|(_, it)| it)
+        .map(|(_, process)| process)
         .chain([&document["experimental"]["cmd"]]);
     let is_server =
         |words: &Vec<String>| is_command_of(context.server, &command(&words.join(" ").into()));

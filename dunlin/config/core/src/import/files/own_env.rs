@@ -74,7 +74,7 @@ fn of_soketi(file: &File, mut values: Values, scope: &Scope, warnings: &mut Vec<
             ));
         } else if let Some(other) = value
             .strip_prefix('$')
-            .filter(|it| is_name(it))
+            .filter(|rest| is_name(rest))
             .filter(is_set)
         {
             *value = unknown(format!(

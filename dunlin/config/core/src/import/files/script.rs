@@ -27,11 +27,17 @@ pub(super) fn services(context: &Context, file: &File) -> Result<Vec<Service>, S
 
 /// Follows the command of a service if it is `sh -c`, `env` or `docker run`.
 pub(super) fn launch(context: &Context, mut service: Service) -> Result<Vec<Service>, String> {
-    let is_shell = |it: &str| matches!(it.rsplit('/').next(), Some("sh" | "bash" | "ash" | "dash"));
-    let is_option = |it: &str| it.starts_with('-') && !it.starts_with("--") && it.contains('c');
+    let is_shell = |word: &str| {
+        matches!(
+            word.rsplit('/').next(),
+            Some("sh" | "bash" | "ash" | "dash")
+        )
+    };
+    let is_option =
+        |word: &str| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
     let mut windows = service.command.windows(3);
-    let script = windows.find(|it| is_shell(&it[0]) && is_option(&it[1]));
-    let script = script.map(|it| it[2].clone());
+    let script = windows.find(|window| is_shell(&window[0]) && is_option(&window[1]));
+    let script = script.map(|window| window[2].clone());
     if let Some(container) = docker_run::container(context, &service) {
         return launch(context, container);
     }
@@ -43,7 +49,9 @@ pub(super) fn launch(context: &Context, mut service: Service) -> Result<Vec<Serv
     if let Some(at) = service.command.iter().position(is_env) {
         let words = service.command[at + 1..].iter();
         let words = words.skip_while(|word| word.starts_with('-'));
-        service.values.extend(words.map_while(|it| assignment(it)));
+        service
+            .values
+            .extend(words.map_while(|word| assignment(word)));
     }
     Ok(vec![service])
 }
@@ -53,7 +61,9 @@ pub(super) fn of_batch_file(file: &File) -> Service {
     let variable = |line: &str| {
         let (command, rest) = line.trim_start().split_once(' ')?;
         let rest = rest.trim_start();
-        let inner = rest.strip_prefix('"').and_then(|it| it.rsplit_once('"'));
+        let inner = rest
+            .strip_prefix('"')
+            .and_then(|inner| inner.rsplit_once('"'));
         let (name, mut value) = assignment(inner.map_or(rest, |(inner, _)| inner))?;
         if value.contains('%') || inner.is_none() && value.contains(['^', '&', '|', '<', '>']) {
             value = unknown("it has characters with a meaning for cmd");
@@ -98,7 +108,7 @@ impl Shell<'_> {
                     "if" | "case" | "for" | "while" | "until" | "{" => self.depth += 1,
                     "fi" | "esac" | "done" | "}" => self.depth = self.depth.saturating_sub(1),
                     "then" | "else" | "elif" | "do" | "!" => {}
-                    "function" if others.last().is_some_and(|it| it == "{") => self.depth += 1,
+                    "function" if others.last().is_some_and(|word| word == "{") => self.depth += 1,
                     _ => break,
                 }
                 words = others;
@@ -106,7 +116,7 @@ impl Shell<'_> {
             self.execute(words, is_conditional || self.depth > 0)?;
             let is_test = words
                 .first()
-                .is_some_and(|it| ["[", "[[", "test", "grep"].contains(&it.as_str()));
+                .is_some_and(|word| ["[", "[[", "test", "grep"].contains(&word.as_str()));
             if !words.is_empty() || operator != "\n" {
                 is_conditional =
                     operator == "||" || operator == "&&" && (is_test || is_conditional);
@@ -124,7 +134,7 @@ impl Shell<'_> {
     }
 
     fn execute(&mut self, words: &[String], is_conditional: bool) -> Result<(), String> {
-        let own: Vec<_> = words.iter().map_while(|it| assignment(it)).collect();
+        let own: Vec<_> = words.iter().map_while(|word| assignment(word)).collect();
         let command = &words[own.len()..];
         let Some((program, arguments)) = command.split_first() else {
             for variable in own {
@@ -132,7 +142,7 @@ impl Shell<'_> {
             }
             return Ok(());
         };
-        let has = |word: &str| arguments.iter().any(|it| it == word);
+        let has = |word: &str| arguments.iter().any(|argument| argument == word);
         match program.as_str() {
             "export" | "declare" | "readonly" => {
                 for argument in arguments {
@@ -149,12 +159,12 @@ impl Shell<'_> {
                 }
             }
             "unset" => {
-                for name in arguments.iter().filter(|it| is_name(it)) {
+                for name in arguments.iter().filter(|argument| is_name(argument)) {
                     self.assign((name.clone(), String::new()), is_conditional);
                 }
             }
             "set" => {
-                for argument in arguments.iter().filter(|it| it.contains('a')) {
+                for argument in arguments.iter().filter(|argument| argument.contains('a')) {
                     let is_option = argument.starts_with('-');
                     self.exports_all = is_option || argument == "allexport" && has("-o");
                 }
@@ -189,7 +199,9 @@ impl Shell<'_> {
 
     fn start(&mut self, own: Values, command: &[String]) -> Result<(), String> {
         let mut service = self.state.clone();
-        service.values.retain(|it, _| self.exported.contains(it));
+        service
+            .values
+            .retain(|name, _| self.exported.contains(name));
         service.values.extend(own);
         service.command = command.to_vec();
         let server = self.context.server;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Context, File, beside};
+use super::{Context, File, resolve_path};
 use crate::import::variables::{Values, merge, unknown, why_unknown};
 use crate::import::{Server, credentials, rules};
 
@@ -84,7 +84,7 @@ impl Service {
             self.add_gap(context.server, "a file of unknown name", is_required);
             return None;
         }
-        let found = context.find(&beside(&self.file, path));
+        let found = context.find(&resolve_path(&self.file, path));
         let found = found.unwrap_or_else(|why| {
             self.warnings.push(why);
             None
@@ -162,15 +162,15 @@ pub(super) fn is_command_of(server: Server, command: &[String]) -> bool {
     };
     match server {
         Server::Soketi => {
-            let is_script = |it: &String| it.contains("soketi") && it.ends_with("server.js");
+            let is_script = |word: &String| word.contains("soketi") && word.ends_with("server.js");
             has(&["start"]) && (has(&["soketi", "soketi-pm2"]) || command.iter().any(is_script))
         }
         Server::Sockudo => {
-            let is_wrapper = |it: &&String| {
-                it.contains('=') || ["exec", "env", "nohup", "sudo"].contains(&it.as_str())
+            let is_wrapper = |word: &&String| {
+                word.contains('=') || ["exec", "env", "nohup", "sudo"].contains(&word.as_str())
             };
             let program = command.iter().find(|word| !is_wrapper(word));
-            program.is_some_and(|it| it.rsplit('/').next() == Some("sockudo"))
+            program.is_some_and(|program| program.rsplit('/').next() == Some("sockudo"))
         }
         Server::Reverb => has(&["reverb:start"]),
     }
@@ -184,7 +184,9 @@ pub(super) fn choose(
 ) -> Result<Service, String> {
     if let Some(wanted) = wanted {
         let known = places(&all);
-        all.retain(|it| it.name == wanted || it.place() == wanted || it.file.ends_with(wanted));
+        all.retain(|service| {
+            service.name == wanted || service.place() == wanted || service.file.ends_with(wanted)
+        });
         if all.is_empty() {
             return Err(format!("no service is named {wanted}; there are: {known}"));
         }
@@ -192,7 +194,7 @@ pub(super) fn choose(
     let count = all.len();
     if count > 1 {
         let before = places(&all);
-        all.retain(|it| it.evidence(server) > Evidence::Nothing);
+        all.retain(|service| service.evidence(server) > Evidence::Nothing);
         if all.is_empty() {
             let warning =
                 format!("none of {before} seems to run {server:?}; choose one with --service");
@@ -202,7 +204,7 @@ pub(super) fn choose(
             });
         }
     }
-    let (containers, processes) = all.into_iter().partition(|it| it.is_container);
+    let (containers, processes) = all.into_iter().partition(|service| service.is_container);
     let mut chosen = match (best(server, containers)?, best(server, processes)?) {
         (Some(container), Some(process)) => combine(server, container, process),
         (container, process) => container.or(process).unwrap_or_default(),
@@ -221,9 +223,12 @@ fn places(services: &[Service]) -> String {
 }
 
 fn best(server: Server, mut all: Vec<Service>) -> Result<Option<Service>, String> {
-    let most = all.iter().map(|it| it.evidence(server)).max();
-    all.retain(|it| Some(it.evidence(server)) == most);
-    if all.iter().any(|it| !it.has_settings_of(&all[0], server)) {
+    let most = all.iter().map(|service| service.evidence(server)).max();
+    all.retain(|service| Some(service.evidence(server)) == most);
+    if all
+        .iter()
+        .any(|service| !service.has_settings_of(&all[0], server))
+    {
         return Err(format!(
             "several services may be {server:?}, with different settings: {}; choose one with --service",
             places(&all)
@@ -234,12 +239,13 @@ fn best(server: Server, mut all: Vec<Service>) -> Result<Option<Service>, String
 
 /// A process inherits the variables of its container. If both claim to be the server, they must agree.
 fn combine(server: Server, container: Service, mut process: Service) -> Service {
-    let is_server = |it: &Service| it.evidence(server) == Evidence::Program;
+    let is_server = |service: &Service| service.evidence(server) == Evidence::Program;
     if is_server(&process) && !is_server(&container) {
         let own = std::mem::replace(&mut process.values, container.values);
         process.values.extend(own);
     } else {
-        process.values = merge([&container, &process].map(|it| (it.place(), it.values.clone())));
+        process.values =
+            merge([&container, &process].map(|service| (service.place(), service.values.clone())));
     }
     if !is_command_of(server, &process.command) {
         process.command = container.command;

@@ -9,7 +9,9 @@ use crate::import::variables::{Scope, Values, unknown};
 pub(super) fn services(context: &Context, file: &File) -> Vec<Service> {
     let sections = sections(&file.text);
     let environment = |section: &str, program: &str| {
-        let text = sections.get(section).and_then(|it| it.get("environment"));
+        let text = sections
+            .get(section)
+            .and_then(|pairs| pairs.get("environment"));
         let pairs = pairs(text.map_or("", String::as_str)).into_iter();
         pairs
             .map(|(name, value)| (name, expand(&value, program, &context.scope)))
@@ -24,7 +26,10 @@ pub(super) fn services(context: &Context, file: &File) -> Vec<Service> {
         service.values.extend(environment(section, name));
         let scope = context.scope.with(&service.values);
         let command = words::split(keys.get("command").map_or("", String::as_str), None);
-        service.command = command.iter().map(|it| expand(it, name, &scope)).collect();
+        service.command = command
+            .iter()
+            .map(|word| expand(word, name, &scope))
+            .collect();
         Some(service)
     };
     sections.iter().filter_map(service).collect()
@@ -100,7 +105,10 @@ fn expand(mut rest: &str, program: &str, scope: &Scope) -> String {
             rest = after;
             continue;
         }
-        let Some((name, after)) = after.strip_prefix('(').and_then(|it| it.split_once(')')) else {
+        let Some((name, after)) = after
+            .strip_prefix('(')
+            .and_then(|inner| inner.split_once(')'))
+        else {
             return done + &unknown("Supervisor needs a percent sign written as %%");
         };
         done += &match name.strip_prefix("ENV_") {
@@ -108,7 +116,7 @@ fn expand(mut rest: &str, program: &str, scope: &Scope) -> String {
             None if name == "program_name" => program.into(),
             None => unknown("it depends on the process of Supervisor"),
         };
-        let format = after.trim_start_matches(|it: char| it.is_ascii_digit());
+        let format = after.trim_start_matches(|letter: char| letter.is_ascii_digit());
         rest = format.get(1..).unwrap_or_default();
     }
     done + rest

@@ -16,7 +16,11 @@ pub(super) fn services(context: &Context) -> Result<Vec<Service>, String> {
     }
     let belongs = |drop_in: &File, unit: &File| {
         let folder = format!("{}.d", unit.name());
-        units.len() == 1 || drop_in.path.parent().is_some_and(|it| it.ends_with(folder))
+        units.len() == 1
+            || drop_in
+                .path
+                .parent()
+                .is_some_and(|parent| parent.ends_with(folder))
     };
     let is_stray = |file: &&&File| !units.iter().any(|unit| belongs(file, unit));
     if let Some(file) = drop_ins.iter().find(is_stray) {
@@ -28,7 +32,7 @@ pub(super) fn services(context: &Context) -> Result<Vec<Service>, String> {
         read(
             context,
             unit,
-            files.flat_map(|it| settings(&it.text)).collect(),
+            files.flat_map(|file| settings(&file.text)).collect(),
         )
     };
     Ok(units.iter().map(service).collect())
@@ -70,7 +74,7 @@ fn read(context: &Context, unit: &File, settings: Vec<(String, String)>) -> Serv
     };
     for (name, value) in words_of("Environment")
         .iter()
-        .filter_map(|it| assignment(it))
+        .filter_map(|word| assignment(word))
     {
         service
             .values
@@ -95,13 +99,15 @@ fn read(context: &Context, unit: &File, settings: Vec<(String, String)>) -> Serv
     for word in [words_of("ExecStart"), words_of("Exec")].concat() {
         match word
             .strip_prefix('$')
-            .filter(|it| is_name(it))
-            .map(|it| scope.get(it))
+            .filter(|name| is_name(name))
+            .map(|name| scope.get(name))
         {
             Some(value) if why_unknown(&value).is_some() => service.command.push(value),
             Some(value) => service.command.extend(words(&value)),
             None => {
-                let parts = word.split("$$").map(|it| scope.expand(it, Syntax::Braces));
+                let parts = word
+                    .split("$$")
+                    .map(|part| scope.expand(part, Syntax::Braces));
                 service.command.push(parts.collect::<Vec<_>>().join("$"));
             }
         }
@@ -141,7 +147,7 @@ fn escape(rest: &mut &str) -> String {
         Some('x') => rest.split_at_checked(2).and_then(|(digits, after)| {
             *rest = after;
             let byte = u8::from_str_radix(digits, 16).ok();
-            byte.filter(|it| (1..128).contains(it)).map(char::from)
+            byte.filter(|byte| (1..128).contains(byte)).map(char::from)
         }),
         _ => None,
     };

@@ -18,9 +18,9 @@ fn import(server: Server, files: Files, service: Option<&str>) -> Result<Import,
         let given = files.iter().filter(|(name, _)| !name.starts_with('+'));
         let mut sources = Sources {
             files: given
-                .map(|(name, it)| File {
+                .map(|(name, content)| File {
                     path: name.into(),
-                    text: text(it),
+                    text: text(content),
                 })
                 .collect(),
             environment: [("OUTER".into(), "outer".into())].into(),
@@ -32,7 +32,10 @@ fn import(server: Server, files: Files, service: Option<&str>) -> Result<Import,
         }
         server.import_files(&sources, &|path| {
             let name = format!("+{}", path.display());
-            Ok(files.iter().find(|it| it.0 == name).map(|it| text(it.1)))
+            Ok(files
+                .iter()
+                .find(|file| file.0 == name)
+                .map(|file| text(file.1)))
         })
     };
     let result = run("\n");
@@ -44,7 +47,7 @@ fn import(server: Server, files: Files, service: Option<&str>) -> Result<Import,
 #[track_caller]
 fn check(files: Files, expected: &str) {
     let result = import(Server::Soketi, files, None);
-    let secret = result.map(|it| json!(it.config)["apps"][0]["secret"].clone());
+    let secret = result.map(|import| json!(import.config)["apps"][0]["secret"].clone());
     match expected.strip_prefix('!') {
         None => assert_eq!(secret, Ok(expected.into()), "{files:?}"),
         Some(part) => {
@@ -218,7 +221,7 @@ fn kubernetes_resolves_references_among_the_files() {
 }
 
 #[test]
-fn env_file_means_what_its_reader_made_of_it() {
+fn env_file_is_parsed_in_the_dialect_of_its_reader() {
     for (text, expected) in [
         ("@SECRET=word#old", "word"),
         ("@SECRET=`a'b\"`", "a'b\""),
@@ -295,7 +298,7 @@ fn units_follow_the_rules_of_systemd() {
             expected,
         );
     }
-    let [a, b] = ["a", "b"].map(|it| format!("[Service]\nEnvironment=@SECRET={it}"));
+    let [a, b] = ["a", "b"].map(|value| format!("[Service]\nEnvironment=@SECRET={value}"));
     check(&[("ws.service", &a), ("override.conf", &b)], "b");
 }
 
@@ -409,7 +412,7 @@ fn sections_of_sockudo_are_known() {
     let text = "port = 7\n[push.retry]\nmax_attempts = 1\n[ably_compat]\nenabled = true\n[[app_manager.array.apps]]\nid = 'a'\nkey = 'k'\nsecret = 's'";
     let import = import(Server::Sockudo, &[("config.toml", text)], None).unwrap();
     assert_eq!(import.config["listen"], "0.0.0.0:7");
-    assert!(import.notes.values().all(|it| it.0 != Verdict::Unknown));
+    assert!(import.notes.values().all(|note| note.0 != Verdict::Unknown));
 }
 
 #[test]

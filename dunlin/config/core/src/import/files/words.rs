@@ -87,20 +87,28 @@ fn until(rest: &mut &str, quote: char) -> String {
 
 /// The words of the next command of a script, and the operator that ends it.
 pub(super) fn command<'a>(rest: &mut &'a str, scope: &Scope) -> (Vec<String>, &'a str) {
-    let is_end = |it: char| it.is_ascii_whitespace() || ";&|()<>".contains(it);
+    let is_end = |letter: char| letter.is_ascii_whitespace() || ";&|()<>".contains(letter);
     let (mut words, mut is_target, mut delimiter) = (Vec::new(), false, None);
     loop {
-        *rest = rest.trim_start_matches(|it: char| it.is_ascii_whitespace() && it != '\n');
+        *rest =
+            rest.trim_start_matches(|letter: char| letter.is_ascii_whitespace() && letter != '\n');
         let operators = ["&&", "||", "()", ";", "&", "|", "(", ")", "\n"];
         let redirections = ["<<<", ">&", "&>", ">", "<"];
-        let starting = |all: &[&'static str]| all.iter().copied().find(|it| rest.starts_with(it));
+        let starting = |all: &[&'static str]| {
+            all.iter()
+                .copied()
+                .find(|operator| rest.starts_with(operator))
+        };
         if rest.is_empty() {
             return (words, "");
         } else if rest.starts_with('#') {
             *rest = &rest[rest.find('\n').unwrap_or(rest.len())..];
         } else if let Some(after) = rest.strip_prefix("\\\n") {
             *rest = after;
-        } else if let Some(after) = rest.strip_prefix("<<").filter(|it| !it.starts_with('<')) {
+        } else if let Some(after) = rest
+            .strip_prefix("<<")
+            .filter(|after| !after.starts_with('<'))
+        {
             *rest = after.trim_start_matches(['-', ' ']);
             delimiter = word(rest, None, is_end).pop();
         } else if let Some(redirection) = starting(&redirections) {

@@ -124,7 +124,7 @@ fn parse(text: &str) -> Result<Vec<Value>, String> {
                 (0, value)
             }
             Event::Scalar(text, style, anchor, tag) => {
-                match tag.as_ref().map(|it| &it.suffix[..]) {
+                match tag.as_ref().map(|tag| &tag.suffix[..]) {
                     Some("reset" | "null") => (anchor, Value::Null),
                     None | Some("override" | "int" | "float") if style == ScalarStyle::Plain => {
                         (anchor, typed(&text))
@@ -164,7 +164,7 @@ fn mapping(entries: Vec<Value>) -> Value {
             key if key == "<<" => merged.extend_from_slice(items(&value)),
             key if own
                 .get(&key)
-                .is_some_and(|it| *it != value && scalar(it).is_some()) =>
+                .is_some_and(|known| *known != value && scalar(known).is_some()) =>
             {
                 own.insert(key, unknown("its key has two values in one mapping").into());
             }
@@ -182,7 +182,9 @@ fn typed(text: &str) -> Value {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
         "true" | "True" | "TRUE" => return true.into(),
         "false" | "False" | "FALSE" => return false.into(),
-        _ if !text.starts_with(|it: char| it.is_ascii_digit() || "+-.".contains(it)) => {
+        _ if !text
+            .starts_with(|letter: char| letter.is_ascii_digit() || "+-.".contains(letter)) =>
+        {
             return text.into();
         }
         _ => {}

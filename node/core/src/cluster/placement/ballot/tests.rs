@@ -27,8 +27,8 @@ fn members(text: &str) -> Vec<Candidate<'_>> {
 fn voting(members: &[Candidate<'_>]) -> BTreeSet<RaftId> {
     members
         .iter()
-        .filter(|it| it.votes)
-        .map(|it| it.id)
+        .filter(|member| member.votes)
+        .map(|member| member.id)
         .collect()
 }
 
@@ -146,7 +146,7 @@ fn any_members(faults: bool) -> impl Strategy<Value = Vec<Candidate<'static>>> {
 
 proptest! {
     #[test]
-    fn the_changes_end(mut members in any_members(true)) {
+    fn changes_of_voters_converge(mut members in any_members(true)) {
         settle(&mut members);
     }
 
@@ -155,9 +155,9 @@ proptest! {
         settle(&mut members);
         let voters = voting(&members).len();
         prop_assert!(SIZES.contains(&voters));
-        let zones: BTreeSet<&str> = members.iter().map(|it| it.zone).collect();
+        let zones: BTreeSet<&str> = members.iter().map(|member| member.zone).collect();
         for zone in &zones {
-            let votes = members.iter().filter(|it| it.votes && it.zone == *zone).count();
+            let votes = members.iter().filter(|member| member.votes && member.zone == *zone).count();
             prop_assert!(zones.len() < 3 || votes < majority(voters));
         }
     }

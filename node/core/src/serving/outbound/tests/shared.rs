@@ -130,7 +130,7 @@ fn a_wide_publication_is_sent_once_and_to_gateways_that_do_not_read_the_shared_l
 }
 
 #[test]
-fn a_request_for_an_earlier_incarnation_of_the_node_means_nothing() {
+fn request_for_an_earlier_incarnation_of_the_node_is_ignored() {
     let mut world = World::new(4);
     let request = ReadShared {
         node: Incarnation(0),
@@ -158,7 +158,7 @@ fn a_new_incarnation_of_a_gateway_gets_direct_copies() {
 }
 
 #[test]
-fn what_one_gateway_has_lost_is_sent_to_it_alone() {
+fn loss_of_one_gateway_is_repaired_directly() {
     let mut world = World::new(8);
     for number in 0..8 {
         world.reads(number, 1, true);
@@ -172,7 +172,7 @@ fn what_one_gateway_has_lost_is_sent_to_it_alone() {
 }
 
 #[test]
-fn what_many_gateways_have_lost_is_sent_once_for_all() {
+fn loss_of_many_gateways_is_repaired_once_for_all() {
     let mut world = World::new(8);
     for number in 0..8 {
         world.reads(number, 1, true);
