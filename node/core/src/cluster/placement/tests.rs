@@ -520,20 +520,20 @@ fn removal_needs_the_current_incarnation_without_shards() {
     };
     let (a, b) = (node("a", 2), node("b", 3));
     let both = "owns 4 shards and is the standby of 4";
-    refused(cluster.apply(500, Command::Remove(a.clone())), both);
-    cluster.apply(501, Command::Drain(a.clone()));
+    refused(cluster.apply(10_500, Command::Remove(a.clone())), both);
+    cluster.apply(10_501, Command::Drain(a.clone()));
     settle(&mut cluster, 11_000);
     refused(
-        cluster.apply(2_500, Command::Remove(b)),
+        cluster.apply(12_500, Command::Remove(b)),
         "owns 8 shards and is the standby of 0",
     );
     refused(
-        cluster.apply(2_501, Command::Remove(node("a", 1))),
+        cluster.apply(12_501, Command::Remove(node("a", 1))),
         "restarted since",
     );
     // No other node can be the standby, until the owner drops it.
     refused(
-        cluster.apply(2_502, Command::Remove(a.clone())),
+        cluster.apply(12_502, Command::Remove(a.clone())),
         "owns 0 shards and is the standby of",
     );
     let rows = cluster.rows().iter().flatten().zip(0..);
@@ -545,14 +545,14 @@ fn removal_needs_the_current_incarnation_without_shards() {
         standbys: Vec::new(),
     });
     let alone = Command::Replicas(alone.collect());
-    cluster.apply(2_503, alone);
+    cluster.apply(12_503, alone);
     assert_eq!(
-        cluster.apply(2_504, Command::Remove(a.clone())),
+        cluster.apply(12_504, Command::Remove(a.clone())),
         Outcome::Done
     );
     assert_eq!(cluster.members().len(), 1);
-    refused(cluster.apply(2_505, Command::Remove(a)), "not a member");
-    cluster.apply(2_506, Command::Register(registration("a", 2)));
+    refused(cluster.apply(12_505, Command::Remove(a)), "not a member");
+    cluster.apply(12_506, Command::Register(registration("a", 2)));
     assert_eq!(settle(&mut cluster, 13_000), 0);
     assert!(is_protected(&cluster), "it is back and gets standbys");
 }
