@@ -12,7 +12,7 @@ use gateway::core::fanout::Fanout;
 use gateway::core::hub::{ConnectionIndex, Hub, Subscribed, Wish};
 use gateway::core::workers::WorkerId;
 use gateway::core::{attachment, edge};
-use gateway::protocol::Protocol;
+use gateway::protocol::pusher;
 use node::Metrics;
 use node::core::busiest::{CHANNELS_MAX, Sketch};
 use node::core::serving::outbound::Outbound;
@@ -90,7 +90,11 @@ fn sweep(bencher: Bencher<'_, '_>, subscribers: u32) {
                         bytes += slice
                             .broadcasts
                             .iter()
-                            .map(|b| b.frame(Protocol::PUSHER, false).len())
+                            .map(|broadcast| {
+                                broadcast
+                                    .frame(pusher::PLAIN)
+                                    .map_or(0, |frame| frame.len())
+                            })
                             .sum::<usize>();
                     }
                 }

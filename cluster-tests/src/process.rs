@@ -192,7 +192,8 @@ impl Running {
         self.ended_within(PATIENCE).await
     }
 
-    async fn ended_within(&mut self, patience: Duration) -> Result<ExitStatus> {
+    /// Waits at most this long until the process ends.
+    pub async fn ended_within(&mut self, patience: Duration) -> Result<ExitStatus> {
         Ok(timeout(patience, self.child.wait())
             .await
             .context("the server did not end")??)

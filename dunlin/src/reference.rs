@@ -8,7 +8,8 @@ use std::sync::Arc;
 use clap::{Args, Command, ValueEnum};
 use dunlin_admin::telemetry::{self, Exporter};
 use dunlin_config::exit::{Exit, Failure};
-use gateway::protocol::CloseCode;
+use gateway::protocol::CloseReason;
+use gateway::protocol::pusher::close;
 use prometheus::Registry;
 use prometheus::proto::{MetricFamily, MetricType};
 use proto::app::{App, Apps};
@@ -115,7 +116,7 @@ fn metrics() -> Result<String, prometheus::Error> {
     );
     rows(&mut page, &later);
     let mastodon = Registry::new();
-    gateway::mastodon::Metrics::register(&mastodon)?;
+    gateway::protocol::mastodon::Metrics::register(&mastodon)?;
     node::feed::Metrics::register(&mastodon)?;
     page.push_str(
         "\n## Mastodon\n\nWith `--mastodon`, nodes expose the metrics about Redis, and gateways the others. Gateways also expose the lag of their workers as `nodejs_eventloop_lag_seconds`, with p50, p90 and p99.\n\n\
@@ -209,8 +210,10 @@ fn errors() -> String {
          A refused subscription gets a `pusher:subscription_error` event with `type`, `error` and `status`: `AuthError` has status 401; `InvalidChannel`, \
          `InvalidUser` and `LimitReached` have 400, or 429 if the client subscribes too fast, or 403 if the channel is full.\n\n| code | meaning |\n|---|---|\n",
     );
-    for code in CloseCode::ALL {
-        let _ = writeln!(page, "| {} | {} |", code.number(), code.meaning());
+    for reason in CloseReason::ALL {
+        if let Some(meaning) = close::meaning(reason) {
+            let _ = writeln!(page, "| {} | {meaning} |", close::code(reason));
+        }
     }
     page
 }

@@ -110,9 +110,9 @@ impl ConnectionPermit {
         self.client.as_ref()?.1.map(|origin| origin.0)
     }
 
-    /// The app of the client, if it was admitted.
-    pub(crate) fn app(&self) -> Option<&Arc<App>> {
-        self.client.as_ref().map(|(app, _)| app)
+    /// Whether the client was admitted, and counts for this app.
+    pub(crate) fn is_of(&self, id: &AppId) -> bool {
+        self.client.as_ref().is_some_and(|(app, _)| app.id == *id)
     }
 
     /// Counts further files that the client needs.

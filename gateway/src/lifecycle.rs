@@ -157,12 +157,16 @@ async fn serve(
     let mut tasks = JoinSet::new();
     let mut workers = Vec::new();
     let mut probed = Vec::new();
+    let environment = worker::Environment {
+        config: Arc::clone(&config),
+        mesh: mesh.handle(),
+        metrics: Arc::clone(&metrics),
+        frontends: frontends.clone(),
+    };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
         let (handle, ended) = worker::spawn(
             core::workers::WorkerId(number as u8),
-            Arc::clone(&config),
-            mesh.handle(),
-            Arc::clone(&metrics),
+            environment.clone(),
             stopping.clone(),
         )
         .map_err(Error::Thread)?;

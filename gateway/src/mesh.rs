@@ -331,7 +331,13 @@ impl Mesh {
             mailboxes: workers,
         };
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
-        let input = worker::Input::from_step(Timestamp::now(), key, step, place_of);
+        let input = worker::Input::from_step(
+            Timestamp::now(),
+            &self.config.namespaces,
+            key,
+            step,
+            place_of,
+        );
         if let worker::Input::Broadcast(broadcast) = &input
             && self
                 .frontends

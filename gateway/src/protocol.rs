@@ -5,10 +5,13 @@
 //!   request ─▶ Frontend::routes ─┬─▶ connect: limits, upgrade ─▶ a worker owns the connection
 //!                                └─▶ publishing: limits ───────▶ mesh
 //!   mesh ────▶ Frontend::intercept ─▶ workers
+//!   session ─▶ worker ─▶ Frontend::look_up, Frontend::report
 //! ```
 //!
 //! A new protocol is a folder here that implements `Frontend`, and a line in `Frontends::of`.
 
+#[cfg(test)]
+mod lines;
 pub mod mastodon;
 pub mod pusher;
 pub mod sse;
@@ -22,11 +25,12 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
-pub use gateway_core::protocol::*;
+pub use gateway_core::protocol::{Close, CloseReason, Farewell, Opaque, Session};
 
 use crate::config::Config;
 use crate::context::Context;
 use crate::core::broadcast::Broadcast;
+use crate::core::worker::Count;
 use crate::core::workers::Workers;
 use crate::worker::Mailbox;
 pub(crate) use pusher::prime_metrics;
@@ -67,6 +71,18 @@ pub(crate) trait Frontend: fmt::Debug + Send + Sync {
 
     /// An owner is new or was unreachable, so it may have missed messages of its source.
     fn suspect_loss(&self) {}
+
+    /// Answers the question of a session, which waits meanwhile. `None`: the question belongs to
+    /// another protocol.
+    fn look_up(&self, _question: &Opaque) -> Option<BoxFuture<'static, Opaque>> {
+        None
+    }
+
+    /// Takes the report of a session, and ignores those of other protocols. Must not block.
+    fn report(&self, _report: &Opaque) {}
+
+    /// Updates its own metrics with what a worker counts for all protocols.
+    fn count(&self, _count: &Count) {}
 }
 
 /// The response to a request that bypasses the router.
@@ -100,7 +116,12 @@ impl Frontends {
     pub(crate) fn of(config: &Config) -> Self {
         let all: Vec<Arc<dyn Frontend>> = match &config.mastodon {
             Some(instance) => vec![instance.clone()],
-            None => vec![Arc::new(pusher::PusherFrontend), Arc::new(sse::SseFrontend)],
+            None => vec![
+                Arc::new(pusher::PusherFrontend),
+                Arc::new(sse::SseFrontend),
+                #[cfg(test)]
+                Arc::new(lines::LinesFrontend),
+            ],
         };
         Self(all.into())
     }

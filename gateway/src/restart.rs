@@ -10,7 +10,7 @@ use std::time::Duration;
 use proto::inspection::{Answer, Question};
 
 use crate::config::{Config, Mode};
-use crate::protocol::CloseCode;
+use crate::protocol::CloseReason;
 use crate::{mesh, worker};
 
 /// How long a node may take to list the gateways.
@@ -23,9 +23,9 @@ const RECONNECT_WINDOW: Duration = Duration::from_millis(250);
 /// Disconnects all clients at once, unless another gateway can take them.
 pub(crate) async fn announce(config: &Config, mesh: &mesh::Handle, workers: &[worker::Handle]) {
     let (code, stays_open) = match config.mode {
-        Mode::Server => (CloseCode::Restarting, Duration::ZERO),
+        Mode::Server => (CloseReason::Restarting, Duration::ZERO),
         Mode::Gateway if is_only_gateway(config, mesh).await => {
-            (CloseCode::GoingAway, RECONNECT_WINDOW)
+            (CloseReason::GoingAway, RECONNECT_WINDOW)
         }
         Mode::Gateway => return,
     };

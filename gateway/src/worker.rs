@@ -16,23 +16,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use proto::channel::ChannelName;
-use proto::position::Position;
+use proto::app::App;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
 use crate::admission::ConnectionPermit;
 use crate::config::Config;
+use crate::core::worker::NewClient;
 use crate::core::workers::WorkerId;
 use crate::load::LoadGuard;
 use crate::mesh;
 use crate::metrics::Metrics;
-use crate::protocol::mastodon::message::Format;
-use crate::protocol::mastodon::session::Opening;
-use crate::protocol::{Close, CloseCode, Protocol};
+use crate::protocol::{Close, CloseReason, Farewell, Frontends, Session};
 use mailbox::Inbox;
 pub(crate) use mailbox::Mailbox;
-pub(crate) use socket::{patience, tune};
+pub(crate) use socket::{tune, write_timeout};
 use tasks::Worker;
 
 /// Connections that may wait for a worker.
@@ -42,9 +40,9 @@ const TICK: Duration = Duration::from_secs(1);
 /// How soon a worker tries again after the mailbox of the mesh was full.
 const RETRY: Duration = Duration::from_millis(5);
 /// How often clients are disconnected during a shutdown.
-const SEND_AWAY: Duration = Duration::from_millis(20);
+const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 /// How long clients may take to read their close frames at the end.
-const FAREWELL: Duration = Duration::from_millis(500);
+const LINGER: Duration = Duration::from_millis(500);
 
 /// A connection on its way from the HTTP server to a worker.
 #[derive(Debug)]
@@ -62,50 +60,50 @@ pub(crate) struct Takeover {
     pub(crate) pending: Option<LoadGuard>,
 }
 
-/// The kind of a new connection.
+/// A new client, of any protocol.
 #[derive(Debug)]
-pub(crate) enum Client {
-    /// A WebSocket.
-    WebSocket(ConnectionPermit, Protocol),
-    /// A WebSocket that only receives the reason for its end.
-    Refused(ConnectionPermit, Protocol, Close),
-    /// A client of Mastodon.
-    Mastodon(ConnectionPermit, Box<Opening>),
-    /// A client of Mastodon that should connect again, after this delay.
-    MastodonSentOn(ConnectionPermit, Format, Option<Duration>),
-    /// An event stream of these channels, ordered by name.
-    EventStream {
-        permit: ConnectionPermit,
-        channels: Vec<ChannelName>,
-        /// For each channel the position from which the client resumes.
-        cursor: Vec<Option<Position>>,
-        envelope: bool,
-        /// How long its token is valid.
-        valid_for: Option<Duration>,
-    },
+pub(crate) struct Client {
+    /// Counts the connection until its socket is closed.
+    pub(crate) permit: ConnectionPermit,
+    opening: NewClient,
 }
 
 impl Client {
-    /// An event stream is accepted and ends soon, because browsers give up after a refusal.
-    fn during_restart(self) -> Self {
-        let Self::WebSocket(permit, protocol) = self else {
-            return self;
-        };
-        let message = "the server is restarting; connect again in a moment".to_owned();
-        let code = CloseCode::Restarting;
-        Self::Refused(permit, protocol, Close { code, message })
+    pub(crate) fn admitted(
+        permit: ConnectionPermit,
+        app: &Arc<App>,
+        session: Box<dyn Session>,
+    ) -> Self {
+        assert!(permit.is_of(&app.id), "a client counts for its own app");
+        let opening = NewClient::Admitted(Arc::clone(app), session);
+        Self { permit, opening }
     }
 
-    /// The permit that counts the connection.
-    pub(crate) fn permit(&mut self) -> &mut ConnectionPermit {
-        match self {
-            Self::WebSocket(permit, _)
-            | Self::Refused(permit, ..)
-            | Self::Mastodon(permit, _)
-            | Self::MastodonSentOn(permit, ..)
-            | Self::EventStream { permit, .. } => permit,
+    /// A client that receives only the reason for its end.
+    pub(crate) fn refused(permit: ConnectionPermit, farewell: Farewell) -> Self {
+        let opening = NewClient::Refused(farewell);
+        Self { permit, opening }
+    }
+
+    /// A client that would give up after a refusal is accepted, and ends soon.
+    fn refuse_for_restart(&mut self) {
+        if let NewClient::Admitted(_, session) = &self.opening
+            && session.profile().retries_after_refusal
+        {
+            let message = "the server is restarting; connect again in a moment";
+            let close = Close::new(CloseReason::Restarting, message);
+            self.opening = NewClient::Refused(session.farewell(&close));
         }
     }
+}
+
+/// The parts of a gateway that all its workers use.
+#[derive(Clone)]
+pub(crate) struct Environment {
+    pub(crate) config: Arc<Config>,
+    pub(crate) mesh: mesh::Handle,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) frontends: Frontends,
 }
 
 /// Sends inputs and connections to a worker.
@@ -114,7 +112,7 @@ pub(crate) struct Handle {
     mailbox: Mailbox,
     accepts: mpsc::Sender<Takeover>,
     runtime: tokio::runtime::Handle,
-    restart: watch::Sender<Option<CloseCode>>,
+    restart: watch::Sender<Option<CloseReason>>,
 }
 
 impl Handle {
@@ -127,8 +125,8 @@ impl Handle {
         self.mailbox.clone()
     }
 
-    /// Closes all connections with this code, and later ones with [`CloseCode::Restarting`].
-    pub(crate) fn restart(&self, code: CloseCode) {
+    /// Closes all connections with this code, and later ones with [`CloseReason::Restarting`].
+    pub(crate) fn restart(&self, code: CloseReason) {
         self.restart.send_replace(Some(code));
     }
 
@@ -142,9 +140,7 @@ impl Handle {
 /// fails if it has panicked.
 pub(crate) fn spawn(
     id: WorkerId,
-    config: Arc<Config>,
-    mesh: mesh::Handle,
-    metrics: Arc<Metrics>,
+    environment: Environment,
     shutdown: watch::Receiver<bool>,
 ) -> Result<(Handle, oneshot::Receiver<()>), std::io::Error> {
     let (accepts, takeovers) = mpsc::channel(ACCEPTS);
@@ -152,7 +148,7 @@ pub(crate) fn spawn(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let worker = Worker::new(id, runtime.handle().clone(), config, mesh, metrics);
+    let worker = Worker::new(id, runtime.handle().clone(), environment);
     let worker = Arc::new(worker);
     let (mailbox, inbox) = mailbox::new(Arc::downgrade(&worker));
     let (restart, restarts) = watch::channel(None);
@@ -175,13 +171,13 @@ async fn run(
     worker: Arc<Worker>,
     mut inbox: Inbox,
     mut takeovers: mpsc::Receiver<Takeover>,
-    mut restarts: watch::Receiver<Option<CloseCode>>,
+    mut restarts: watch::Receiver<Option<CloseReason>>,
     mut shutdown: watch::Receiver<bool>,
 ) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut send_away = tokio::time::interval(SEND_AWAY);
-    send_away.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut drain = tokio::time::interval(DRAIN_INTERVAL);
+    drain.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leaving = false;
     let mut apps = worker.apps();
     loop {
@@ -195,7 +191,7 @@ async fn run(
                 worker.begin_to_leave();
                 leaving = true;
             }
-            _ = send_away.tick(), if leaving => {
+            _ = drain.tick(), if leaving => {
                 if worker.leave_on() {
                     break;
                 }
@@ -203,7 +199,7 @@ async fn run(
             Ok(()) = restarts.changed() => worker.restart(*restarts.borrow()),
             Some(mut takeover) = takeovers.recv() => {
                 if restarts.borrow().is_some() {
-                    takeover.client = takeover.client.during_restart();
+                    takeover.client.refuse_for_restart();
                 }
                 worker.accept(takeover);
             }
@@ -218,7 +214,7 @@ async fn run(
             () = worker.mesh_was_full() => {}
             () = std::future::ready(()), if busy => {}
         }
-        worker.tell_mesh();
+        worker.send_to_mesh();
         if worker.fan_out() && (worker.has_work() || !inbox.is_empty()) {
             // Other tasks read and write between the slices. An idle worker lets them run by
             // waiting.
@@ -226,7 +222,7 @@ async fn run(
         }
     }
     // Clients are left if the mesh has ended first.
-    worker.leave_now(CloseCode::GoingAway);
+    worker.leave_now(CloseReason::GoingAway);
     // A client that has not read its close frame by then never will.
-    let _ = tokio::time::timeout(FAREWELL, worker.all_gone()).await;
+    let _ = tokio::time::timeout(LINGER, worker.all_gone()).await;
 }

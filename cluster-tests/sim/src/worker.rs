@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway_core::connection::Limits;
 use gateway_core::edge;
-use gateway_core::protocol::Protocol;
 use gateway_core::protocol::mastodon::request::Parameters;
 use gateway_core::protocol::mastodon::session::{self, Change};
 use gateway_core::protocol::mastodon::stream::{Answer, Question};
+use gateway_core::protocol::mastodon::{self, Report};
+use gateway_core::protocol::{Opaque, pusher, sse};
 use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening};
 use gateway_core::workers::WorkerId;
 use proto::app::App;
@@ -108,7 +109,7 @@ impl Worker {
     ) {
         let app = Arc::clone(&self.app);
         let client = match handshake {
-            Handshake::Pusher => NewClient::WebSocket(Protocol::PUSHER, app),
+            Handshake::Pusher => NewClient::Admitted(app, pusher::session()),
             Handshake::EventStream(subscriptions) => {
                 let error = u64::from(mistake == Some(Mistake::CursorMisread));
                 let read = |cursor: Position| Position {
@@ -119,19 +120,20 @@ impl Worker {
                     .iter()
                     .map(|(key, cursor)| (key.channel.clone(), cursor.map(read)))
                     .unzip();
-                NewClient::EventStream {
-                    app,
+                let request = sse::Request {
                     channels,
                     cursor,
                     envelope: subscriptions.len() > 1,
                     valid_for: None,
-                }
+                    restores_retry: false,
+                };
+                NewClient::Admitted(app, sse::session(request))
             }
             Handshake::Mastodon(account) => {
                 let viewer = Arc::new(instance::viewer(*account));
                 let opening = session::Opening::websocket(viewer, &Parameters::default());
                 let app = Arc::new(App::new(proto::mastodon::app(), "", ""));
-                NewClient::Mastodon(app, Box::new(opening))
+                NewClient::Admitted(app, mastodon::session(opening))
             }
         };
         // The worker holds an event stream back with its head. The client reads this one as a comment.
@@ -179,10 +181,10 @@ impl Worker {
             .receive(now, client.index, &bytes, &mut self.effects);
         for effect in self
             .effects
-            .extract_if(.., |effect| matches!(effect, Effect::LookUp(_)))
+            .extract_if(.., |effect| matches!(effect, Effect::Lookup(_)))
         {
-            if let Effect::LookUp(lookup) = effect {
-                let question = lookup.question;
+            if let Effect::Lookup(lookup) = effect {
+                let question = *lookup.question.get().expect("only Mastodon has lookups");
                 self.lookups.push(PendingLookup {
                     worker: self.id,
                     connection,
@@ -202,7 +204,7 @@ impl Worker {
         answer: Answer,
         trace: &mut Trace,
     ) {
-        let input = Input::LookedUp(pending.lookup, answer);
+        let input = Input::Answer(pending.lookup, Opaque::new(answer));
         self.core.handle(now, input, &mut self.effects);
         self.flush(now, trace);
     }
@@ -263,9 +265,13 @@ impl Worker {
             match effect {
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
-                Effect::TooSlow(..) | Effect::Recheck(_) | Effect::Reload => {}
-                Effect::Stream(_, change) => self.stream_changes.push(change),
-                Effect::LookUp(_) => unreachable!("only a command begins a lookup"),
+                Effect::TooSlow(..) => {}
+                Effect::Report(report) => {
+                    if let Some(Report::Stream(_, change)) = report.get() {
+                        self.stream_changes.push(change.clone());
+                    }
+                }
+                Effect::Lookup(_) => unreachable!("only a command begins a lookup"),
                 Effect::Publish(..) => unreachable!("backends publish here, not clients"),
             }
         }

@@ -24,24 +24,26 @@ const RARE_MISTAKE_SEEDS: u64 = 2_000;
 
 /// Seeds that reveal the mistakes that take long to find. They are tried first, to save time.
 /// If a change makes one useless, the search starts at 0 and prints the new seed.
-const REVEALING: [(Mistake, u64); 20] = [
-    (Mistake::FeedGapDropped, 1),
+const REVEALING: [(Mistake, u64); 22] = [
+    (Mistake::NoWait, 9),
+    (Mistake::Unconfirmed, 9),
+    (Mistake::FeedGapDropped, 3),
     (Mistake::PairByMap, 4),
-    (Mistake::DroppedAlone, 5),
+    (Mistake::DroppedAlone, 44),
     (Mistake::DeafJudges, 9),
-    (Mistake::NewLeaderInHaste, 9),
+    (Mistake::NewLeaderInHaste, 28),
     (Mistake::LapseNotWaited, 12),
-    (Mistake::RestatedOutOfOrder, 12),
+    (Mistake::RestatedOutOfOrder, 20),
     (Mistake::NoSkip, 13),
     (Mistake::OneJudges, 13),
     (Mistake::ReplicasNotSaved, 15),
-    (Mistake::ReplicaNotKept, 20),
+    (Mistake::ReplicaNotKept, 9),
     (Mistake::ConfirmedUnsynced, 23),
     (Mistake::FillingPromoted, 28),
     (Mistake::AloneGoesOn, 44),
     (Mistake::LeaseFromReceipt, 44),
     (Mistake::DeafLeaderJudges, 58),
-    (Mistake::EarlierNotWaited, 60),
+    (Mistake::EarlierNotWaited, 54),
     (Mistake::NoRound, 72),
     (Mistake::OutageIsSilence, 117),
     (Mistake::GrantedMeanwhile, 1_310),
@@ -119,35 +121,36 @@ fn a_leader_that_ignores_zones_when_it_chooses_voters_is_found() {
     assert!(report.contains("breaks survives_a_zone "), "{report}");
 }
 
-/// The promise that a planted mistake breaks.
-fn found(mistake: Mistake, seeds: u64) -> String {
-    let options = Options {
-        mistake: Some(mistake),
-        ..Options::default()
-    };
-    let search = |first, count| {
-        let failures = sweep(first, count, &options, false).failures;
-        failures.into_iter().next()
-    };
-    let known = REVEALING.iter().find(|(known, _)| *known == mistake);
-    let (seed, report) = known
-        .and_then(|(_, seed)| search(*seed, 1))
-        .or_else(|| search(0, seeds))
-        .unwrap_or_else(|| panic!("{mistake:?} is not found"));
-    println!("{mistake:?}: seed {seed}");
-    report
-}
-
 fn breaks(mistake: Mistake, promises: &[&str]) {
     breaks_within(MISTAKE_SEEDS, mistake, promises);
 }
 
+/// Searches for a seed in which the mistake breaks one of these promises first.
 fn breaks_within(seeds: u64, mistake: Mistake, promises: &[&str]) {
-    let report = found(mistake, seeds);
-    let named = promises
-        .iter()
-        .any(|promise| report.contains(&format!("breaks {promise} ")));
-    assert!(named, "{mistake:?} breaks something else: {report}");
+    let options = Options {
+        mistake: Some(mistake),
+        ..Options::default()
+    };
+    let is_named = |report: &str| {
+        promises
+            .iter()
+            .any(|promise| report.contains(&format!("breaks {promise} ")))
+    };
+    let known = REVEALING.iter().find(|(known, _)| *known == mistake);
+    let known = known.map(|(_, seed)| *seed..seed + 1);
+    for mut range in known.into_iter().chain(std::iter::once(0..seeds)) {
+        while !range.is_empty() {
+            let swept = sweep(range.start, range.end - range.start, &options, false);
+            for (seed, report) in &swept.failures {
+                if is_named(report) {
+                    return println!("{mistake:?}: seed {seed}");
+                }
+                println!("{mistake:?} breaks something else: {report}");
+            }
+            range.start += swept.seeds;
+        }
+    }
+    panic!("{mistake:?} breaks none of {promises:?} in {seeds} seeds");
 }
 
 #[test]

@@ -2,22 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use config_core::import::files::{File, Sources};
 use config_core::import::{Server, dotenv};
 use config_core::values;
 use gateway_core::protocol::mastodon::Viewer;
 use gateway_core::protocol::mastodon::request::Parameters;
-use gateway_core::protocol::mastodon::session::{Opening, Session};
+use gateway_core::protocol::mastodon::session::{Opening, session};
 use gateway_core::protocol::mastodon::status::Status;
 use gateway_core::protocol::pusher::{self, auth, event, member, surrogates};
-use gateway_core::protocol::sse;
-use gateway_core::token;
+use gateway_core::protocol::{Session, sse};
+use gateway_core::worker::{self, NewClient, Worker};
+use gateway_core::workers::WorkerId;
+use gateway_core::{connection, token};
 use node_core::feed::envelope::Message;
 use proto::app::App;
 use proto::codec;
 use proto::format::Format;
-use proto::time::UnixTime;
+use proto::id::{GatewayRef, Incarnation};
+use proto::time::{Timestamp, UnixTime};
 use serde_json::Value;
 
 const NOW: UnixTime = UnixTime(1_000_000);
@@ -175,9 +179,39 @@ fn envelopes(bytes: &[u8]) {
         languages: None,
         views_feeds: true,
     };
-    let (text, mut effects) = (String::from_utf8_lossy(bytes), Vec::new());
+    let text = String::from_utf8_lossy(bytes);
     let opening = Opening::websocket(Arc::new(viewer), &Parameters::of_query(&text));
-    Session::open(opening, &mut effects).receive(&text, 4, &mut effects);
+    send_text(session(opening), &text);
+}
+
+/// Sends one text frame to a session, through a worker.
+fn send_text(session: Box<dyn Session>, text: &str) {
+    let (now, effects) = (Timestamp(0), &mut Vec::new());
+    let config = worker::Config {
+        gateway: GatewayRef {
+            id: "g".parse().unwrap(),
+            incarnation: Incarnation(1),
+        },
+        activity_timeout: Duration::from_secs(120),
+        limits: connection::Limits::new(4, 50, 100),
+        outbox_bytes_max: 1 << 20,
+        outbox_age_max: Duration::from_secs(20),
+        budget_bytes: 1 << 20,
+        namespaces: Default::default(),
+    };
+    let mut worker = Worker::new(WorkerId(0), config, now);
+    let app = Arc::new(App::new(proto::mastodon::app(), "", ""));
+    let opening = worker::Opening {
+        socket: std::io::sink(),
+        head: Default::default(),
+        client: NewClient::Admitted(app, session),
+    };
+    let client = worker.open(now, opening, effects);
+    // The length has 64 bits, and the mask is zero.
+    let length = (text.len() as u64).to_be_bytes();
+    let frame = [&[0x81, 0x80 | 127], &length[..], &[0; 4], text.as_bytes()].concat();
+    worker.receive(now, client, &frame, effects);
+    worker.flush(effects);
 }
 
 const SETTINGS: &[&str] = &[

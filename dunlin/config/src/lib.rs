@@ -20,7 +20,7 @@ use flags::{Config, Flags, Group};
 use gateway::core::admission::{self, AddressLimits};
 use gateway::core::connection;
 use gateway::core::leaving::Pace;
-use gateway::core::memory::{CLIENT_BYTES, MASTODON_CLIENT_BYTES, Shares, TLS_CLIENT_BYTES};
+use gateway::core::memory::{CLIENT_BYTES, Shares, TLS_CLIENT_BYTES};
 use gateway::core::workers::WORKERS_MAX;
 use gateway::{OutboxLimits, tls};
 pub use memory::{Memory, read_limit as memory_limit};
@@ -413,7 +413,7 @@ impl Clients {
     fn clients_in_memory(&self) -> usize {
         let client_bytes = match (&self.tls_cert, self.mastodon) {
             (Some(_), _) => TLS_CLIENT_BYTES,
-            (None, true) => MASTODON_CLIENT_BYTES,
+            (None, true) => gateway::core::protocol::mastodon::CLIENT_BYTES,
             (None, false) => CLIENT_BYTES,
         };
         self.shares.clients_bytes / client_bytes

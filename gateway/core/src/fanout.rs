@@ -191,7 +191,10 @@ impl Fanout {
 }
 
 fn places<'a>(broadcasts: impl IntoIterator<Item = &'a Arc<Broadcast>>) -> usize {
-    broadcasts.into_iter().map(|it| it.places()).sum()
+    broadcasts
+        .into_iter()
+        .map(|broadcast| broadcast.places())
+        .sum()
 }
 
 #[cfg(test)]
@@ -312,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_is_alone_when_nothing_can_be_gathered() {
+    fn a_slice_is_the_only_work_when_nothing_can_be_gathered() {
         let mut hub = hub(&[("a", 40), ("b", 2)]);
         let mut fanout = Fanout::default();
         push(&mut fanout, &hub, "a", 1);
@@ -345,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_meanwhile_is_taken_along_in_the_next_sweep() {
+    fn publications_during_a_sweep_share_the_next_one() {
         let mut hub = hub(&[("a", 40)]);
         let mut fanout = Fanout::default();
         push(&mut fanout, &hub, "a", 1);
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn who_subscribes_during_a_sweep_gets_what_comes_after_it() {
+    fn a_subscriber_that_joins_during_a_sweep_receives_the_next_one() {
         let mut hub = hub(&[("a", 40)]);
         let mut fanout = Fanout::default();
         push(&mut fanout, &hub, "a", 1);

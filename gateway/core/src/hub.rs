@@ -23,7 +23,7 @@ use proto::position::{Epoch, Offset, Position};
 use proto::time::Timestamp;
 use slab::Slab;
 
-use crate::broadcast::{Broadcast, Keeps};
+use crate::broadcast::{Broadcast, Keeps, View};
 use crate::step::FollowId;
 
 mod resuming;
@@ -72,6 +72,7 @@ struct Subscriber {
     positions: bool,
     /// Whether it only receives whether a user is online.
     watches: bool,
+    view: View,
 }
 
 /// A waiting subscriber, and the position from which it continues.
@@ -147,6 +148,8 @@ pub struct Wish {
     pub enters: bool,
     /// Whether it only receives whether a user is online.
     pub watches: bool,
+    /// How it receives broadcasts.
+    pub view: View,
 }
 
 /// A receiver of a publication.
@@ -158,6 +161,8 @@ pub struct Recipient {
     pub positions: bool,
     /// Whether it only receives whether a user is online.
     pub watches: bool,
+    /// How it receives broadcasts.
+    pub view: View,
 }
 
 /// A subscriber that has waited and can continue.
@@ -177,6 +182,7 @@ impl Subscriber {
             connection: self.connection,
             positions: self.positions,
             watches: self.watches,
+            view: self.view,
         }
     }
 }
@@ -219,6 +225,7 @@ impl Hub {
             back: self.connections[at].len() as u32,
             positions: wish.positions,
             watches: wish.watches,
+            view: wish.view,
         };
         let channel = &mut self.channels[index.0 as usize];
         let (stage, cursor) = if wish.enters {

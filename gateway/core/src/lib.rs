@@ -36,6 +36,7 @@ pub mod leaving;
 pub mod limits;
 pub mod memory;
 pub mod outbox;
+mod output;
 pub mod prober;
 pub mod protocol;
 pub mod rebalance;

@@ -9,8 +9,6 @@ const MIB: usize = 1_024 * KIB;
 
 /// Memory of an idle client, with its socket in the kernel.
 pub const CLIENT_BYTES: usize = 6 * KIB;
-/// Memory of an idle client of Mastodon, which has a token and two system channels.
-pub const MASTODON_CLIENT_BYTES: usize = 10 * KIB;
 /// Memory of an idle client with TLS, which has buffers and a pair of sockets.
 pub const TLS_CLIENT_BYTES: usize = 32 * KIB;
 
@@ -31,10 +29,8 @@ pub struct Shares {
     pub window_bytes: usize,
     /// For bodies of requests, and again for publishes that wait for their owners.
     pub in_flight_bytes: usize,
-    /// For each queue of publications: from the bus, and to Mastodon's database.
+    /// For each queue of publications: from the bus, and to the filter of a protocol.
     pub queue_bytes: usize,
-    /// Entries of each of Mastodon's caches.
-    pub cache_entries: usize,
 }
 
 impl Shares {
@@ -50,7 +46,6 @@ impl Shares {
             window_bytes: (bytes / 16).min(64 * MIB),
             in_flight_bytes: (bytes / 16).clamp(2 * MIB, 256 * MIB),
             queue_bytes: (bytes / 8).clamp(2 * MIB, 64 * MIB),
-            cache_entries: (bytes / (16 * KIB)).clamp(1_000, 100_000),
         }
     }
 }
@@ -63,7 +58,7 @@ mod tests {
     fn buffers_shrink_with_little_memory_and_stop_growing_with_much() {
         let buffers = |memory| {
             let shares = Shares::of(memory);
-            [shares.outbox_bytes, shares.window_bytes, shares.queue_bytes].map(|it| it / MIB)
+            [shares.outbox_bytes, shares.window_bytes, shares.queue_bytes].map(|bytes| bytes / MIB)
         };
         assert_eq!(buffers(Some(96 * MIB)), [24, 6, 12]);
         assert_eq!(buffers(Some(2_048 * MIB)), [256, 64, 64]);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_the_wire_is_finished_before_anything_else() {
+    fn a_partly_written_frame_is_finished_first() {
         let mut outbox = Outbox::default();
         outbox.push(Bytes::from_static(b"first"));
         outbox.push(Bytes::from_static(b"second"));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_grows_old_until_it_is_written() {
+    fn queued_frames_age_until_they_are_written() {
         let mut outbox = Outbox::default();
         let age = |outbox: &mut Outbox, at| outbox.mark(Timestamp(at)).as_secs();
         assert_eq!(age(&mut outbox, 1_000), 0, "nothing waits");
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_is_owed_does_not_make_it_slow() {
+    fn owed_frames_do_not_make_a_client_slow() {
         let mut outbox = Outbox::default();
         let age = |outbox: &mut Outbox, at| outbox.mark(Timestamp(at)).as_secs();
         outbox.push(Bytes::from_static(b"the list of members"));

@@ -14,7 +14,7 @@ const EFFECTS_MAX: usize = 8;
 /// Most deliveries in one millisecond.
 const DELIVERIES_MAX: usize = SLICE;
 
-/// See the [module](self).
+/// The deliveries that the edge's thread may still take.
 #[derive(Debug, Default)]
 pub struct Shortcut {
     millisecond: Option<Timestamp>,
@@ -53,7 +53,10 @@ mod tests {
         assert!(!shortcut.takes(DELIVERIES_MAX + 1));
         assert!(shortcut.takes(DELIVERIES_MAX - 1));
         shortcut.begin_round(Timestamp(1), 1);
-        assert_eq!([2, 1, 1].map(|it| shortcut.takes(it)), [false, true, false]);
+        assert_eq!(
+            [2, 1, 1].map(|subscribers| shortcut.takes(subscribers)),
+            [false, true, false]
+        );
         shortcut.begin_round(Timestamp(2), 1);
         assert!(shortcut.takes(DELIVERIES_MAX));
     }

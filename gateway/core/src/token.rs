@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_issued_is_accepted_until_it_expires() {
+    fn a_token_is_accepted_until_it_expires() {
         let token = issued(&claims());
         assert_eq!(verify(&app(), &token, NOW), Ok(claims()));
         let late = UnixTime(1_001 * 1_000_000);
@@ -371,12 +371,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_else_is_a_token(token in "[A-Za-z0-9_.-]{0,300}") {
+        fn malformed_tokens_are_refused(token in "[A-Za-z0-9_.-]{0,300}") {
             prop_assert!(verify(&app(), &token, NOW).is_err());
         }
 
         #[test]
-        fn a_changed_token_is_none(at in 0_usize..200, to in "[A-Za-z0-9_-]") {
+        fn a_changed_token_is_refused(at in 0_usize..200, to in "[A-Za-z0-9_-]") {
             let right = issued(&claims());
             let at = at % right.len();
             let mut changed = right.clone();

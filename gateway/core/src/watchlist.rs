@@ -35,7 +35,7 @@ impl News {
     }
 }
 
-/// The states that are not known yet. See the [module](self).
+/// The states that are not known yet.
 #[derive(Debug)]
 pub struct Watching {
     users: BTreeMap<Arc<str>, Option<bool>>,
@@ -61,11 +61,6 @@ impl Watching {
         }
         Some(news)
     }
-
-    /// Whether states are missing.
-    pub fn is_waiting(&self) -> bool {
-        !self.users.is_empty()
-    }
 }
 
 #[cfg(test)]
@@ -73,17 +68,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_are_told_in_one_piece_as_they_are_by_then() {
+    fn first_states_arrive_together_and_up_to_date() {
         let mut watching = Watching::new(["a", "b", "c"].map(Into::into));
         assert_eq!(watching.set("a", true), None);
         assert_eq!(watching.set("b", true), None);
         assert_eq!(watching.set("a", false), None, "it went meanwhile");
-        assert_eq!(watching.set("x", true), None, "nobody watches it");
-        assert!(watching.is_waiting());
+        assert_eq!(watching.set("x", true), None, "the user is not watched");
+        assert!(!watching.users.is_empty());
         let news = watching.set("c", false).unwrap();
         assert_eq!(news.online, ["b".into()]);
         assert_eq!(news.offline, ["a".into(), "c".into()]);
-        assert!(!watching.is_waiting());
+        assert!(watching.users.is_empty());
         assert_eq!(watching.set("a", true), None, "what comes later is news");
     }
 }

@@ -4,12 +4,12 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use tungstenite::protocol::frame::coding::{CloseCode as WireCode, Data, OpCode};
+use tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tungstenite::protocol::frame::{CloseFrame, Frame};
 use tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
 use tungstenite::{Error, Message};
 
-use crate::protocol::{Close, CloseCode};
+use crate::protocol::{Close, CloseReason};
 
 /// Maximum size of a client's message.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1_024;
@@ -18,12 +18,17 @@ const REASON_BYTES_MAX: usize = 123;
 
 /// Encodes a text frame. Servers do not mask frames, so all clients can receive the same bytes.
 pub fn text_frame(text: &str) -> Bytes {
-    let frame = Frame::message(
-        Bytes::copy_from_slice(text.as_bytes()),
-        OpCode::Data(Data::Text),
-        true,
-    );
-    let mut bytes = Vec::with_capacity(text.len() + 10);
+    data_frame(Data::Text, text.as_bytes())
+}
+
+/// Encodes a binary frame.
+pub fn binary_frame(payload: &[u8]) -> Bytes {
+    data_frame(Data::Binary, payload)
+}
+
+fn data_frame(kind: Data, payload: &[u8]) -> Bytes {
+    let frame = Frame::message(Bytes::copy_from_slice(payload), OpCode::Data(kind), true);
+    let mut bytes = Vec::with_capacity(payload.len() + 10);
     frame.format(&mut bytes).expect("a Vec takes everything");
     bytes.into()
 }
@@ -37,7 +42,7 @@ pub enum Event {
     /// A text message.
     Text(String),
     /// A binary message.
-    Binary,
+    Binary(Bytes),
     /// The closing handshake is complete.
     Closed,
 }
@@ -50,8 +55,6 @@ pub struct WebSocket {
     awaits_close: bool,
     /// The client has violated the protocol. All further input is ignored.
     failed: bool,
-    /// The violation was a text that is not UTF-8.
-    pub has_invalid_text: bool,
 }
 
 impl Default for WebSocket {
@@ -67,7 +70,6 @@ impl Default for WebSocket {
             context: WebSocketContext::new(Role::Server, Some(config)),
             awaits_close: false,
             failed: false,
-            has_invalid_text: false,
         }
     }
 }
@@ -106,7 +108,7 @@ impl WebSocket {
         loop {
             match self.context.read(&mut pipe) {
                 Ok(Message::Text(text)) => event(Event::Text(text.as_str().to_owned())),
-                Ok(Message::Binary(_)) => event(Event::Binary),
+                Ok(Message::Binary(bytes)) => event(Event::Binary(bytes)),
                 // tungstenite has written the answers to pings and close frames.
                 Ok(Message::Ping(_) | Message::Pong(_) | Message::Close(_) | Message::Frame(_)) => {
                 }
@@ -116,18 +118,15 @@ impl WebSocket {
                     event(Event::Closed);
                     return Ok(());
                 }
-                Err(Error::Capacity(error)) => {
-                    return Err(Close {
-                        code: CloseCode::TooLarge,
-                        message: error.to_string(),
-                    });
-                }
                 Err(error) => {
-                    self.has_invalid_text = matches!(error, Error::Utf8(_));
-                    return Err(Close {
-                        code: CloseCode::ProtocolError,
-                        message: error.to_string(),
-                    });
+                    let reason = match &error {
+                        Error::Capacity(error) => {
+                            return Err(Close::new(CloseReason::TooLarge, error.to_string()));
+                        }
+                        Error::Utf8(_) => CloseReason::InvalidText,
+                        _ => CloseReason::ProtocolError,
+                    };
+                    return Err(Close::new(reason, error.to_string()));
                 }
             }
         }
@@ -138,15 +137,11 @@ impl WebSocket {
         self.awaits_close
     }
 
-    /// Begins the closing handshake. Appends the close frame to `output`.
-    pub fn close(&mut self, close: &Close, output: &mut Vec<u8>) {
-        self.close_with(Some((close.code.number(), &close.message)), output);
-    }
-
-    /// The same with any code and reason, or with none.
-    pub fn close_with(&mut self, why: Option<(u16, &str)>, output: &mut Vec<u8>) {
-        let frame = why.map(|(code, reason)| CloseFrame {
-            code: WireCode::from(code),
+    /// Begins the closing handshake, with a code and a reason or with neither. Appends the close frame
+    /// to `output`.
+    pub fn close(&mut self, close: Option<(u16, &str)>, output: &mut Vec<u8>) {
+        let frame = close.map(|(code, reason)| CloseFrame {
+            code: CloseCode::from(code),
             reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into(),
         });
         self.awaits_close = true;
@@ -212,12 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_ours_is_what_the_rfc_shows() {
+    fn a_text_frame_matches_the_rfc() {
         assert_eq!(text_frame("Hello")[..], *b"\x81\x05Hello");
     }
 
     #[test]
-    fn our_ping_is_one_to_a_client() {
+    fn a_client_reads_the_ping_frame() {
         let mut client = WebSocketContext::new(Role::Client, None);
         let mut output = Vec::new();
         let input = PING;
@@ -247,14 +242,10 @@ mod tests {
     }
 
     #[test]
-    fn a_close_of_ours_carries_code_and_a_reason_that_fits() {
+    fn a_close_frame_has_its_code_and_a_reason_that_fits() {
         let mut socket = WebSocket::default();
         let mut output = Vec::new();
-        let close = Close {
-            code: CloseCode::UnknownApp,
-            message: "ü".repeat(100),
-        };
-        socket.close(&close, &mut output);
+        socket.close(Some((4001, &"ü".repeat(100))), &mut output);
         assert_eq!(output[..4], [0x88, 2 + 122, 0x0f, 0xa1]);
         let (_, events, again) = feed(&mut socket, &client_frame(8, &4001_u16.to_be_bytes()));
         assert_eq!(
@@ -265,12 +256,12 @@ mod tests {
     }
 
     #[test]
-    fn too_large_is_refused_before_it_is_here() {
+    fn a_large_frame_is_refused_by_its_header() {
         let mut socket = WebSocket::default();
         let head = &client_frame(1, &vec![b'x'; MESSAGE_BYTES_MAX + 1])[..14];
         assert_eq!(
-            feed(&mut socket, head).0.unwrap_err().code,
-            CloseCode::TooLarge
+            feed(&mut socket, head).0.unwrap_err().reason,
+            CloseReason::TooLarge
         );
     }
 
@@ -282,7 +273,7 @@ mod tests {
         let (first, rest) = frame.split_at(16 * 1_024);
         let close = feed(&mut socket, first).0.unwrap_err();
         let mut output = Vec::new();
-        socket.close(&close, &mut output);
+        socket.close(Some((1009, &close.message)), &mut output);
         assert_eq!(output[..4], [0x88, output[1], 0x03, 0xf1], "1009");
         for piece in rest.chunks(16 * 1_024) {
             assert_eq!(feed(&mut socket, piece), (Ok(()), vec![], vec![]));
@@ -290,20 +281,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_websocket_is_a_protocol_error() {
+    fn invalid_frames_are_protocol_errors() {
         for bytes in [
             &b"GET / HTTP/1.1\r\n\r\n"[..],
             b"\x81\x05Hello",
             b"\x83\x80\0\0\0\0",
-            b"\x81\x81\0\0\0\0\xff",
         ] {
             let mut socket = WebSocket::default();
             assert_eq!(
-                feed(&mut socket, bytes).0.unwrap_err().code,
-                CloseCode::ProtocolError,
+                feed(&mut socket, bytes).0.unwrap_err().reason,
+                CloseReason::ProtocolError,
                 "{bytes:?}"
             );
         }
+    }
+
+    #[test]
+    fn text_that_is_not_utf8_has_a_reason_of_its_own() {
+        let (result, ..) = feed(&mut WebSocket::default(), b"\x81\x81\0\0\0\0\xff");
+        assert_eq!(result.unwrap_err().reason, CloseReason::InvalidText);
     }
 
     proptest! {

@@ -22,7 +22,7 @@ impl Second {
     pub const NEVER: Self = Self(u64::MAX);
 }
 
-/// See the [module](self).
+/// Connections by the second of their next check.
 #[derive(Debug)]
 pub struct Wheel {
     slots: Vec<Vec<u32>>,
@@ -82,7 +82,7 @@ mod tests {
     const START: u64 = 5_000_000;
 
     #[test]
-    fn what_is_far_away_is_looked_at_once_a_turn() {
+    fn a_distant_timeout_is_checked_once_per_turn() {
         let mut wheel = Wheel::new(Timestamp(START));
         let hour = Duration::from_secs(3_600);
         let second = wheel.put(Timestamp(START), hour, 7);
@@ -96,7 +96,7 @@ mod tests {
         /// Each entry is returned once, not early, and at most a second late, however often
         /// the wheel is polled.
         #[test]
-        fn each_comes_in_its_second(
+        fn each_entry_is_due_in_its_second(
             steps in prop::collection::vec((0_u64..4_000, 0_u64..200_000), 1..200),
         ) {
             let mut wheel = Wheel::new(Timestamp(START));

@@ -1,17 +1,31 @@
 //! The connections of one core, and all decisions about them: which client receives what,
 //! what waits to be written, which client is disconnected and why. The gateway runs one [`Worker`]
-//! per thread; the simulation runs the same one.
+//! per thread; the simulation runs the same one. What the bytes of a client mean is decided by its
+//! [`Session`](crate::protocol::Session).
 //!
 //! ```text
 //!  bytes of clients ───▶ receive ─┐                      ┌─▶ sockets, written directly
-//!  steps of channels ──▶ handle ──┼─▶ Hub, Fanout, ──────┼─▶ Effect: wait, publish, count
-//!  time ───────────────▶ tick ────┘   clients            └─▶ next_for_edge: edge::Input
+//!  steps of channels ──▶ handle ──┼─▶ the parts ─────────┼─▶ Effect: wait, publish, look up, count
+//!  time ───────────────▶ tick ────┘                      └─▶ next_for_edge: edge::Input
 //! ```
+//!
+//! Each part owns its state, and borrows only parts that are listed above it:
+//!
+//! | part | state |
+//! |---|---|
+//! | `Clients` | sockets, sessions, outboxes, the budget |
+//! | `Timers`, `Moving` | when each client is due; recent traffic |
+//! | `Channels` | subscriptions, waiting broadcasts, `Counting` |
+//! | `Watchlists`, `Presence` | first states of watched users; joins and exits for the edge |
+//! | `Reports` | deliveries for the owners |
+//!
+//! What `Clients` needs from another part, it queues as a `Task`. The worker performs all tasks
+//! before it returns, so no part is called while it is in the middle of a change.
 //!
 //! A worker writes to sockets itself, by [`io::Write`], instead of returning an effect for
 //! each write: one publication can have 100,000 recipients. The socket must not block.
 //!
-//! The driver calls the methods in this order:
+//! The driver calls the methods in this order, and performs the effects after each call:
 //!
 //! 1. Any number of inputs: [`open`](Worker::open), [`receive`](Worker::receive),
 //!    [`handle`](Worker::handle), [`writable`](Worker::writable), [`tick`](Worker::tick).
@@ -19,255 +33,69 @@
 //! 3. [`next_slice`](Worker::next_slice), [`deliver`](Worker::deliver) and
 //!    [`finish`](Worker::finish), for as many slices as it has time for.
 //! 4. [`flush`](Worker::flush), which writes what has been queued.
-//!
-//! It performs the effects after each call, in order.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::app::Apps;
 use proto::channel::ChannelKey;
-use proto::error::ErrorCode;
-use proto::id::{AppId, ConnectionId, GatewayRef};
-use proto::namespace::Namespaces;
-use proto::outcome::Outcome;
-use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
-use slab::Slab;
 
-use super::attachment::Step;
-use super::broadcast::{Broadcast, Keeps};
-use super::budget::Budget;
-use super::connection;
-use super::deliveries::Deliveries;
-use super::edge;
-use super::fanout::Fanout;
-use super::hub::{ConnectionIndex, Hub};
-use super::leaving::Leaving;
-use super::limits::Limiter;
-use super::uplink::Order;
-use super::wheel::Wheel;
-use super::workers::WorkerId;
-use crate::protocol::mastodon::session::Change;
-use crate::protocol::mastodon::stream::Answer;
-use crate::protocol::mastodon::{TokenId, recheck};
-use crate::protocol::session;
+use crate::broadcast::Broadcast;
+use crate::edge;
+use crate::fanout::Slice;
+use crate::leaving::{Leaving, Pace};
+use crate::protocol::{CloseReason, Notice};
+use crate::step::Step;
+use crate::workers::{ConnectionIndex, WorkerId};
 
-mod apps;
-mod care;
 mod channels;
 mod client;
-mod closing;
+mod clients;
 mod counting;
 mod delivery;
-mod mastodon;
+mod interface;
+mod misses;
 mod moving;
 mod presence;
 mod receiving;
-mod reloading;
+mod reports;
 mod resuming;
+mod timers;
 mod watching;
 mod writing;
 
-use channels::PendingFollow;
-use client::Client;
-pub use client::{NewClient, Opening, Transport};
-pub use delivery::Counts;
-pub use mastodon::Lookup;
+pub use crate::output::Sent;
+pub use crate::protocol::Transport;
+use channels::Channels;
+use clients::{Clients, Task};
+use delivery::Delivery;
+pub use interface::{
+    Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher,
+};
 pub use moving::MoveOrder;
-use reloading::Reloading;
+use moving::Moving;
+use presence::{Presence, Welcome};
+use receiving::Reader;
+use reports::Reports;
+use timers::Timers;
+use watching::Watchlists;
+use writing::Writer;
 
-/// What a worker receives from the edge. The order matters within one channel.
-#[derive(Debug, Clone)]
-pub enum Input {
-    /// A step that concerns all subscribers of a channel. All workers share its encodings.
-    Broadcast(Arc<Broadcast>),
-    /// A step that answers some clients of a channel.
-    Step(ChannelKey, Step),
-    /// The event of a client was not published, or the outcome is unknown.
-    NotPublished(Publisher, ErrorCode),
-    /// Mastodon's database has answered.
-    LookedUp(Lookup, Answer),
-    /// These tokens of Mastodon are no longer valid. They are sorted.
-    Revoked(Arc<[TokenId]>),
-    /// Move this many clients to other gateways, if there are so many that can be moved.
-    Move(usize, Arc<MoveOrder>),
-}
-
-/// What the driver does for a worker.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Effect {
-    /// Call [`Worker::writable`] as soon as the socket of this client takes data again.
-    AwaitRoom(ConnectionIndex),
-    /// Publish the event of a client. The driver sets `accepted_at`. If the edge has no
-    /// room, it returns [`Input::NotPublished`].
-    Publish(Publisher, Order),
-    /// Ask Mastodon's database, and return [`Input::LookedUp`].
-    LookUp(Lookup),
-    /// A stream of Mastodon has begun or ended.
-    Stream(Transport, Change),
-    /// Pass this on to the check of Mastodon's tokens.
-    Recheck(recheck::Input),
-    /// Count: a client of Mastodon has lost events.
-    Reload,
-    /// Log that this client was disconnected for reading too slowly, with some of its channels.
-    TooSlow(ConnectionIndex, Vec<ChannelKey>),
-    /// Update metrics.
-    Count(Count),
-}
-
-/// What metrics count.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Count {
-    /// A client was connected.
-    Connected(AppId, Transport),
-    /// A client was disconnected.
-    Disconnected {
-        /// Its app.
-        app: AppId,
-        /// Its transport.
-        transport: Transport,
-        /// The label of the metric.
-        reason: &'static str,
-        /// How long it was connected.
-        lasted: Duration,
-        /// Whether it had a subscription that it cannot resume.
-        is_plain: bool,
-    },
-    /// A client has its first subscription that it cannot resume.
-    Plain,
-    /// A client of this app subscribed to a channel.
-    Subscribed(AppId),
-    /// A subscription of a client of this app was refused.
-    SubscriptionRefused(AppId, Outcome),
-    /// Clients ended this many subscriptions.
-    Unsubscribed(usize),
-    /// This many subscriptions ended with their connection.
-    LostSubscriptions(usize),
-    /// A WebSocket client sent a command. Contains the label of the metric.
-    Received(&'static str),
-    /// A WebSocket client sent invalid input. Contains the label of the metric.
-    Invalid(&'static str),
-    /// A signature was refused. Contains the label of the metric.
-    AuthFailed(&'static str),
-    /// A client exceeded a limit.
-    Limited(Limiter),
-    /// A client was disconnected because it reads too slowly.
-    CutOff,
-    /// A client was disconnected so that it connects to another gateway.
-    Moved {
-        /// Whether it can resume all its channels. If not, it may miss publications.
-        resumes: bool,
-    },
-    /// A client resumed a channel without a gap.
-    Resumed {
-        /// Whether it had missed publications.
-        missed: bool,
-    },
-    /// A client resumed a channel with a gap. Contains the label of the metric.
-    ResumedWithGap(&'static str),
-    /// Deliveries in a channel of this app.
-    Delivered(AppId, Counts),
-    /// A publication has reached all its recipients.
-    Swept {
-        /// Connections that it was sent to.
-        recipients: usize,
-        /// Their share of all connections of the worker.
-        share: f64,
-        /// When the publication was accepted.
-        accepted_at: UnixTime,
-    },
-}
-
-/// A client that has published an event.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Publisher {
-    /// Its worker.
-    pub worker: WorkerId,
-    /// Its place there. Another connection may have that place when the answer arrives.
-    pub index: ConnectionIndex,
-    /// Its connection.
-    pub connection: ConnectionId,
-    /// The name of the event.
-    pub event: Arc<str>,
-}
-
-/// The configuration of a worker.
-#[derive(Debug, Clone)]
-pub struct Config {
-    /// The gateway, for connection ids.
-    pub gateway: GatewayRef,
-    /// Silence after which a client is pinged.
-    pub activity_timeout: Duration,
-    /// Limits of one connection.
-    pub limits: connection::Limits,
-    /// Bytes that may wait for one client.
-    pub outbox_bytes_max: usize,
-    /// How long data may wait for one client.
-    pub outbox_age_max: Duration,
-    /// Bytes that may wait for all clients of this worker.
-    pub budget_bytes: usize,
-    /// What happens to slow clients, by channel.
-    pub namespaces: Namespaces,
-}
-
-/// See the [module](self).
+/// The clients of one thread, with sockets of type `S`.
 #[derive(Debug)]
 pub struct Worker<S> {
     id: WorkerId,
-    config: Config,
-    /// The first half of all connection ids.
-    gateway_half: u64,
-    /// Connections admitted so far.
-    admitted: u64,
-    now: Timestamp,
-    hub: Hub,
-    fanout: Fanout,
-    /// By [`ConnectionIndex`].
-    clients: Slab<Client<S>>,
-    /// When each client needs attention.
-    wheel: Wheel,
-    /// Bytes that wait for all clients.
-    budget: Budget,
-    /// Clients with queued data that has not been offered to the socket yet.
-    dirty: Vec<usize>,
+    clients: Clients<S>,
+    channels: Channels,
+    presence: Presence,
+    watchlists: Watchlists,
+    timers: Timers,
+    moving: Moving,
+    reports: Reports,
     /// Set while the gateway disconnects its clients.
     leaving: Option<Leaving>,
-    reloading: Reloading,
-    /// Set while the gateway moves clients.
-    traffic: Option<moving::Traffic>,
-    /// A second, and the empty cache channels that were reported in it.
-    misses: (u64, BTreeSet<ChannelKey>),
-    /// Follows that the edge does not know yet. Bounded by the channels.
-    pending_follows: BTreeMap<ChannelKey, PendingFollow>,
-    /// Joins and exits of members that the edge does not know yet, in order. Bounded by the
-    /// members.
-    memberships: VecDeque<edge::Input>,
-    /// Channels whose number of subscribers has changed, in apps that count them.
-    recount: BTreeSet<ChannelKey>,
-    /// Subscribers at all gateways, as far as they are known.
-    counts: HashMap<ChannelKey, u32>,
-    /// Deliveries that the edge does not know yet, by shard.
-    deliveries: Vec<(Fence, Deliveries)>,
-    /// The shards with an entry in `deliveries`.
-    delivered_in: Vec<ShardId>,
-    /// Counts and deliveries are reported to the edge once per second.
-    reports: bool,
-    effects: Vec<Effect>,
-    /// Reused for each command of a client.
-    commands: Vec<session::Effect>,
-}
-
-/// Gauges of a worker.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Gauges {
-    /// Subscriptions of all clients.
-    pub subscriptions: usize,
-    /// Channels with subscribers.
-    pub channels: usize,
-    /// Bytes that wait for clients.
-    pub waiting_bytes: usize,
 }
 
 impl<S: io::Write> Worker<S> {
@@ -275,90 +103,265 @@ impl<S: io::Write> Worker<S> {
     pub fn new(id: WorkerId, config: Config, now: Timestamp) -> Self {
         Self {
             id,
-            gateway_half: ConnectionId::gateway_half(&config.gateway),
-            admitted: 0,
-            now,
-            hub: Hub::default(),
-            fanout: Fanout::default(),
-            clients: Slab::new(),
-            wheel: Wheel::new(now),
-            budget: Budget::new(config.budget_bytes),
-            dirty: Vec::new(),
+            channels: Channels::new(config.namespaces.clone()),
+            clients: Clients::new(id, config, now),
+            presence: Presence::default(),
+            watchlists: Watchlists::default(),
+            timers: Timers::new(now),
+            moving: Moving::default(),
+            reports: Reports::default(),
             leaving: None,
-            reloading: Reloading::among(1),
-            traffic: None,
-            misses: Default::default(),
-            pending_follows: BTreeMap::new(),
-            memberships: VecDeque::new(),
-            recount: BTreeSet::new(),
-            counts: HashMap::new(),
-            deliveries: Vec::new(),
-            delivered_in: Vec::new(),
-            reports: false,
-            effects: Vec::new(),
-            commands: Vec::new(),
-            config,
         }
     }
 
-    /// Takes an input from the edge.
+    /// Sets the number of workers that share the pace of connections that are closed in turn.
+    #[must_use]
+    pub fn among(mut self, workers: usize) -> Self {
+        self.clients.share_turns(workers);
+        self
+    }
+
+    /// Takes a new connection.
+    pub fn open(
+        &mut self,
+        now: Timestamp,
+        opening: Opening<S>,
+        effects: &mut Vec<Effect>,
+    ) -> ConnectionIndex {
+        self.advance(now);
+        let client = self.clients.open(&self.channels.hub, opening);
+        self.settle(effects);
+        client
+    }
+
+    /// Takes bytes from a client. Returns whether it is still connected.
+    pub fn receive(
+        &mut self,
+        now: Timestamp,
+        client: ConnectionIndex,
+        bytes: &[u8],
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        self.advance(now);
+        let (messages, violation) = self.reader(client).decode(bytes);
+        for message in &messages {
+            let mut rest = self.reader(client).accept(message);
+            while let Some(frame) = rest {
+                rest = self.reader(client).command(frame);
+                self.settle(effects);
+            }
+        }
+        if let Some(close) = violation {
+            self.reader(client).reject(close);
+        }
+        self.timers.schedule_session(&mut self.clients, client);
+        self.settle(effects);
+        self.clients.get(client).is_some()
+    }
+
+    /// Takes an input from the edge or from a shell.
     pub fn handle(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
-        self.now = now;
+        self.advance(now);
+        let (clients, hub) = (&mut self.clients, &self.channels.hub);
         match input {
             Input::Broadcast(broadcast) => self.broadcast(broadcast),
             Input::Step(key, step) => self.step(&key, step),
-            Input::LookedUp(lookup, answer) => self.looked_up(lookup, answer),
-            Input::Revoked(tokens) => self.revoke(&tokens),
-            Input::Move(clients, order) => self.move_clients(clients, &order),
-            Input::NotPublished(publisher, code) => self.not_published(&publisher, code),
-        }
-        effects.append(&mut self.effects);
-    }
-
-    fn step(&mut self, key: &ChannelKey, step: Step) {
-        match step {
-            Step::Attached {
-                follow,
-                position,
-                kept,
-                ..
-            } => self.attached(key, follow, position, kept),
-            Step::Resumed {
-                cursor, resumption, ..
-            } => self.resumed(key, cursor, &resumption),
-            Step::Welcome {
-                place,
-                connection,
-                position,
-                users,
-                count,
-                kept,
-                missed,
-            } => {
-                let member = (place.index, connection);
-                self.welcome_member(key, member, (position, missed), (users, count), kept);
-            }
-            Step::Refused {
-                place,
-                connection,
+            Input::NotPublished(
+                Publisher {
+                    index,
+                    connection,
+                    event,
+                    request,
+                    ..
+                },
                 code,
-            } => self.refuse_member(key, (place.index, connection), code),
-            Step::Deliver { .. }
-            | Step::Gap { .. }
-            | Step::Members { .. }
-            | Step::Count { .. }
-            | Step::Kept { .. } => unreachable!("it concerns all subscribers, or only the edge"),
+            ) => {
+                if let Some(event) = &event
+                    && clients.is_connected(index, connection)
+                {
+                    clients.notify(
+                        hub,
+                        index,
+                        Notice::NotPublished {
+                            event,
+                            code,
+                            request,
+                        },
+                    );
+                }
+            }
+            Input::Answer(lookup, answer) => {
+                if clients.is_connected(lookup.index, lookup.connection) {
+                    let (question, request) = (&lookup.question, lookup.request);
+                    clients.notify(
+                        hub,
+                        lookup.index,
+                        Notice::Answer {
+                            question,
+                            answer: &answer,
+                            request,
+                        },
+                    );
+                    self.timers.schedule_session(clients, lookup.index);
+                }
+            }
+            Input::Announcement(announcement) => {
+                for client in clients.staying().collect::<Vec<_>>() {
+                    clients.notify(hub, client, Notice::Announcement(&announcement));
+                }
+            }
+            Input::Move(most, order) => self.moving.move_clients(clients, hub, most, &order),
+        }
+        self.settle(effects);
+    }
+
+    /// Sets the time for inputs that have none.
+    pub fn advance(&mut self, now: Timestamp) {
+        self.clients.now = now;
+    }
+
+    /// A client has closed its connection, or the connection is lost.
+    pub fn lost(&mut self, client: ConnectionIndex, effects: &mut Vec<Effect>) {
+        self.clients.lose(client);
+        self.settle(effects);
+    }
+
+    /// Input of this client has made the worker panic.
+    pub fn panicked(&mut self, client: ConnectionIndex, effects: &mut Vec<Effect>) {
+        self.clients.remove(client, "panic");
+        self.settle(effects);
+    }
+
+    /// The socket of a client takes data again. Returns whether it is still full, so that
+    /// the driver must wait again.
+    pub fn writable(&mut self, client: ConnectionIndex, effects: &mut Vec<Effect>) -> bool {
+        let is_full = self.writer().writable(client);
+        self.settle(effects);
+        is_full
+    }
+
+    /// Checks the timers of the clients that are due, but of at most `most`. Returns whether there
+    /// are more. To be called about once per second.
+    pub fn tick(&mut self, now: Timestamp, most: usize, effects: &mut Vec<Effect>) -> bool {
+        self.advance(now);
+        let has_more = self
+            .timers
+            .tick(&mut self.clients, &self.channels.hub, most);
+        self.settle(effects);
+        if !has_more {
+            self.reports.is_due = true;
+            self.clients.review_budget();
+            if self.clients.shrink() {
+                self.channels.hub.shrink();
+            }
+        }
+        has_more
+    }
+
+    /// The apps have changed: clients continue with the new settings of their app, or are
+    /// disconnected if it was removed or disabled.
+    pub fn replace_apps(&mut self, now: Timestamp, apps: &Apps, effects: &mut Vec<Effect>) {
+        for client in self.clients.staying().collect::<Vec<_>>() {
+            self.check_app(now, client, apps, effects);
         }
     }
 
-    fn broadcast(&mut self, broadcast: Arc<Broadcast>) {
-        self.tell_waiting_members(&broadcast);
-        self.take_count(&broadcast);
-        if let Some(channel) = self.hub.live(&broadcast.key) {
-            self.measure(channel, &broadcast);
-            let audience = self.hub.audience(channel);
-            self.fanout.push(channel, broadcast, audience);
+    /// Applies the apps to one client. New clients also need this: the apps can change between
+    /// their admission and [`open`](Self::open).
+    pub fn check_app(
+        &mut self,
+        now: Timestamp,
+        client: ConnectionIndex,
+        apps: &Apps,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.advance(now);
+        self.clients.check_app(client, apps);
+        self.settle(effects);
+    }
+
+    /// Whether [`Self::next_for_edge`] may have an input.
+    pub fn has_news(&self) -> bool {
+        self.channels.has_news() || self.presence.has_news() || self.reports.is_due
+    }
+
+    /// The next input for the edge. Call it only if the edge has room.
+    pub fn next_for_edge(&mut self) -> Option<edge::Input> {
+        // Channels first: a client can only be a member of a channel that is followed.
+        let news = self.channels.next_for_edge(self.id);
+        let news = news.or_else(|| self.presence.next_for_edge());
+        if news.is_some() || !self.reports.is_due {
+            return news;
         }
+        let report = self.reports.take(self.id);
+        let report = report.or_else(|| self.channels.counting.take(self.id, &self.channels.hub));
+        self.reports.is_due = report.is_some();
+        report
+    }
+
+    /// The next publications and the subscribers that receive them: some of a channel.
+    pub fn next_slice(&mut self) -> Option<Slice> {
+        self.channels.fanout.next(&mut self.channels.hub)
+    }
+
+    /// Sends the publications of a slice to its subscribers. Returns the number of
+    /// deliveries.
+    pub fn deliver(&mut self, slice: &Slice, effects: &mut Vec<Effect>) -> u64 {
+        let deliveries = self.delivery().sweep(slice);
+        self.settle(effects);
+        deliveries
+    }
+
+    /// A slice has been delivered, in this time and until now.
+    pub fn finish(
+        &mut self,
+        slice: &Slice,
+        deliveries: u64,
+        (busy, now): (Duration, UnixTime),
+        effects: &mut Vec<Effect>,
+    ) {
+        let total = reports::measure(&mut self.clients, slice, deliveries, busy, now);
+        self.reports.add(slice, total);
+        self.channels.finish(slice);
+        self.settle(effects);
+    }
+
+    /// Writes all that has been queued.
+    pub fn flush(&mut self, effects: &mut Vec<Effect>) {
+        self.clients.close_turns();
+        self.writer().flush();
+        self.settle(effects);
+    }
+
+    /// Begins to disconnect all clients at this pace. `workers`: the number of workers that
+    /// share the pace.
+    pub fn begin_to_leave(&mut self, now: Timestamp, pace: Pace, workers: usize) {
+        self.leaving = Some(Leaving::begin(
+            now,
+            self.clients.staying().count(),
+            pace,
+            workers,
+        ));
+    }
+
+    /// Disconnects the clients that are due. Returns whether none is left.
+    pub fn leave_on(&mut self, now: Timestamp, effects: &mut Vec<Effect>) -> bool {
+        self.advance(now);
+        let staying = self.clients.staying().count();
+        let due = self
+            .leaving
+            .as_mut()
+            .map_or(0, |leaving| leaving.due(now, staying));
+        self.clients.send_away(due, CloseReason::GoingAway);
+        self.settle(effects);
+        staying == due
+    }
+
+    /// Disconnects all clients at once.
+    pub fn leave_now(&mut self, now: Timestamp, reason: CloseReason, effects: &mut Vec<Effect>) {
+        self.advance(now);
+        self.clients.send_away(usize::MAX, reason);
+        self.settle(effects);
     }
 
     /// The number of connections, including those that are being closed.
@@ -368,79 +371,169 @@ impl<S: io::Write> Worker<S> {
 
     /// The socket of a client.
     pub fn socket(&mut self, client: ConnectionIndex) -> Option<&mut S> {
-        let client = self.clients.get_mut(client.0 as usize)?;
-        Some(&mut client.socket)
+        Some(&mut self.clients.get_mut(client)?.socket)
     }
 
     /// Whether so many publications wait that the worker should take no more inputs.
     pub fn is_full(&self) -> bool {
-        self.fanout.is_full()
+        self.channels.fanout.is_full()
     }
 
     /// Whether publications wait for delivery.
     pub fn has_work(&self) -> bool {
-        !self.fanout.is_idle()
+        !self.channels.fanout.is_idle()
     }
 
     /// The number of subscribers that a sweep of this channel would visit.
     pub fn audience(&self, key: &ChannelKey) -> usize {
-        self.hub.live(key).map_or(0, |it| self.hub.audience(it))
+        let hub = &self.channels.hub;
+        hub.live(key).map_or(0, |channel| hub.audience(channel))
     }
 
     /// The current gauges.
     pub fn gauges(&self) -> Gauges {
         Gauges {
-            subscriptions: self.hub.subscriptions(),
-            channels: self.hub.channels(),
-            waiting_bytes: self.budget.waiting(),
+            subscriptions: self.channels.hub.subscriptions(),
+            channels: self.channels.hub.channels(),
+            waiting_bytes: self.clients.budget.waiting(),
         }
     }
 
-    fn count(&mut self, count: Count) {
-        self.effects.push(Effect::Count(count));
+    fn broadcast(&mut self, broadcast: Arc<Broadcast>) {
+        self.delivery().inform_waiting_members(&broadcast);
+        let Channels {
+            hub,
+            fanout,
+            counting,
+            ..
+        } = &mut self.channels;
+        counting.observe(hub, &broadcast);
+        if let Some(channel) = hub.live(&broadcast.key) {
+            self.moving.measure(self.clients.now, channel, &broadcast);
+            fanout.push(channel, broadcast, hub.audience(channel));
+        }
     }
-}
 
-impl Input {
-    /// The input for one step. `origin` returns the channel's shard, and the fence under
-    /// which its publications arrive.
-    pub fn from_step(
-        now: Timestamp,
-        key: ChannelKey,
-        step: Step,
-        origin: impl FnOnce(&ChannelKey) -> (ShardId, Fence),
-    ) -> Self {
-        let broadcast = match step {
-            Step::Deliver {
-                epoch, publication, ..
-            } => {
-                let (shard, fence) = origin(&key);
-                let keeps = if key.channel.is_cache() && publication.is_cached() {
-                    Keeps::Itself(now)
-                } else {
-                    Keeps::AsBefore
-                };
-                let broadcast = Broadcast::publication(key, epoch, publication);
-                broadcast.from(shard, fence).keeping(keeps)
-            }
-            Step::Gap { gap, kept, .. } => {
-                let kept = kept.map(|kept| Broadcast::kept(key.clone(), kept));
-                Broadcast::gap(key, gap).keeping(Keeps::Other(kept))
-            }
-            Step::Members {
+    fn step(&mut self, key: &ChannelKey, step: Step) {
+        match step {
+            Step::Attached {
+                follow,
                 position,
-                came,
-                went,
+                kept,
                 ..
-            } => Broadcast::members(key, position, came, went),
-            Step::Count {
-                position, count, ..
-            } => Broadcast::count(key, position, count),
-            answer => return Self::Step(key, answer),
-        };
-        Self::Broadcast(Arc::new(broadcast))
+            } => {
+                self.channels
+                    .attached(&mut self.clients, key, follow, position, kept);
+            }
+            Step::Resumed {
+                cursor, resumption, ..
+            } => self.delivery().resume(key, cursor, &resumption),
+            Step::Welcome {
+                place,
+                connection,
+                position,
+                users,
+                count,
+                kept,
+                missed,
+            } => {
+                if self.clients.is_connected(place.index, connection) {
+                    let welcome = Welcome {
+                        position,
+                        users,
+                        count,
+                        kept,
+                        missed,
+                    };
+                    welcome.send(&mut self.delivery(), place.index, key);
+                }
+            }
+            Step::Refused {
+                place,
+                connection,
+                code,
+            } => {
+                if self.clients.is_connected(place.index, connection) {
+                    self.channels
+                        .refuse(&mut self.clients, place.index, key, code);
+                }
+            }
+            Step::Deliver { .. }
+            | Step::Gap { .. }
+            | Step::Members { .. }
+            | Step::Count { .. }
+            | Step::Kept { .. } => {
+                unreachable!("it concerns all subscribers, or only the edge")
+            }
+        }
+    }
+
+    /// Performs the queued tasks, and those that they cause. Then hands the effects out.
+    fn settle(&mut self, effects: &mut Vec<Effect>) {
+        while let Some((client, task)) = self.clients.next_task() {
+            self.perform(client, task);
+        }
+        effects.append(&mut self.clients.effects);
+    }
+
+    fn perform(&mut self, client: ConnectionIndex, task: Task) {
+        let Self {
+            clients,
+            channels,
+            presence,
+            watchlists,
+            timers,
+            ..
+        } = self;
+        match task {
+            Task::Subscribe(subscription) => channels.subscribe(clients, client, &subscription),
+            Task::Join(subscription, user) => {
+                presence.join(clients, channels, client, &subscription, user)
+            }
+            Task::Unsubscribe(channel) => {
+                if let Some(connection) = clients.connection(client) {
+                    let key = connection.key(channel);
+                    presence.exit(channels, client, connection.id(), &key);
+                    channels.unsubscribe(clients, client, &key);
+                }
+            }
+            Task::Watch(watchlist) => {
+                watchlists.watch(clients, channels, presence, client, &watchlist)
+            }
+            Task::CatchUp => channels.catch_up(client),
+            Task::Recount(app) => channels.recount(client, &app),
+            Task::Schedule => timers.schedule(clients, client),
+            Task::Depart(departure) => {
+                presence.exit_all(channels, client, &departure);
+                watchlists.remove(client);
+                channels.remove(clients, client, &departure.app);
+            }
+        }
+    }
+
+    fn reader(&mut self, client: ConnectionIndex) -> Reader<'_, S> {
+        Reader {
+            clients: &mut self.clients,
+            hub: &self.channels.hub,
+            index: client,
+        }
+    }
+
+    fn writer(&mut self) -> Writer<'_, S> {
+        Writer {
+            clients: &mut self.clients,
+            hub: &self.channels.hub,
+        }
+    }
+
+    fn delivery(&mut self) -> Delivery<'_, S> {
+        Delivery {
+            clients: &mut self.clients,
+            channels: &mut self.channels,
+            watchlists: &mut self.watchlists,
+        }
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -21,7 +21,7 @@ use crate::core::admission::{Refusal, Whose};
 use crate::core::limits::Limiter;
 use crate::core::rebalance::SendOn;
 use crate::problem::Problem;
-use crate::protocol::{Close, CloseCode, Protocol};
+use crate::protocol::{Close, CloseReason, Session};
 use crate::worker::Client;
 
 /// The only version of WebSocket (RFC 6455, 4.1).
@@ -31,37 +31,42 @@ const VERSION: HeaderValue = HeaderValue::from_static("13");
 const PROXY_HINT: &str = "A proxy in front of the server has removed it: it has to speak HTTP/1.1 and pass on Upgrade and Connection. In nginx: proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection \"upgrade\";";
 
 /// Admits a client of this app within all limits, and gives it to a worker.
-pub(crate) async fn accept(attempt: Attempt, protocol: Protocol, app: &Arc<App>) -> Response {
+pub(crate) async fn accept(
+    attempt: Attempt,
+    session: Box<dyn Session>,
+    app: &Arc<App>,
+) -> Response {
     if let Err(refusal) = attempt.check_rate() {
         return too_often(&attempt, refusal);
     }
-    let (code, message) = match attempt.check_app(app).map(|()| attempt.admit(app)) {
-        Ok(Ok(permit)) => return upgrade(&attempt, Client::WebSocket(permit, protocol)).await,
-        Ok(Err(Denial::SentOn(reason))) => return send_on(&attempt, protocol, reason).await,
+    let (reason, message) = match attempt.check_app(app).map(|()| attempt.admit(app)) {
+        Ok(Ok(permit)) => return upgrade(&attempt, Client::admitted(permit, app, session)).await,
+        Ok(Err(Denial::SentOn(reason))) => return send_on(&attempt, session, reason).await,
         Ok(Err(Denial::Refused(refusal))) => match (refusal.of, refusal.limiter) {
             (Whose::App, Limiter::Connections) => {
-                (CloseCode::OverQuota, Problem::from(refusal).message)
+                (CloseReason::OverQuota, Problem::from(refusal).message)
             }
-            (_, Limiter::Connections) => (CloseCode::Full, Problem::from(refusal).message),
+            (_, Limiter::Connections) => (CloseReason::Full, Problem::from(refusal).message),
             _ => return too_often(&attempt, refusal),
         },
         Err(problem) if problem.code == ErrorCode::AppDisabled => {
-            (CloseCode::AppDisabled, problem.message)
+            (CloseReason::AppDisabled, problem.message)
         }
-        Err(problem) => (CloseCode::Unauthorized, problem.message),
+        Err(problem) => (CloseReason::Unauthorized, problem.message),
     };
-    close_with(&attempt, protocol, Some(app), Close { code, message }).await
+    close_with(&attempt, session, Some(app), Close::new(reason, message)).await
 }
 
-/// Refuses a client for a reason of its protocol. The attempt counts against the client's rate.
+/// Refuses a client for a reason of its protocol; the session only encodes that reason. The
+/// attempt counts against the client's rate.
 pub(crate) async fn refuse(
     attempt: Attempt,
-    protocol: Protocol,
+    session: Box<dyn Session>,
     app: Option<&App>,
     close: Close,
 ) -> Response {
     match attempt.check_rate() {
-        Ok(()) => close_with(&attempt, protocol, app, close).await,
+        Ok(()) => close_with(&attempt, session, app, close).await,
         Err(refusal) => too_often(&attempt, refusal),
     }
 }
@@ -86,32 +91,32 @@ fn too_often(attempt: &Attempt, refusal: Refusal) -> Response {
 
 async fn close_with(
     attempt: &Attempt,
-    protocol: Protocol,
+    session: Box<dyn Session>,
     app: Option<&App>,
     close: Close,
 ) -> Response {
-    let cause = match close.code {
-        CloseCode::Full | CloseCode::OverQuota => RefusalCause::Capacity,
-        CloseCode::UnknownPath => RefusalCause::Path,
-        code => RefusalCause::Request(Outcome::of_status(400, code.reason())),
+    let cause = match close.reason {
+        CloseReason::Full | CloseReason::OverQuota => RefusalCause::Capacity,
+        CloseReason::UnknownPath => RefusalCause::Path,
+        reason => RefusalCause::Request(Outcome::of_status(400, reason.label())),
     };
     attempt.count_refusal(app, cause);
     match attempt.context.admission.permit_refused() {
-        Some(permit) => upgrade(attempt, Client::Refused(permit, protocol, close)).await,
+        Some(permit) => upgrade(attempt, Client::refused(permit, session.farewell(&close))).await,
         None => Problem::new(ErrorCode::OverCapacity, close.message).into_response(),
     }
 }
 
-async fn send_on(attempt: &Attempt, protocol: Protocol, reason: SendOn) -> Response {
+async fn send_on(attempt: &Attempt, session: Box<dyn Session>, reason: SendOn) -> Response {
     let mut close = Close::rebalanced();
     let Some(permit) = attempt.context.admission.permit_refused() else {
         return Problem::new(ErrorCode::OverCapacity, close.message).into_response();
     };
     if !attempt.delay(reason).await {
         // After this code, the library waits.
-        close.code = CloseCode::Full;
+        close.reason = CloseReason::Full;
     }
-    upgrade(attempt, Client::Refused(permit, protocol, close)).await
+    upgrade(attempt, Client::refused(permit, session.farewell(&close))).await
 }
 
 async fn upgrade(attempt: &Attempt, client: Client) -> Response {

@@ -68,7 +68,7 @@ impl Callers {
 
 /// Informs a client that its event was not published.
 fn reject(publisher: Publisher, code: ErrorCode, workers: &[Mailbox]) {
-    tracing::debug!(connection = %publisher.connection, event = %publisher.event, code = code.as_str(), "an event of a client was not published");
+    tracing::debug!(connection = %publisher.connection, event = %publisher.event.as_deref().unwrap_or_default(), code = code.as_str(), "an event of a client was not published");
     if let Some(worker) = workers.get(usize::from(publisher.worker.0)) {
         worker.offer(worker::Input::NotPublished(publisher, code));
     }

@@ -5,26 +5,26 @@ use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge};
 use super::Registrar;
 use crate::core::admission;
 use crate::core::rebalance::SendOn;
-use crate::protocol::CloseCode;
+use crate::protocol::CloseReason;
 
-/// The two kinds of client connection, as labels.
+/// The two kinds of client connection, as labels, by `Transport`.
 pub(crate) const TYPES: [&str; 2] = ["websocket", "eventsource"];
 /// Reasons for the end of both kinds of connection.
 const ENDS: [&str; 4] = [
     "client_gone",
     "shutdown",
-    CloseCode::OverCapacity.reason(),
-    CloseCode::Rebalanced.reason(),
+    CloseReason::OverCapacity.label(),
+    CloseReason::Rebalanced.label(),
 ];
 /// Further reasons for the end of WebSockets.
 const WEBSOCKET_ENDS: [&str; 7] = [
     "panic",
-    CloseCode::TooManyMessages.reason(),
+    CloseReason::TooManyMessages.label(),
     "client_closed",
-    CloseCode::ProtocolError.reason(),
-    CloseCode::Unsupported.reason(),
-    CloseCode::TooLarge.reason(),
-    CloseCode::PongMissing.reason(),
+    CloseReason::ProtocolError.label(),
+    CloseReason::Unsupported.label(),
+    CloseReason::TooLarge.label(),
+    CloseReason::PongMissing.label(),
 ];
 /// Error kinds of WebSocket input.
 const WEBSOCKET_ERRORS: [&str; 4] = [

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use proto::id::AppId;
 use proto::outcome::{Operation, Outcome, Tally};
 
-use crate::protocol::CloseCode;
+use crate::protocol::CloseReason;
 
 /// Counts once for each request or connection, and never for a recipient.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Outcomes {
 
     /// `reason` is the label of `dunlin_disconnects_total`.
     pub(crate) fn count_disconnect(&self, app: &AppId, reason: &'static str, is_plain: bool) {
-        let is_timeout = reason == CloseCode::Unacknowledged.reason();
+        let is_timeout = reason == CloseReason::Unacknowledged.label();
         if is_timeout {
             let outcome = Outcome::of_status(504, reason);
             self.count(Some(app), Operation::Subscribe, outcome);
@@ -51,9 +51,9 @@ impl Outcomes {
         }
         self.plain.fetch_sub(1, Relaxed);
         // The nodes record the clients of a gateway that stops.
-        if reason == CloseCode::OverCapacity.reason() {
+        if reason == CloseReason::OverCapacity.label() {
             self.plain_slow.fetch_add(1, Relaxed);
-        } else if is_timeout || [CloseCode::GoingAway.reason(), "panic"].contains(&reason) {
+        } else if is_timeout || [CloseReason::GoingAway.label(), "panic"].contains(&reason) {
             self.count_interrupted();
         }
     }

@@ -15,18 +15,18 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
+use futures_util::future::BoxFuture;
 pub use gateway_core::protocol::mastodon::*;
 use moka::future::Cache;
 use proto::app::App;
 use tokio::runtime::Handle;
 
-use super::{Frontend, Recipients};
+use super::{Frontend, Opaque, Recipients};
 use crate::context::Context;
 use crate::core::broadcast::{Broadcast, Content};
 use crate::core::memory::Shares;
-use crate::core::worker::Transport;
+use crate::core::worker::Count;
 use crate::protocol::mastodon::message::Message;
-use crate::protocol::mastodon::session::Change;
 use crate::protocol::mastodon::stream::{Answer, Question};
 use crate::worker::Mailbox;
 use database::Database;
@@ -58,8 +58,8 @@ pub struct Mastodon {
     socket: Option<PathBuf>,
     app: Arc<App>,
     tokens: Tokens,
-    pub(crate) rechecking: TokenChecker,
-    pub(crate) metrics: Metrics,
+    rechecking: TokenChecker,
+    metrics: Metrics,
     database: Database,
     filtering: StatusFilter,
     lists: Cache<Question, Answer>,
@@ -77,7 +77,7 @@ impl Mastodon {
         let database = Database::new(config.database, config.pool, metrics.clone())?;
         let cache = |age| {
             Cache::builder()
-                .max_capacity(shares.cache_entries as u64)
+                .max_capacity(cache_entries(shares) as u64)
                 .time_to_live(age)
                 .build()
         };
@@ -102,7 +102,7 @@ impl Mastodon {
     }
 
     /// Asks the database about a stream, from any thread.
-    pub(crate) async fn ask(&self, question: Question) -> Answer {
+    fn ask(&self, question: Question) -> impl Future<Output = Answer> + use<> {
         let cache = if matches!(question, Question::List(..)) {
             &self.lists
         } else {
@@ -114,17 +114,8 @@ impl Mastodon {
                 cache.try_get_with(question, async { database.answer(question).await.map(Ok) });
             answer.await.unwrap_or_else(|refusal| Err(*refusal))
         };
-        self.runtime
-            .spawn(asking)
-            .await
-            .unwrap_or(Err(Refusal::UNEXPECTED))
-    }
-
-    pub(crate) fn change(&self, transport: Transport, change: Change) {
-        self.metrics.count_stream(transport, &change);
-        if !change.shared.is_empty() {
-            self.filtering.send(filtering::Mail::Change(change));
-        }
+        let task = self.runtime.spawn(asking);
+        async { task.await.unwrap_or(Err(Refusal::UNEXPECTED)) }
     }
 }
 
@@ -149,6 +140,29 @@ impl Frontend for Mastodon {
         self.rechecking.doubt();
     }
 
+    fn look_up(&self, question: &Opaque) -> Option<BoxFuture<'static, Opaque>> {
+        let answer = self.ask(*question.get::<Question>()?);
+        Some(Box::pin(async { Opaque::new::<Answer>(answer.await) }))
+    }
+
+    fn report(&self, report: &Opaque) {
+        match report.get::<Report>() {
+            Some(Report::Stream(transport, change)) => {
+                self.metrics.count_stream(*transport, change);
+                if !change.shared.is_empty() {
+                    self.filtering.send(filtering::Mail::Change(change.clone()));
+                }
+            }
+            Some(Report::Recheck(input)) => self.rechecking.handle(*input),
+            Some(Report::Reload) => self.metrics.reloads.inc(),
+            None => {}
+        }
+    }
+
+    fn count(&self, count: &Count) {
+        self.metrics.record(count);
+    }
+
     fn intercept(&self, broadcast: &Arc<Broadcast>, recipients: Recipients<'_>) -> bool {
         if proto::mastodon::is_shared(&broadcast.key.channel)
             && matches!(broadcast.content, Content::Publication(_))
@@ -157,7 +171,7 @@ impl Frontend for Mastodon {
                 .filtering
                 .push(broadcast, recipients.iter().cloned().collect());
         }
-        match broadcast.mastodon() {
+        match Message::of_broadcast(broadcast) {
             Message::Lost if proto::mastodon::is_system(&broadcast.key.channel) => {
                 self.rechecking.doubt()
             }

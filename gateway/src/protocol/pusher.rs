@@ -17,7 +17,7 @@ use axum::routing::any;
 pub use gateway_core::protocol::pusher::*;
 use hyper::body::Body as _;
 
-use super::{Close, CloseCode, DirectAnswer, Frontend, Protocol};
+use super::{Close, CloseReason, DirectAnswer, Frontend};
 use crate::connect::{Attempt, websocket};
 use crate::context::Context;
 use crate::core::worker::Transport;
@@ -36,7 +36,7 @@ impl Frontend for PusherFrontend {
             None => health::front(),
         };
         let routes = Router::new()
-            .route("/app/{key}", any(connect))
+            .route(ROUTE, any(connect))
             .merge(api::routes())
             .merge(health::routes())
             .merge(front_page)
@@ -101,15 +101,12 @@ async fn connect(
     }
     let attempt = Attempt::new(context, request, Transport::WebSocket);
     let Some(app) = attempt.context.apps().by_key(&key).cloned() else {
-        let close = Close {
-            code: CloseCode::UnknownApp,
-            message: "no app has this key".into(),
-        };
-        return websocket::refuse(attempt, Protocol::PUSHER, None, close).await;
+        let close = Close::new(CloseReason::UnknownApp, "no app has this key");
+        return websocket::refuse(attempt, session(), None, close).await;
     };
-    match Protocol::PUSHER.check(attempt.query()) {
-        Ok(()) => websocket::accept(attempt, Protocol::PUSHER, &app).await,
-        Err(close) => websocket::refuse(attempt, Protocol::PUSHER, Some(&app), close).await,
+    match check_query(attempt.query()) {
+        Ok(()) => websocket::accept(attempt, session(), &app).await,
+        Err(close) => websocket::refuse(attempt, session(), Some(&app), close).await,
     }
 }
 
@@ -129,10 +126,8 @@ async fn unknown_path(State(context): State<Context>, request: Request) -> Respo
 /// HTTP status it would try again forever.
 async fn refuse_path(context: &Context, request: Request) -> Response {
     let path = shown_path(request.uri().path());
-    let close = Close {
-        code: CloseCode::UnknownPath,
-        message: format!("there is no WebSocket at {path}; use /app/{{key}}"),
-    };
+    let message = format!("there is no WebSocket at {path}; use /app/{{key}}");
+    let close = Close::new(CloseReason::UnknownPath, message);
     let attempt = Attempt::new(context.clone(), request, Transport::WebSocket);
-    websocket::refuse(attempt, Protocol::PUSHER, None, close).await
+    websocket::refuse(attempt, session(), None, close).await
 }

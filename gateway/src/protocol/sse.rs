@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Path, Request, State};
+use axum::extract::{self, Path, State};
 use axum::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
 use axum::http::{HeaderName, HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
@@ -51,7 +51,7 @@ impl Frontend for SseFrontend {
 async fn connect(
     State(context): State<Context>,
     Path(key): Path<String>,
-    request: Request,
+    request: extract::Request,
 ) -> Response {
     let app = context.apps().by_key(&key).cloned();
     if request.method() == Method::OPTIONS {
@@ -61,7 +61,7 @@ async fn connect(
     if request.method() != Method::GET {
         return Problem::method_not_allowed("GET, OPTIONS").into_response();
     }
-    let attempt = Attempt::new(context, request, Transport::EventStream);
+    let attempt = Attempt::new(context, request, Transport::Stream);
     let opened = open(&attempt, app.as_ref()).await;
     opened.unwrap_or_else(|problem| refuse(&attempt, app.as_deref(), problem))
 }
@@ -80,13 +80,14 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     allow_origin(head.headers_mut(), app, origin(&request.headers));
     match attempt.admit(app) {
         Ok(permit) => {
-            let client = Client::EventStream {
-                permit,
+            let session = session(Request {
                 channels: stream.channels,
                 cursor: stream.cursor,
                 envelope: stream.envelope,
                 valid_for,
-            };
+                restores_retry: permit.may_have_been_shed(),
+            });
+            let client = Client::admitted(permit, app, session);
             Ok(attempt.hand_over(head, client).await)
         }
         // An `EventSource` reconnects only after status 200.

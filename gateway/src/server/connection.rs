@@ -72,7 +72,7 @@ impl Stream for tls::Stream {
 
     fn for_worker(self, outbox: &OutboxLimits) -> io::Result<std::net::TcpStream> {
         let (near, far) = bridge::pair()?;
-        tokio::spawn(bridge::carry(self, near, worker::patience(outbox)));
+        tokio::spawn(bridge::carry(self, near, worker::write_timeout(outbox)));
         Ok(far)
     }
 }

@@ -158,7 +158,7 @@ pub(super) async fn serve(
 impl Streams {
     /// Gives a stream to a worker.
     pub(super) async fn hand_over(&self, mut handover: Handover, since: Instant) -> Response {
-        if let Err(refusal) = handover.client.permit().reserve_files(self.further_files) {
+        if let Err(refusal) = handover.client.permit.reserve_files(self.further_files) {
             self.metrics.count_limited(refusal.limiter, 1);
             return Problem::from(refusal).into_response();
         }
@@ -179,7 +179,7 @@ impl Streams {
             client,
             upgrade,
         } = handover;
-        let time_limit = worker::patience(&self.config.outbox);
+        let time_limit = worker::write_timeout(&self.config.outbox);
         let (near, far) = bridge::pair()?;
         let takeover = Takeover {
             stream: far,

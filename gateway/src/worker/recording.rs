@@ -8,7 +8,7 @@ use proto::id::AppId;
 use proto::outcome::{Operation, Outcome};
 use proto::time::UnixTime;
 
-use crate::core::worker::{Count, Counts, Gauges, Transport};
+use crate::core::worker::{Count, Counts, Gauges};
 use crate::metrics::{Metrics, TYPES, Traffic};
 
 /// The handles of the metrics of each app that has had clients.
@@ -29,7 +29,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             metrics
                 .outcomes
                 .count(Some(&app), Operation::Connect, Outcome::ACCEPTED);
-            let at = number(transport);
+            let at = transport as usize;
             traffic.of(metrics, app)[at].clients.inc();
             metrics
                 .connections
@@ -45,7 +45,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             is_plain,
         } => {
             metrics.outcomes.count_disconnect(&app, reason, is_plain);
-            let at = number(transport);
+            let at = transport as usize;
             traffic.of(metrics, app)[at].clients.dec();
             let disconnects = &metrics.connections.disconnects;
             disconnects.with_label_values(&[TYPES[at], reason]).inc();
@@ -160,12 +160,4 @@ pub(super) fn update_gauges(metrics: &Metrics, last: &mut Gauges, now: Gauges) {
     let bytes = difference(now.waiting_bytes, last.waiting_bytes);
     metrics.delivery.outbox_bytes.add(bytes);
     *last = now;
-}
-
-/// The place of a transport in [`TYPES`].
-fn number(transport: Transport) -> usize {
-    match transport {
-        Transport::WebSocket => 0,
-        Transport::EventStream => 1,
-    }
 }

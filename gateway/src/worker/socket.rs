@@ -64,7 +64,7 @@ impl Drop for Socket {
 
 /// How long the layers below a worker's socket wait for a client: longer than the worker,
 /// which sends the reason for the end.
-pub(crate) fn patience(limits: &OutboxLimits) -> Duration {
+pub(crate) fn write_timeout(limits: &OutboxLimits) -> Duration {
     limits.age_max + USER_TIMEOUT_MARGIN
 }
 
@@ -78,8 +78,8 @@ pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
     // By default the kernel buffers megabytes before a slow client is noticed.
     sockopt::set_socket_send_buffer_size(&stream, limits.send_buffer_bytes)?;
     // Ends connections whose client no longer acknowledges data.
-    let patience = patience(limits).as_millis();
-    sockopt::set_tcp_user_timeout(&stream, u32::try_from(patience).unwrap_or(u32::MAX))?;
+    let write_timeout = write_timeout(limits).as_millis();
+    sockopt::set_tcp_user_timeout(&stream, u32::try_from(write_timeout).unwrap_or(u32::MAX))?;
     Ok(())
 }
 
@@ -89,7 +89,7 @@ mod tests {
     use std::net::{Ipv4Addr, TcpListener, TcpStream as TcpStdStream};
 
     #[test]
-    fn the_kernel_keeps_little_for_a_client_and_not_for_ever() {
+    fn client_socket_has_a_small_buffer_and_a_timeout() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let stream = TcpStdStream::connect(listener.local_addr().unwrap()).unwrap();
         let limits = OutboxLimits::default();

@@ -5,10 +5,9 @@
 //! holds it for at most one slice.
 
 mod accepting;
+mod sockets;
 
 use std::collections::HashMap;
-use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,22 +15,21 @@ use proto::app::Apps;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use proto::time::{Timestamp, UnixTime};
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
-use super::RETRY;
 use super::recording::{AppTraffic, log_slow, record, update_gauges};
 use super::socket::Socket;
+use super::{Environment, RETRY};
 use crate::config::Config;
 use crate::core::broadcast::Broadcast;
-use crate::core::hub::{ChannelIndex, ConnectionIndex};
+use crate::core::hub::ChannelIndex;
 use crate::core::shortcut::Shortcut;
 use crate::core::worker::{self, Effect, Gauges, Input, Lookup};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::mesh;
 use crate::metrics::Metrics;
-use crate::protocol::CloseCode;
+use crate::protocol::{CloseReason, Frontends};
 
 /// Bytes that one read takes. All connections share one buffer.
 const READ_BYTES: usize = 16 * 1_024;
@@ -41,7 +39,7 @@ const TICK_SLICE: usize = 1_024;
 /// channel waits for a large one.
 const ROUND_VISITS: usize = 32;
 /// How often slow clients are logged at most.
-const COMPLAIN: Duration = Duration::from_secs(1);
+const SLOW_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Worker {
     state: Mutex<State>,
@@ -50,6 +48,7 @@ pub(super) struct Worker {
     config: Arc<Config>,
     mesh: mesh::Handle,
     metrics: Arc<Metrics>,
+    frontends: Frontends,
     read_buffer: Mutex<Box<[u8]>>,
     /// Notified when the mesh had no room.
     mesh_is_full: Notify,
@@ -64,17 +63,17 @@ struct State {
     reported: Gauges,
     traffic: AppTraffic,
     /// When a slow client was last logged.
-    complained_at: Option<Instant>,
+    slow_logged_at: Option<Instant>,
 }
 
 impl Worker {
-    pub(super) fn new(
-        id: WorkerId,
-        runtime: Handle,
-        config: Arc<Config>,
-        mesh: mesh::Handle,
-        metrics: Arc<Metrics>,
-    ) -> Self {
+    pub(super) fn new(id: WorkerId, runtime: Handle, environment: Environment) -> Self {
+        let Environment {
+            config,
+            mesh,
+            metrics,
+            frontends,
+        } = environment;
         let workers = config.workers.clamp(1, WORKERS_MAX);
         let of_core = worker::Config {
             gateway: config.gateway.clone(),
@@ -92,12 +91,13 @@ impl Worker {
                 sweeps: HashMap::new(),
                 reported: Gauges::default(),
                 traffic: AppTraffic::default(),
-                complained_at: None,
+                slow_logged_at: None,
             }),
             runtime,
             config,
             mesh,
             metrics,
+            frontends,
             read_buffer: Mutex::new(vec![0; READ_BYTES].into()),
             mesh_is_full: Notify::new(),
         }
@@ -132,37 +132,28 @@ impl Worker {
         for effect in state.effects.drain(..) {
             match effect {
                 Effect::Count(count) => {
-                    if let Some(instance) = &self.config.mastodon {
-                        instance.metrics.record(&count);
+                    for frontend in self.frontends.iter() {
+                        frontend.count(&count);
                     }
                     record(&self.metrics, &mut state.traffic, count);
                 }
-                Effect::Stream(transport, change) => {
-                    if let Some(instance) = &self.config.mastodon {
-                        instance.change(transport, change);
+                Effect::Report(report) => {
+                    for frontend in self.frontends.iter() {
+                        frontend.report(&report);
                     }
                 }
-                Effect::Recheck(input) => {
-                    if let Some(instance) = &self.config.mastodon {
-                        instance.rechecking.handle(input);
-                    }
-                }
-                Effect::Reload => {
-                    if let Some(instance) = &self.config.mastodon {
-                        instance.metrics.reloads.inc();
-                    }
-                }
-                Effect::LookUp(lookup) => {
-                    drop(self.runtime.spawn(look_up(Arc::clone(self), lookup)))
-                }
+                Effect::Lookup(lookup) => self.look_up(lookup),
                 Effect::TooSlow(client, channels) => {
                     if state
-                        .complained_at
-                        .is_none_or(|at| at.elapsed() >= COMPLAIN)
+                        .slow_logged_at
+                        .is_none_or(|at| at.elapsed() >= SLOW_LOG_INTERVAL)
                     {
-                        state.complained_at = Some(Instant::now());
+                        state.slow_logged_at = Some(Instant::now());
                         log_slow(
-                            state.core.socket(client).and_then(|it| it.address()),
+                            state
+                                .core
+                                .socket(client)
+                                .and_then(|socket| socket.address()),
                             &channels,
                         );
                     }
@@ -170,7 +161,9 @@ impl Worker {
                 Effect::AwaitRoom(client) => {
                     if let Some(socket) = state.core.socket(client) {
                         let stream = Arc::clone(&socket.stream);
-                        let writer = self.runtime.spawn(write(Arc::clone(self), client, stream));
+                        let writer =
+                            self.runtime
+                                .spawn(sockets::write(Arc::clone(self), client, stream));
                         socket.writer = Some(writer.abort_handle());
                     }
                 }
@@ -192,6 +185,23 @@ impl Worker {
             let effects = &mut state.effects;
             state.core.handle(Timestamp::now(), input, effects);
         }
+    }
+
+    /// Starts a task that returns the answer to the session.
+    fn look_up(self: &Arc<Self>, lookup: Lookup) {
+        let mut frontends = self.frontends.iter();
+        let answer = frontends.find_map(|frontend| frontend.look_up(&lookup.question));
+        debug_assert!(
+            answer.is_some(),
+            "a protocol answers the questions of its sessions"
+        );
+        let Some(answer) = answer else { return };
+        let worker = Arc::clone(self);
+        self.runtime.spawn(async move {
+            worker.take(std::iter::once(Input::Answer(lookup, answer.await)));
+            worker.send_to_mesh();
+            worker.flush();
+        });
     }
 
     /// The apps of the gateway.
@@ -289,7 +299,7 @@ impl Worker {
     }
 
     /// Sends the edge what it does not know yet, as far as it has room.
-    pub(super) fn tell_mesh(&self) {
+    pub(super) fn send_to_mesh(&self) {
         self.send_news(&mut self.state());
     }
 
@@ -338,14 +348,14 @@ impl Worker {
     }
 
     /// Disconnects all clients if the gateway has announced a restart with this code.
-    pub(super) fn restart(self: &Arc<Self>, code: Option<CloseCode>) {
+    pub(super) fn restart(self: &Arc<Self>, code: Option<CloseReason>) {
         if let Some(code) = code {
             self.leave_now(code);
         }
     }
 
     /// Disconnects all clients that are left.
-    pub(super) fn leave_now(self: &Arc<Self>, code: CloseCode) {
+    pub(super) fn leave_now(self: &Arc<Self>, code: CloseReason) {
         self.call(|state| {
             let effects = &mut state.effects;
             state.core.leave_now(Timestamp::now(), code, effects);
@@ -359,87 +369,9 @@ impl Worker {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
-
-    /// The socket has input. Returns whether to go on reading.
-    fn on_readable(self: &Arc<Self>, client: ConnectionIndex, stream: &TcpStream) -> bool {
-        let mut buffer = lock(&self.read_buffer);
-        let alive = match stream.try_read(&mut buffer) {
-            Ok(count @ 1..) => self.receive(client, &buffer[..count]),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => true,
-            Ok(0) | Err(_) => {
-                self.call(|state| {
-                    state.core.advance(Timestamp::now());
-                    state.core.lost(client, &mut state.effects);
-                });
-                false
-            }
-        };
-        self.tell_mesh();
-        self.flush();
-        alive
-    }
-
-    fn receive(self: &Arc<Self>, client: ConnectionIndex, bytes: &[u8]) -> bool {
-        self.call(|state| {
-            let effects = &mut state.effects;
-            state.core.receive(Timestamp::now(), client, bytes, effects)
-        })
-    }
-
-    /// Runs what the input of a client causes. A panic is a bug. It closes this connection,
-    /// but no other.
-    fn guarded(self: &Arc<Self>, client: ConnectionIndex, act: impl FnOnce() -> bool) -> bool {
-        catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| {
-            self.state.clear_poison();
-            self.metrics.connections.panics.inc();
-            tracing::error!(
-                "a bug: reading a connection panicked, and it was closed; please report it"
-            );
-            self.call(|state| state.core.panicked(client, &mut state.effects));
-            false
-        })
-    }
-
-    /// The socket has room. Returns whether to wait for more.
-    fn on_writable(self: &Arc<Self>, client: ConnectionIndex) -> bool {
-        let is_full = self.call(|state| {
-            let is_full = state.core.writable(client, &mut state.effects);
-            if !is_full && let Some(socket) = state.core.socket(client) {
-                // This task ends by itself.
-                socket.writer = None;
-            }
-            is_full
-        });
-        if !is_full {
-            self.tell_mesh();
-        }
-        is_full
-    }
 }
 
 /// A panic poisons the lock, but closes only one connection.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
-    while stream.readable().await.is_ok()
-        && worker.guarded(client, || worker.on_readable(client, &stream))
-    {
-        // A client that never stops sending takes turns with all others.
-        tokio::task::yield_now().await;
-    }
-}
-
-async fn write(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
-    while stream.writable().await.is_ok() && worker.on_writable(client) {}
-}
-
-async fn look_up(worker: Arc<Worker>, lookup: Lookup) {
-    if let Some(instance) = &worker.config.mastodon {
-        let answer = instance.ask(lookup.question).await;
-        worker.take(std::iter::once(Input::LookedUp(lookup, answer)));
-        worker.tell_mesh();
-        worker.flush();
-    }
 }

@@ -83,7 +83,7 @@ impl Filter {
                             relations,
                         )
                     });
-                    item.broadcast.set_mastodon(message);
+                    message.store_in(&item.broadcast);
                 }
                 released.push(item);
             }

@@ -137,7 +137,7 @@ impl Serving {
             _ => None,
         };
         let place_of = |key: &ChannelKey| self.edge.place_of(key);
-        let input = worker::Input::from_step(now, key, step, place_of);
+        let input = worker::Input::from_step(now, self.edge.namespaces(), key, step, place_of);
         if let (Some(publication), worker::Input::Broadcast(broadcast)) = (shared, &input) {
             let item = Item {
                 broadcast: Arc::clone(broadcast),

@@ -1,55 +1,61 @@
-//! The reasons for which the server ends a connection.
+//! The reasons for which the server ends a connection. Each protocol has its own codes for them.
 
-/// Why the server ends a connection. The numbers are those of the Pusher protocol. They tell
-/// the client what to do next.
+use bytes::Bytes;
+
+/// Why the server ends a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CloseCode {
-    /// 1003: a binary frame.
-    Unsupported,
-    /// 1009: a frame that is too large.
-    TooLarge,
-    /// 1002: not WebSocket.
+pub enum CloseReason {
+    /// The input is not valid WebSocket.
     ProtocolError,
-    /// 4001: no such app. Do not reconnect.
+    /// A text frame is not UTF-8.
+    InvalidText,
+    /// The protocol has no binary frames.
+    Unsupported,
+    /// A frame is too large.
+    TooLarge,
+    /// No app has the key.
     UnknownApp,
-    /// 4003: disabled app. Do not reconnect.
+    /// The app is disabled.
     AppDisabled,
-    /// 4004: the app has too many connections. Do not reconnect.
+    /// The app has too many connections.
     OverQuota,
-    /// 4005: no such path. Do not reconnect.
+    /// No protocol has the path.
     UnknownPath,
-    /// 4006: the version is not a number. Do not reconnect.
+    /// The version of the protocol cannot be read.
     InvalidVersion,
-    /// 4007: a version that this server does not speak. Do not reconnect.
+    /// The server does not speak this version of the protocol.
     UnsupportedVersion,
-    /// 4009: not allowed. Do not reconnect.
+    /// The client may not connect.
     Unauthorized,
-    /// 4009: the app's backend has ended the connections of this user. Do not reconnect.
+    /// The backend has ended the client's access.
     Terminated,
-    /// 4009: the client did not authenticate in time. Do not reconnect.
+    /// The client did not authenticate in time.
     Unauthenticated,
-    /// 4100: cannot keep up. Reconnect after a while.
+    /// The client's token has expired.
+    TokenExpired,
+    /// The client reads too slowly.
     OverCapacity,
-    /// 4100: too many messages. Reconnect after a while.
+    /// The client keeps exceeding its message rate.
     TooManyMessages,
-    /// 4100: no room for another connection. Reconnect after a while.
+    /// The gateway has no room for another connection.
     Full,
-    /// 4100: the only gateway restarts. Reconnect after a while.
+    /// The only gateway restarts.
     Restarting,
-    /// 4200: going away. Reconnect at once.
+    /// The connection cannot continue, but a new one will work.
     GoingAway,
-    /// 4200: a subscription was not acknowledged. Reconnect at once.
+    /// A subscription was not acknowledged in time.
     Unacknowledged,
-    /// 4200: another gateway has more room. Reconnect at once.
+    /// Another gateway has more room.
     Rebalanced,
-    /// 4201: no pong came. Reconnect at once.
+    /// The client did not answer a ping.
     PongMissing,
 }
 
-impl CloseCode {
+impl CloseReason {
     /// All of them, for the reference page.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::ProtocolError,
+        Self::InvalidText,
         Self::Unsupported,
         Self::TooLarge,
         Self::UnknownApp,
@@ -61,6 +67,7 @@ impl CloseCode {
         Self::Unauthorized,
         Self::Terminated,
         Self::Unauthenticated,
+        Self::TokenExpired,
         Self::OverCapacity,
         Self::TooManyMessages,
         Self::Full,
@@ -71,29 +78,10 @@ impl CloseCode {
         Self::PongMissing,
     ];
 
-    /// The number in the close frame.
-    pub fn number(self) -> u16 {
+    /// Its label in metrics.
+    pub const fn label(self) -> &'static str {
         match self {
-            Self::ProtocolError => 1002,
-            Self::Unsupported => 1003,
-            Self::TooLarge => 1009,
-            Self::UnknownApp => 4001,
-            Self::AppDisabled => 4003,
-            Self::OverQuota => 4004,
-            Self::UnknownPath => 4005,
-            Self::InvalidVersion => 4006,
-            Self::UnsupportedVersion => 4007,
-            Self::Unauthorized | Self::Terminated | Self::Unauthenticated => 4009,
-            Self::OverCapacity | Self::TooManyMessages | Self::Full | Self::Restarting => 4100,
-            Self::GoingAway | Self::Unacknowledged | Self::Rebalanced => 4200,
-            Self::PongMissing => 4201,
-        }
-    }
-
-    /// As metrics name it, and the reference page.
-    pub const fn reason(self) -> &'static str {
-        match self {
-            Self::ProtocolError => "protocol_error",
+            Self::ProtocolError | Self::InvalidText => "protocol_error",
             Self::Unsupported => "unsupported_frame",
             Self::TooLarge => "frame_too_large",
             Self::UnknownApp => "unknown_app",
@@ -105,6 +93,7 @@ impl CloseCode {
             Self::Unauthorized => "unauthorized",
             Self::Terminated => "terminated",
             Self::Unauthenticated => "unauthenticated",
+            Self::TokenExpired => "token_expired",
             Self::OverCapacity => "slow_consumer",
             Self::TooManyMessages => "too_many_messages",
             Self::Full => "over_capacity",
@@ -115,73 +104,45 @@ impl CloseCode {
             Self::PongMissing => "pong_missing",
         }
     }
-
-    /// What it means to a client, for the reference page.
-    pub fn meaning(self) -> &'static str {
-        match self {
-            Self::ProtocolError => "The client does not speak valid WebSocket.",
-            Self::Unsupported => "Binary frames are not part of the protocol.",
-            Self::TooLarge => "A frame is over the limit.",
-            Self::UnknownApp => "No app has this key. Do not reconnect.",
-            Self::AppDisabled => "The app is disabled. Do not reconnect.",
-            Self::OverQuota => {
-                "The app has reached its maximum number of connections. Do not reconnect."
-            }
-            Self::UnknownPath => "WebSocket connections go to /app/{key}. Do not reconnect.",
-            Self::InvalidVersion => "`protocol` is not a number. Do not reconnect.",
-            Self::UnsupportedVersion => {
-                "`protocol` is not a supported version (5, 6 or 7). Do not reconnect."
-            }
-            Self::Unauthorized => "The origin of the page is not allowed. Do not reconnect.",
-            Self::Terminated => {
-                "The app's backend has closed all connections of this user. Do not reconnect."
-            }
-            Self::Unauthenticated => {
-                "The client has not signed in, or subscribed to a channel that needs a signature, within the time that the app allows. Do not reconnect."
-            }
-            Self::OverCapacity => {
-                "The client reads too slowly: too much data waited for it. Reconnect after a while."
-            }
-            Self::TooManyMessages => {
-                "The client kept sending messages faster than allowed. Reconnect after a while."
-            }
-            Self::Full => {
-                "The server has reached its maximum number of connections, in total or from this address. Reconnect after a while."
-            }
-            Self::Restarting => {
-                "The server is shutting down, and there is no other gateway. Reconnect after a second."
-            }
-            Self::GoingAway => {
-                "The server is shutting down, or the app has got another id. Reconnect at once."
-            }
-            Self::Unacknowledged => {
-                "A subscription could not be acknowledged for 15 s, because the owner of the channel is not reachable. Reconnect at once."
-            }
-            Self::Rebalanced => {
-                "The gateway is full or has more than its share of the clients, and another one has room. Reconnect at once."
-            }
-            Self::PongMissing => {
-                "The client was silent and did not answer a ping. Reconnect at once."
-            }
-        }
-    }
 }
 
 /// The end of a connection by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Close {
     /// The reason, for programs.
-    pub code: CloseCode,
+    pub reason: CloseReason,
     /// The reason, for people who read the client's log.
     pub message: String,
 }
 
 impl Close {
-    /// The end of a client that is sent on or moved to another gateway.
-    pub fn rebalanced() -> Self {
+    /// An end for this reason.
+    pub fn new(reason: CloseReason, message: impl Into<String>) -> Self {
         Self {
-            code: CloseCode::Rebalanced,
-            message: "another gateway has more room; connect again".into(),
+            reason,
+            message: message.into(),
         }
     }
+
+    /// The end of a client that is sent on or moved to another gateway.
+    pub fn rebalanced() -> Self {
+        Self::new(
+            CloseReason::Rebalanced,
+            "another gateway has more room; connect again",
+        )
+    }
+}
+
+/// A [`Close`] in the words of a protocol: the last bytes of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Farewell {
+    /// The end of a WebSocket.
+    WebSocket {
+        /// Frames before the close frame.
+        last: Bytes,
+        /// The code and the reason in the close frame. `None`: it has neither.
+        close: Option<(u16, String)>,
+    },
+    /// The end of a stream.
+    Stream(Bytes),
 }

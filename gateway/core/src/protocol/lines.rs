@@ -1,130 +1,190 @@
-//! A small line protocol, only for tests: it shows what a client protocol consists of. Clients send
-//! `SUB channel` and `UNSUB channel`, and receive `channel event data`.
+//! A small protocol that only tests serve. It shows what a client protocol consists of, and uses
+//! the parts of the interface that the others do not need.
+//!
+//! All frames are binary. A frame of a client has one command per line:
+//!
+//! ```text
+//!  1 AUTH token    ─▶ the shell looks the token up ─▶ 1 OK, or 1 ERROR invalid token
+//!  2 SUB chat:7    ─▶ 2 OK, and then for each message: chat:7 event bytes
+//!  3 UNSUB chat:7  ─▶ 3 OK
+//! ```
+//!
+//! Names have the wide alphabet, and payloads arrive unchanged. When the token expires, the server
+//! closes with 4401.
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use proto::channel::ChannelName;
-use proto::position::Position;
-use proto::presence::User;
-use proto::publication::Publication;
+use bytes::Bytes;
+use proto::channel::{Alphabet, ChannelName};
+use proto::publication::Body;
+use proto::time::Timestamp;
 
-use super::session::{Effect, Peer, Session};
-use super::{ClientProtocol, Close, Command, Frame, Malformed, Recover};
+use super::keepalive::Keepalive;
+use super::{
+    Action, Activity, Close, CloseReason, Context, Encoded, Encoder, Encoding, Farewell, Frame,
+    Notice, Opaque, Profile, RequestId, Session, Subscription,
+};
+use crate::broadcast::Broadcast;
+use crate::websocket::binary_frame;
 
+/// The route has no key: the shell chooses the app.
+pub const ROUTE: &str = "/lines";
+
+pub(super) const ENCODERS: &[Encoder] = &[Encoder {
+    name: "lines",
+    encode,
+    is_replayable: true,
+}];
+
+const LINE: Encoding = Encoding::named("lines");
+
+/// The question of a lookup.
 #[derive(Debug)]
-pub(super) struct Lines;
+pub struct Token(pub String);
 
-impl ClientProtocol for Lines {
-    fn route(&self) -> &'static str {
-        "/lines/{key}"
-    }
+/// The answer: how long the token is valid. `None`: it is not.
+#[derive(Debug)]
+pub struct Validity(pub Option<Duration>);
 
-    fn check(&self, _query: &str) -> Result<(), Close> {
-        Ok(())
-    }
-
-    fn open(&self) -> Box<dyn Session> {
-        Box::new(LinesSession)
-    }
-
-    fn decode(&self, text: &str) -> Result<Command, Malformed> {
-        match text.split_once(' ') {
-            Some(("SUB", channel)) => Ok(Command::Subscribe {
-                channel: channel.into(),
-                auth: None,
-                channel_data: None,
-                recover: Recover::No,
-            }),
-            Some(("UNSUB", channel)) => Ok(Command::Unsubscribe {
-                channel: channel.into(),
-            }),
-            _ => Err(Malformed("expected SUB or UNSUB and a channel".into())),
-        }
-    }
-
-    fn encode(&self, frame: &Frame) -> String {
-        match frame {
-            Frame::Subscribed { channel, .. } => format!("OK {channel}"),
-            Frame::Error { message, .. } => format!("ERROR {message}"),
-            other => format!("{other:?}"),
-        }
-    }
-
-    fn publication(
-        &self,
-        channel: &ChannelName,
-        publication: &Publication,
-        _position: Option<Position>,
-    ) -> String {
-        publication.content().map_or_else(String::new, |content| {
-            format!("{channel} {} {}", content.event, content.data.to_text())
-        })
-    }
-
-    fn members(&self, _: &ChannelName, _came: &[User], _went: &[Arc<str>]) -> Vec<String> {
-        Vec::new()
-    }
+#[derive(Debug, Default)]
+struct LinesSession {
+    /// `None`: the client has shown no valid token.
+    expires_at: Option<Timestamp>,
+    keepalive: Keepalive,
 }
 
-#[derive(Debug)]
-struct LinesSession;
+/// The session of a new client.
+pub fn session() -> Box<dyn Session> {
+    Box::<LinesSession>::default()
+}
+
+fn encode(broadcast: &Broadcast) -> Encoded {
+    let Some(Body::Message(content)) = broadcast.body() else {
+        return Encoded::Nothing;
+    };
+    let head = format!("{} {} ", broadcast.key.channel, content.event);
+    Encoded::Frame(binary_frame(
+        &[head.as_bytes(), content.data.as_bytes()].concat(),
+    ))
+}
 
 impl Session for LinesSession {
-    fn handle(&mut self, command: Command, peer: &mut Peer<'_>, effects: &mut Vec<Effect>) {
-        match command {
-            Command::Subscribe { channel, .. } => match peer.app.bounds.channel(&channel) {
-                Ok(channel) => effects.push(Effect::Subscribe(channel, Recover::No)),
-                Err(message) => {
-                    let code = None;
-                    effects.push(Effect::Send(Frame::Error { code, message }));
+    fn profile(&self) -> Profile {
+        Profile {
+            accepts_binary: true,
+            ..Profile::WEBSOCKET
+        }
+    }
+
+    fn open(&mut self, _context: &mut Context<'_>) {}
+
+    fn receive<'f>(&mut self, frame: Frame<'f>, context: &mut Context<'_>) -> Option<Frame<'f>> {
+        let Frame::Binary(bytes) = frame else {
+            reply(None, "ERROR send binary frames", context);
+            return None;
+        };
+        let mut lines = bytes.splitn(2, |byte| *byte == b'\n');
+        let line = String::from_utf8_lossy(lines.next()?);
+        let (id, command) = line.split_once(' ').unwrap_or_default();
+        let request = id.parse().ok().map(RequestId);
+        if let Err(message) = self.handle(command, request, context) {
+            reply(request, &format!("ERROR {message}"), context);
+        }
+        lines
+            .next()
+            .filter(|rest| !rest.is_empty())
+            .map(Frame::Binary)
+    }
+
+    fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>) {
+        match notice {
+            Notice::Subscribed(acknowledgement) => reply(acknowledgement.request, "OK", context),
+            Notice::Answer {
+                answer, request, ..
+            } => match answer.get() {
+                Some(Validity(Some(valid_for))) => {
+                    self.expires_at = Some(context.now + *valid_for);
+                    reply(request, "OK", context);
                 }
+                _ => reply(request, "ERROR invalid token", context),
             },
-            Command::Unsubscribe { channel } => {
-                effects.extend(channel.parse().map(Effect::Unsubscribe));
-            }
             _ => {}
         }
     }
 
-    fn is_authenticated(&self) -> bool {
-        false
+    fn due(&self, activity: &Activity) -> Duration {
+        let ping = self.keepalive.due(activity.timeout, activity);
+        self.expires_at
+            .map_or(ping, |at| ping.min(at.since(activity.now)))
     }
-}
 
-mod tests {
-    use proto::app::App;
-    use proto::time::Timestamp;
-
-    use super::*;
-    use crate::connection::{Connection, Limits};
-    use crate::protocol::Protocol;
-    use crate::protocol::session::Held;
-
-    #[test]
-    fn a_protocol_needs_only_its_own_module_and_one_registration() {
-        let lines = Protocol::all().find(|it| it.route() == "/lines/{key}");
-        let lines = lines.unwrap();
-        let app = Arc::new(App::new("a".parse().unwrap(), "key", "secret"));
-        let (limits, now) = (Limits::default(), Timestamp(0));
-        let id = "1.2".parse().unwrap();
-        let mut connection = Connection::new(lines, id, app, &limits, now);
-        let held = Held {
-            count: 0,
-            has: &|_| false,
-        };
-        let mut effects = Vec::new();
-        for text in ["SUB room", "SUB a b", "HELLO"] {
-            let command = connection.protocol().decode(text);
-            connection.handle(command, now, &limits, &held, &mut effects);
+    fn tick(&mut self, context: &mut Context<'_>) {
+        if self.expires_at.is_some_and(|at| context.now >= at) {
+            context.act(Action::Close(Close::new(
+                CloseReason::TokenExpired,
+                "the token has expired",
+            )));
+        } else {
+            self.keepalive.tick(context.activity().timeout, context);
         }
-        let frames = effects.iter().map(|effect| match effect {
-            Effect::Subscribe(channel, _) => format!("subscribes to {channel}"),
-            Effect::Send(frame) => connection.protocol().encode(frame),
-            other => panic!("{other:?}"),
-        });
-        let frames: Vec<String> = frames.collect();
-        assert_eq!(frames[0], "subscribes to room");
-        assert!(frames[1].starts_with("ERROR "), "{frames:?}");
-        assert_eq!(frames[2], "ERROR expected SUB or UNSUB and a channel");
+    }
+
+    fn farewell(&self, close: &Close) -> Farewell {
+        let code = if close.reason == CloseReason::TokenExpired {
+            4401
+        } else {
+            4500
+        };
+        Farewell::WebSocket {
+            last: Bytes::new(),
+            close: Some((code, close.message.clone())),
+        }
     }
 }
+
+impl LinesSession {
+    fn handle(
+        &self,
+        command: &str,
+        request: Option<RequestId>,
+        context: &mut Context<'_>,
+    ) -> Result<(), &'static str> {
+        let channel = |name| ChannelName::new(name, Alphabet::Wide).map_err(|_| "invalid channel");
+        let action = match command.split_once(' ') {
+            Some(("AUTH", token)) => Action::Lookup {
+                question: Opaque::new(Token(token.into())),
+                request,
+            },
+            Some(("SUB", _)) if self.expires_at.is_none() => return Err("no token"),
+            Some(("SUB", name)) => {
+                let channel = channel(name)?;
+                if context.subscriptions.count() >= context.limits.subscriptions_max as usize {
+                    return Err("too many subscriptions");
+                } else if context.rules(&channel).has_roster() || context.is_subscribed(&channel) {
+                    return Err("not available");
+                }
+                Action::Subscribe(Subscription {
+                    request,
+                    ..Subscription::new(channel, LINE)
+                })
+            }
+            Some(("UNSUB", name)) => {
+                let channel = channel(name)?;
+                reply(request, "OK", context);
+                Action::Unsubscribe(channel)
+            }
+            _ => return Err("unknown command"),
+        };
+        context.act(action);
+        Ok(())
+    }
+}
+
+/// A reply without a request has the id 0.
+fn reply(request: Option<RequestId>, text: &str, context: &mut Context<'_>) {
+    let id = request.map_or(0, |RequestId(id)| id);
+    context.send(binary_frame(format!("{id} {text}").as_bytes()));
+}
+
+#[cfg(test)]
+mod tests;

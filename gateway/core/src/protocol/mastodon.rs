@@ -6,10 +6,12 @@
 //!   publication ─▶ Audience, if it is a status in a shared channel ─▶ Message ─▶ frames
 //! ```
 //!
-//! This is not a [`ClientProtocol`](super::ClientProtocol): its clients have no app, wait for a
-//! database, and receive different bytes for one publication.
+//! All clients belong to one built-in app, and name streams, not channels. Their subscriptions are
+//! filtered, because they receive different bytes for one publication. Payloads come from Redis and
+//! are always text; a binary one would reach no client.
 
 pub mod audience;
+mod close;
 pub mod keywords;
 pub mod message;
 pub mod recheck;
@@ -21,7 +23,39 @@ mod tag;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use serde::Deserialize;
+
+use super::Transport;
+use crate::memory::Shares;
+
+pub use close::send_on;
+pub(super) use message::ENCODERS;
+pub use session::session;
+
+/// Memory of an idle client, which has a token and two system channels.
+pub const CLIENT_BYTES: usize = 10 * 1_024;
+
+/// Entries of each cache of answers from the database.
+pub fn cache_entries(shares: &Shares) -> usize {
+    (shares.memory.unwrap_or(usize::MAX) / (16 * 1_024)).clamp(1_000, 100_000)
+}
+
+/// What a session tells the shell.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Report {
+    /// A stream has begun or ended.
+    Stream(Transport, session::Change),
+    /// For the check of tokens.
+    Recheck(recheck::Input),
+    /// A client has lost events.
+    Reload,
+}
+
+/// What the shell announces to all sessions: these tokens are no longer valid. They are sorted.
+#[derive(Debug)]
+pub struct Revoked(pub Arc<[TokenId]>);
 
 /// The id of an account.
 pub type AccountId = i64;
@@ -44,7 +78,9 @@ pub struct Viewer {
 
 impl Viewer {
     fn may(&self, scope: &str) -> bool {
-        self.scopes.split(' ').any(|it| it == "read" || it == scope)
+        self.scopes
+            .split(' ')
+            .any(|granted| granted == "read" || granted == scope)
     }
 }
 

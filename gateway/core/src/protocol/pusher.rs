@@ -1,93 +1,66 @@
 //! The Pusher protocol, version 7, over WebSocket: one JSON object per text
 //! frame. <https://pusher.com/docs/channels/library_auth_reference/pusher-websockets-protocol/>
+//!
+//! Channel names have the [basic alphabet](proto::channel::Alphabet::Basic). Clients receive a
+//! binary payload as base64, and no tags.
 
-use std::sync::Arc;
-
-use proto::channel::ChannelName;
-use proto::position::Position;
-use proto::presence::User;
-use proto::publication::Publication;
-
-use super::{ClientProtocol, Close, CloseCode, Command, Frame, Malformed};
+use super::{Close, CloseReason, Session};
 
 pub mod auth;
+mod broadcasts;
 mod client_event;
+pub mod close;
 mod decode;
 mod encode;
 pub mod event;
 pub mod info;
 pub mod member;
+mod message;
 mod refusal;
 mod session;
 mod sign_in;
 pub mod surrogates;
 
+pub(super) use broadcasts::ENCODERS;
+pub use broadcasts::PLAIN;
+pub use close::farewell;
 pub use decode::decode;
-pub use encode::{encode, members, positioned, publication};
+pub use encode::publication;
+pub use message::{ClientEvent, Command, Malformed};
+
+/// The route of its WebSockets. `{key}` is the key of the app.
+pub const ROUTE: &str = "/app/{key}";
 
 /// Pusher's code for a message that was rejected.
 const MESSAGE_REJECTED: u16 = 4301;
 
-/// See the [module](self).
-#[derive(Debug)]
-pub struct Pusher;
-
-impl ClientProtocol for Pusher {
-    fn route(&self) -> &'static str {
-        "/app/{key}"
-    }
-
-    fn check(&self, query: &str) -> Result<(), Close> {
-        let mut pairs = form_urlencoded::parse(query.as_bytes());
-        let version = pairs.find(|(name, _)| name == "protocol");
-        check_version(version.as_ref().map(|(_, version)| &**version))
-    }
-
-    fn open(&self) -> Box<dyn super::session::Session> {
-        Box::<session::Session>::default()
-    }
-
-    fn decode(&self, text: &str) -> Result<Command, Malformed> {
-        decode(text)
-    }
-
-    fn encode(&self, frame: &Frame) -> String {
-        encode(frame)
-    }
-
-    fn publication(
-        &self,
-        channel: &ChannelName,
-        publication: &Publication,
-        position: Option<Position>,
-    ) -> String {
-        match position {
-            None => self::publication(channel, publication),
-            Some(position) => positioned(channel, publication, position),
-        }
-    }
-
-    fn members(&self, channel: &ChannelName, came: &[User], went: &[Arc<str>]) -> Vec<String> {
-        members(channel, came, went).collect()
-    }
-}
-
 /// Protocol versions. This server treats all of them the same.
 const VERSIONS: std::ops::RangeInclusive<u16> = 5..=7;
 
-/// Checks the `protocol` parameter of the URL. The default is 7.
-fn check_version(protocol: Option<&str>) -> Result<(), Close> {
-    let Some(text) = protocol else { return Ok(()) };
+/// The session of a new client.
+pub fn session() -> Box<dyn Session> {
+    Box::<session::PusherSession>::default()
+}
+
+/// Checks the parameter `protocol` in the query of a new connection. The default is 7.
+///
+/// # Errors
+/// The reason for which the server closes the connection.
+pub fn check_query(query: &str) -> Result<(), Close> {
+    let mut pairs = form_urlencoded::parse(query.as_bytes());
+    let Some((_, text)) = pairs.find(|(name, _)| name == "protocol") else {
+        return Ok(());
+    };
     match text.parse::<u16>() {
         Ok(version) if VERSIONS.contains(&version) => Ok(()),
-        Ok(version) => Err(Close {
-            code: CloseCode::UnsupportedVersion,
-            message: format!("protocol version {version} is not supported; use 7"),
-        }),
-        Err(_) => Err(Close {
-            code: CloseCode::InvalidVersion,
-            message: "the protocol version in the URL is not a number; use 7".into(),
-        }),
+        Ok(version) => Err(Close::new(
+            CloseReason::UnsupportedVersion,
+            format!("protocol version {version} is not supported; use 7"),
+        )),
+        Err(_) => Err(Close::new(
+            CloseReason::InvalidVersion,
+            "the protocol version in the URL is not a number; use 7",
+        )),
     }
 }
 
@@ -96,12 +69,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions() {
-        assert_eq!(check_version(None), Ok(()));
-        assert_eq!(check_version(Some("7")), Ok(()));
-        let code = |text| check_version(Some(text)).unwrap_err().code;
-        assert_eq!(code("99"), CloseCode::UnsupportedVersion);
-        assert_eq!(code(""), CloseCode::InvalidVersion);
-        assert_eq!(code("seven"), CloseCode::InvalidVersion);
+    fn only_known_versions_are_accepted() {
+        assert_eq!(check_query(""), Ok(()));
+        assert_eq!(check_query("protocol=7"), Ok(()));
+        let reason = |query| check_query(query).unwrap_err().reason;
+        assert_eq!(reason("protocol=99"), CloseReason::UnsupportedVersion);
+        assert_eq!(reason("protocol="), CloseReason::InvalidVersion);
+        assert_eq!(reason("protocol=seven"), CloseReason::InvalidVersion);
     }
 }

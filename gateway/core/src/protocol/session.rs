@@ -1,108 +1,109 @@
-//! Sessions: how a client protocol decides about commands, and what it can use for that.
+//! The state that a protocol keeps for one connection, and the calls that the worker makes to it.
 
 use std::fmt;
-use std::sync::Arc;
+use std::time::Duration;
 
-use proto::app::App;
-use proto::channel::ChannelName;
-use proto::id::ConnectionId;
-use proto::presence::User;
 use proto::time::Timestamp;
 
-use super::{Close, Command, Frame, Recover};
-use crate::limits::{Limiter, Throttle};
+use super::{Activity, Close, Context, Farewell, Notice, Opaque};
+use crate::broadcast::Broadcast;
 
-/// The protocol state of one connection.
+/// The protocol of one connection. No call may wait: a session that needs an answer from outside
+/// asks with [`Action::Lookup`](super::Action::Lookup).
 pub trait Session: fmt::Debug + Send {
-    /// Decides about a command.
-    fn handle(&mut self, command: Command, peer: &mut Peer<'_>, effects: &mut Vec<Effect>);
+    /// The properties of the connection. They never change.
+    fn profile(&self) -> Profile;
 
-    /// Whether the client has shown a valid signature. Apps can require one within a time.
-    fn is_authenticated(&self) -> bool;
+    /// The connection has begun. This is the first call with a context.
+    fn open(&mut self, context: &mut Context<'_>);
 
-    /// The client has become a member of a channel. If this completes its sign-in, returns the
-    /// frame for the client, and the users on its watchlist.
-    fn entered(&mut self, _channel: &ChannelName) -> Option<(Frame, Vec<Arc<str>>)> {
+    /// Handles the first command in a frame, which can contain anything. Returns the rest of the
+    /// frame if it has more. The worker performs the actions of each command before it passes the
+    /// next, and counts each against the message rate.
+    fn receive<'f>(&mut self, _frame: Frame<'f>, _context: &mut Context<'_>) -> Option<Frame<'f>> {
         None
     }
 
-    /// Whether the client has signed in as the user of this channel.
-    fn is_user_of(&self, _channel: &ChannelName) -> bool {
-        false
+    /// Handles the result of an action, or news for the client.
+    fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>);
+
+    /// Chooses what the client receives of a broadcast, and [delivers](Context::deliver) it. Only
+    /// called for filtered subscriptions.
+    fn filter(&mut self, _broadcast: &Broadcast, _context: &mut Context<'_>) {}
+
+    /// The time until the next [`tick`](Self::tick). The worker asks again after each tick,
+    /// frame and answer.
+    fn due(&self, activity: &Activity) -> Duration;
+
+    /// Checks the timers. The call can come early, and up to a second late.
+    fn tick(&mut self, context: &mut Context<'_>);
+
+    /// When the token expires with which the client has connected at `opened_at`. A client is not
+    /// moved shortly before, because the next gateway would refuse it.
+    fn expires_at(&self, _opened_at: Timestamp) -> Option<Timestamp> {
+        None
     }
 
-    /// The client has left a channel, or was not admitted.
-    fn left(&mut self, _channel: &ChannelName) {}
-}
+    /// The last bytes of a connection that the server ends.
+    fn farewell(&self, close: &Close) -> Farewell;
 
-/// The connection, as its session sees it.
-#[derive(Debug)]
-pub struct Peer<'a> {
-    /// Its id.
-    pub id: ConnectionId,
-    /// The app of the client.
-    pub app: &'a App,
-    /// The current time.
-    pub now: Timestamp,
-    /// The most channels that the client can subscribe to.
-    pub subscriptions_max: u32,
-    /// The channels that the client has subscribed to.
-    pub held: &'a Held<'a>,
-    /// Limits how often the client subscribes.
-    pub subscribes: &'a mut Throttle,
-    /// Limits how often the client publishes. `None`: unlimited.
-    pub events: Option<&'a mut Throttle>,
-}
-
-/// The channels that a client has subscribed to.
-pub struct Held<'a> {
-    /// Their number.
-    pub count: usize,
-    /// Whether a channel is among them.
-    pub has: &'a dyn Fn(&ChannelName) -> bool,
-}
-
-impl fmt::Debug for Held<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Held")
-            .field("count", &self.count)
-            .finish_non_exhaustive()
+    /// The connection has ended, for any reason. Returns the last reports for the shell.
+    fn end(self: Box<Self>) -> Vec<Opaque> {
+        Vec::new()
     }
 }
 
-/// What the worker does for a connection, in this order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
-    /// Send a frame.
-    Send(Frame),
-    /// Send a ping frame of the WebSocket protocol. All client libraries answer it.
-    Probe,
-    /// Subscribe the client to a channel. The worker acknowledges it as soon as the gateway
-    /// follows the channel.
-    Subscribe(ChannelName, Recover),
-    /// Make the client a member of a channel as this user.
-    Enter(ChannelName, Recover, User),
-    /// Unsubscribe the client from a channel.
-    Unsubscribe(ChannelName),
-    /// Publish an event of the client.
-    Publish(Publish),
-    /// Count a refused signature. Contains the label of the metric.
-    AuthFailed(&'static str),
-    /// Count an exceeded limit.
-    Limited(Limiter),
-    /// Close the connection.
-    Close(Close),
+/// What the worker and its driver need to know about a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Profile {
+    /// How the client is connected.
+    pub transport: Transport,
+    /// Whether the client may send binary frames. If not, one ends the connection.
+    pub accepts_binary: bool,
+    /// Whether the client connects again after it was refused during a restart. Other clients are
+    /// admitted, and disconnected when the gateway stops.
+    pub retries_after_refusal: bool,
+    /// Whether its app is part of the protocol, so that changes of the configured apps do not
+    /// concern it.
+    pub has_builtin_app: bool,
 }
 
-/// An event of a client for the other subscribers of a channel.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Publish {
-    /// The channel.
-    pub channel: ChannelName,
-    /// The name of the event.
-    pub event: Arc<str>,
-    /// The data.
-    pub data: Arc<str>,
-    /// The user who publishes, if the client is a member of the channel.
-    pub by: Option<Arc<str>>,
+impl Profile {
+    /// A WebSocket of a configured app, with text frames.
+    pub const WEBSOCKET: Self = Self {
+        transport: Transport::WebSocket,
+        accepts_binary: false,
+        retries_after_refusal: true,
+        has_builtin_app: false,
+    };
+
+    /// A stream of a configured app. Browsers give up on a stream that was refused.
+    pub const STREAM: Self = Self {
+        transport: Transport::Stream,
+        retries_after_refusal: false,
+        ..Self::WEBSOCKET
+    };
 }
+
+/// How a client is connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    /// By a WebSocket.
+    WebSocket,
+    /// By the body of an HTTP response. The client sends nothing, and the head of the response is
+    /// held back until the session [releases](Context::release_head) it.
+    Stream,
+}
+
+/// A message of a WebSocket client, or the part of it that is not handled yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Frame<'a> {
+    /// Valid UTF-8.
+    Text(&'a str),
+    /// Any bytes.
+    Binary(&'a [u8]),
+}
+
+/// The number that a client has given to a command. It returns with the result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId(pub u32);

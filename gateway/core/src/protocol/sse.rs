@@ -5,6 +5,9 @@
 //! is the position of the channel, so all clients receive the same block. In a stream of several
 //! channels, the `id` contains all their positions in the order of their names, so it differs
 //! between connections.
+//!
+//! Channel names have the [basic alphabet](proto::channel::Alphabet::Basic). Clients receive a
+//! binary payload as base64, and no tags.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -13,6 +16,12 @@ use std::time::Duration;
 use proto::position::{Gap, Position};
 
 use crate::protocol::has_control;
+
+mod broadcasts;
+mod session;
+
+pub(super) use broadcasts::ENCODERS;
+pub use session::{Request, session};
 
 /// A comment that prevents proxies from closing a quiet stream.
 pub const KEEP_ALIVE: &str = ":\n\n";

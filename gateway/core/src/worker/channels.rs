@@ -1,139 +1,252 @@
 //! Subscriptions: which client receives which channel, and which channels the edge must follow.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::io;
 
-use bytes::Bytes;
+use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
+use proto::error::ErrorCode;
+use proto::namespace::Namespaces;
 use proto::position::Position;
+use proto::rules::{ChannelRules, Source};
 
-use super::Worker;
-use super::client::Wire;
-use super::{Count, edge};
-use crate::attachment::{FollowId, Kept};
-use crate::broadcast::Broadcast;
-use crate::hub::{NOWHERE, Recipient, Subscribed, Unfollowed, Wish};
-use crate::protocol::{Frame, Recover, sse};
+use super::Count;
+use super::clients::Clients;
+use super::counting::{Counting, is_counted};
+use super::misses::CacheMisses;
+use crate::broadcast::{Broadcast, View};
+use crate::edge;
+use crate::fanout::{Fanout, Slice};
+use crate::hub::{Hub, Subscribed, Unfollowed, Wish};
+use crate::protocol::{Acknowledgement, Notice, Recover, RequestId, Subscription};
+use crate::retained::Kept;
+use crate::step::FollowId;
+use crate::workers::{ConnectionIndex, WorkerId};
+
+#[derive(Debug)]
+pub(super) struct Channels {
+    pub(super) hub: Hub,
+    pub(super) fanout: Fanout,
+    pub(super) counting: Counting,
+    namespaces: Namespaces,
+    /// What the edge does not know yet. Bounded by the channels.
+    follows: BTreeMap<ChannelKey, PendingFollow>,
+    /// The ids of subscriptions that wait for their acknowledgement, if they have one.
+    requests: BTreeMap<ConnectionIndex, BTreeMap<ChannelName, RequestId>>,
+    misses: CacheMisses,
+}
 
 /// What the edge does not know of a channel yet. The latest replaces earlier ones.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum PendingFollow {
+enum PendingFollow {
     /// The channel has its first subscriber.
     Follow(FollowId),
     /// The channel has lost its last subscriber.
     Unfollow,
-    /// The channel is followed already. Clients want to resume there, or need its key in
-    /// Mastodon's Redis.
+    /// The channel is followed already. Clients want to resume there, or its feed must learn of a
+    /// new subscriber.
     Resume,
 }
 
-/// What an acknowledgement of a subscription contains.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Acknowledged {
-    /// Only the channel.
-    Plain,
-    /// Its position, too.
-    Positioned,
-    /// Its position, and whether the missed publications follow.
-    Resumed { recovered: bool },
-}
-
-impl Acknowledged {
-    fn new(positions: bool) -> Self {
-        if positions {
-            Self::Positioned
-        } else {
-            Self::Plain
+impl Channels {
+    pub(super) fn new(namespaces: Namespaces) -> Self {
+        Self {
+            hub: Hub::default(),
+            fanout: Fanout::default(),
+            counting: Counting::default(),
+            namespaces,
+            follows: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            misses: CacheMisses::default(),
         }
     }
-}
 
-impl<S: std::io::Write> Worker<S> {
-    pub(super) fn key_of(&self, client: usize, channel: ChannelName) -> Option<ChannelKey> {
-        let session = self.clients.get(client)?.session.as_ref()?;
-        Some(ChannelKey {
-            app: session.connection.app().id.clone(),
-            channel,
-        })
+    pub(super) fn rules(&self, key: &ChannelKey) -> ChannelRules<'_> {
+        self.namespaces.rules(key)
     }
 
-    pub(super) fn subscribe(&mut self, client: usize, channel: ChannelKey, recover: Recover) {
-        let wish = Wish {
-            cursor: cursor_of(recover),
-            positions: recover != Recover::No,
-            ..Wish::default()
+    pub(super) fn subscribe<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        subscription: &Subscription,
+    ) {
+        let Some((key, subscribed)) = self.add(clients, index, subscription, false) else {
+            return;
         };
-        self.note_subscriber(client, &channel);
-        let subscribed = self.hub.subscribe(index(client), &channel, wish);
-        if !matches!(subscribed, Subscribed::Already(_) | Subscribed::Entering) {
-            self.count_subscription(client, &channel, recover);
-        }
-        let kind = Acknowledged::new(wish.positions);
+        let shown = |position| (subscription.recover != Recover::No).then_some(position);
         match subscribed {
-            Subscribed::First(follow) => {
-                self.pending_follows
-                    .insert(channel, PendingFollow::Follow(follow));
-                self.set_pending(client);
-            }
-            Subscribed::Pending => self.set_pending(client),
+            Subscribed::First(_) | Subscribed::Pending => clients.set_pending(index),
             Subscribed::Resuming => {
-                self.ask_to_resume(channel);
-                self.set_pending(client);
+                self.ask_to_resume(key);
+                clients.set_pending(index);
             }
             Subscribed::Live(position) => {
-                self.acknowledge(client, &channel.channel, position, kind);
-                let kept = self.hub.kept(&channel, self.now);
-                self.send_kept(client, &channel, kept);
-                if proto::mastodon::needs_key(&channel) {
-                    self.ask_to_resume(channel);
+                self.acknowledge(clients, index, &key, shown(position), None);
+                let ChannelRules {
+                    is_cache, source, ..
+                } = self.rules(&key);
+                if is_cache {
+                    let kept = self.hub.kept(&key, clients.now);
+                    self.send_cached(clients, index, &key, kept.as_deref());
+                }
+                if is_on_demand(source) {
+                    self.ask_to_resume(key);
                 }
             }
             // A repeated subscribe repeats the acknowledgement, if there was one.
             Subscribed::Already(Some(position)) => {
-                self.acknowledge(client, &channel.channel, position, kind);
-            }
-            // A client that has signed in receives its user's channel, even while it waits
-            // for missed publications.
-            Subscribed::Already(None) if self.is_user_of(client, &channel.channel) => {
-                self.acknowledge(client, &channel.channel, NOWHERE, Acknowledged::Plain);
+                self.acknowledge(clients, index, &key, shown(position), None)
             }
             Subscribed::Already(None) | Subscribed::Entering => {}
         }
     }
 
-    /// Event streams resume by themselves. Nobody can resume the channel of a user.
-    pub(super) fn count_subscription(&mut self, client: usize, key: &ChannelKey, recover: Recover) {
-        self.count(Count::Subscribed(key.app.clone()));
-        let Some(found) = self.clients.get_mut(client) else {
-            return;
+    /// Enters and counts the subscription of a session. `is_member`: it waits for a membership.
+    /// `None`: the client has left.
+    pub(super) fn add<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        subscription: &Subscription,
+        is_member: bool,
+    ) -> Option<(ChannelKey, Subscribed)> {
+        let &Subscription {
+            ref channel,
+            encoding,
+            is_filtered,
+            recover,
+            request,
+        } = subscription;
+        let open = clients.open_mut(index)?;
+        let key = open.connection.key(channel.clone());
+        let wish = Wish {
+            cursor: recover.cursor(),
+            positions: recover != Recover::No,
+            enters: is_member,
+            watches: false,
+            view: View {
+                encoding,
+                is_filtered,
+            },
         };
-        let is_plain = match found.wire {
-            Wire::WebSocket(_) if key.channel.user().is_none() => recover == Recover::No,
-            Wire::WebSocket(_) | Wire::EventStream(_) => found.reader.is_some(),
-        };
-        if is_plain && !std::mem::replace(&mut found.is_plain, true) {
-            self.count(Count::Plain);
+        let subscribed = self.insert(index, &key, wish);
+        let rules = self.namespaces.rules(&key);
+        self.counting.touch(open.connection.app(), &key, &rules);
+        if let Some(request) = request {
+            self.requests
+                .entry(index)
+                .or_default()
+                .insert(channel.clone(), request);
         }
+        if !matches!(subscribed, Subscribed::Already(_)) {
+            // No client can resume the channel of a user.
+            let is_plain = recover == Recover::No && !rules.is_of_user();
+            let becomes_plain = is_plain && !std::mem::replace(&mut open.is_plain, true);
+            clients.count(Count::Subscribed(key.app.clone()));
+            if becomes_plain {
+                clients.count(Count::Plain);
+            }
+        }
+        Some((key, subscribed))
     }
 
-    fn is_user_of(&self, client: usize, channel: &ChannelName) -> bool {
-        let session = self.clients.get(client).and_then(|it| it.session.as_ref());
-        session.is_some_and(|session| session.connection.is_user_of(channel))
+    /// Enters a subscription into the hub. The edge follows a channel from the first one on.
+    pub(super) fn insert(
+        &mut self,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        wish: Wish,
+    ) -> Subscribed {
+        let subscribed = self.hub.subscribe(index, key, wish);
+        if let Subscribed::First(follow) = subscribed {
+            let earlier = self
+                .follows
+                .insert(key.clone(), PendingFollow::Follow(follow));
+            debug_assert!(
+                !matches!(earlier, Some(PendingFollow::Follow(_))),
+                "follows and unfollows alternate"
+            );
+        }
+        subscribed
     }
 
-    pub(super) fn unsubscribe(&mut self, client: usize, channel: &ChannelKey) {
-        if self.hub.has(index(client), channel) {
-            self.exit(client, channel, None);
+    pub(super) fn unsubscribe<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+    ) {
+        if let Some(connection) = clients.connection(index) {
+            self.counting
+                .touch(connection.app(), key, &self.namespaces.rules(key));
         }
-        self.note_subscriber(client, channel);
+        self.take_request(index, &key.channel);
         let before = self.hub.subscriptions();
-        let unfollowed = self.hub.unsubscribe(index(client), channel);
-        self.count(Count::Unsubscribed(before - self.hub.subscriptions()));
+        let unfollowed = self.hub.unsubscribe(index, key);
+        clients.count(Count::Unsubscribed(before - self.hub.subscriptions()));
         self.unfollow(unfollowed);
     }
 
-    /// The edge follows a channel: acknowledges it to all its subscribers.
-    pub(super) fn attached(
+    /// A client may not become a member.
+    pub(super) fn refuse<S: io::Write>(
         &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        code: ErrorCode,
+    ) {
+        if !self.hub.has(index, key) {
+            return;
+        }
+        let unfollowed = self.hub.unsubscribe(index, key);
+        self.unfollow(unfollowed);
+        clients.count(Count::SubscriptionRefused(key.app.clone(), code.into()));
+        let (channel, request) = (&key.channel, self.take_request(index, &key.channel));
+        clients.notify(
+            &self.hub,
+            index,
+            Notice::NotJoined {
+                channel,
+                code,
+                request,
+            },
+        );
+    }
+
+    /// Ends all subscriptions of a client that has left.
+    pub(super) fn remove<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        app: &App,
+    ) {
+        assert!(
+            clients.connection(index).is_none(),
+            "the session ends before its subscriptions"
+        );
+        self.recount(index, app);
+        self.requests.remove(&index);
+        let lost = self.hub.subscriptions_of(index);
+        for unfollowed in self.hub.remove(index) {
+            self.unfollow(Some(unfollowed));
+        }
+        if lost > 0 {
+            clients.count(Count::LostSubscriptions(lost));
+        }
+    }
+
+    /// The number of subscribers may have changed in all channels of a client.
+    pub(super) fn recount(&mut self, index: ConnectionIndex, app: &App) {
+        for (key, _) in self.hub.channels_of(index) {
+            self.counting.touch(app, key, &self.namespaces.rules(key));
+        }
+    }
+
+    /// The edge follows a channel: acknowledges it to all its subscribers.
+    pub(super) fn attached<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
         key: &ChannelKey,
         follow: FollowId,
         position: Position,
@@ -142,21 +255,26 @@ impl<S: std::io::Write> Worker<S> {
         let Some(channel) = self.hub.attached(key, follow, position) else {
             return;
         };
-        let kept = kept.map(|kept| Broadcast::kept(key.clone(), kept));
-        self.hub.set_kept(channel, kept);
-        let kept = self.hub.kept(key, self.now);
-        let end = self.hub.begin_sweep(channel);
-        for slot in 0..end {
-            if let Some(Recipient {
-                connection,
-                positions,
-                ..
-            }) = self.hub.subscriber(channel, slot)
-            {
-                let client = connection.0 as usize;
-                let kind = Acknowledged::new(positions);
-                self.acknowledge(client, &key.channel, position, kind);
-                self.send_kept(client, key, kept.clone());
+        debug_assert!(
+            !self.fanout.is_busy(channel),
+            "nothing is delivered before the acknowledgement"
+        );
+        self.hub
+            .set_kept(channel, kept.map(|kept| Broadcast::kept(key.clone(), kept)));
+        let (kept, is_cache) = (self.hub.kept(key, clients.now), self.rules(key).is_cache);
+        for slot in 0..self.hub.begin_sweep(channel) {
+            if let Some(recipient) = self.hub.subscriber(channel, slot) {
+                let index = recipient.connection;
+                self.acknowledge(
+                    clients,
+                    index,
+                    key,
+                    recipient.positions.then_some(position),
+                    None,
+                );
+                if is_cache {
+                    self.send_cached(clients, index, key, kept.as_deref());
+                }
             }
         }
         let unfollowed = self.hub.end_sweep(channel);
@@ -164,117 +282,131 @@ impl<S: std::io::Write> Worker<S> {
     }
 
     /// Acknowledges a subscription: the client receives all later publications.
-    pub(super) fn acknowledge(
+    pub(super) fn acknowledge<S: io::Write>(
         &mut self,
-        client: usize,
-        channel: &ChannelName,
-        position: Position,
-        acknowledged: Acknowledged,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        position: Option<Position>,
+        recovered: Option<bool>,
     ) {
-        self.attach_reader(client, channel);
-        let Some(it) = self.clients.get_mut(client) else {
-            return;
-        };
-        if it.pending_since.is_some() {
-            it.pending_since = Some(self.now);
+        let now = clients.now;
+        if let Some(since) = clients
+            .open_mut(index)
+            .and_then(|open| open.pending_since.as_mut())
+        {
+            *since = now;
         }
-        match &mut it.wire {
-            Wire::WebSocket(_) => {
-                let (position, recovered) = match acknowledged {
-                    Acknowledged::Plain => (None, None),
-                    Acknowledged::Positioned => (Some(position), None),
-                    Acknowledged::Resumed { recovered } => (Some(position), Some(recovered)),
-                };
-                let frame = Frame::Subscribed {
-                    channel: channel.clone(),
-                    position,
-                    recovered,
-                };
-                self.send(client, &frame);
-                self.send_count(client, channel);
-            }
-            Wire::EventStream(stream) => {
-                stream.set(channel, position);
-                stream.unattached = stream.unattached.saturating_sub(1);
-                // An `id` without data: a client that loses the connection before the first
-                // publication can still resume.
-                if stream.unattached == 0 {
-                    let block: Bytes = sse::tail(&stream.cursor).into();
-                    it.begin();
-                    match it.reader {
-                        None => self.put(client, block),
-                        Some(_) => self.mark_dirty(client),
-                    }
-                }
-            }
+        let (channel, request) = (&key.channel, self.take_request(index, &key.channel));
+        let acknowledgement = Acknowledgement {
+            channel,
+            position,
+            recovered,
+            request,
+        };
+        clients.notify(&self.hub, index, Notice::Subscribed(acknowledgement));
+        self.send_count(clients, index, key);
+    }
+
+    /// The id with which a client has asked for a subscription.
+    pub(super) fn take_request(
+        &mut self,
+        index: ConnectionIndex,
+        channel: &ChannelName,
+    ) -> Option<RequestId> {
+        let requests = self.requests.get_mut(&index)?;
+        let request = requests.remove(channel);
+        if requests.is_empty() {
+            self.requests.remove(&index);
+        }
+        request
+    }
+
+    /// Sends the known number of subscribers. A new subscriber may not change it, so no broadcast
+    /// would follow.
+    pub(super) fn send_count<S: io::Write>(
+        &self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+    ) {
+        if let Some(count) = self.counting.total(key)
+            && let Some(connection) = clients.connection(index)
+            && is_counted(connection.app(), &self.rules(key))
+        {
+            clients.notify(
+                &self.hub,
+                index,
+                Notice::Count {
+                    channel: &key.channel,
+                    count,
+                },
+            );
         }
     }
 
     /// Sends the retained publication of a cache channel after an acknowledgement.
-    pub(super) fn send_kept(
+    pub(super) fn send_cached<S: io::Write>(
         &mut self,
-        client: usize,
-        channel: &ChannelKey,
-        kept: Option<Arc<Broadcast>>,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        broadcast: Option<&Broadcast>,
     ) {
-        if !channel.channel.is_cache() {
-            return;
+        if broadcast.is_none() {
+            self.misses.report(clients, index, key);
         }
-        if kept.is_none() {
-            self.report_miss(client, channel);
-        }
-        let Some(it) = self.clients.get(client) else {
-            return;
-        };
-        match (&it.wire, kept) {
-            (Wire::WebSocket(_), Some(kept)) => {
-                let frame = kept.frame(it.protocol, false).clone();
-                self.put(client, frame);
-            }
-            (Wire::WebSocket(_), None) => {
-                let channel = channel.channel.clone();
-                self.send(client, &Frame::CacheMiss { channel });
-            }
-            (Wire::EventStream(stream), Some(kept)) => {
-                let body = if stream.envelope {
-                    kept.envelope()
-                } else {
-                    kept.body()
-                };
-                // The publication is older than the cursor of the stream.
-                let tail = sse::tail(&stream.cursor).into();
-                let body = body.clone();
-                self.put(client, body);
-                self.put(client, tail);
-            }
-            (Wire::EventStream(_), None) => {}
-        }
+        clients.notify(
+            &self.hub,
+            index,
+            Notice::Cached {
+                channel: &key.channel,
+                broadcast,
+            },
+        );
     }
 
-    pub(super) fn unfollow(&mut self, unfollowed: Option<Unfollowed>) {
-        if let Some(Unfollowed { channel, key }) = unfollowed {
-            self.fanout.forget(channel);
-            self.counts.remove(&key);
-            self.pending_follows.insert(key, PendingFollow::Unfollow);
+    /// A slice has been delivered.
+    pub(super) fn finish(&mut self, slice: &Slice) {
+        let unfollowed = self.fanout.done(slice, &mut self.hub);
+        // Clients that were ahead of this worker may be able to resume now.
+        if slice.last
+            && unfollowed.is_none()
+            && self.hub.waits(slice.channel)
+            && let Some(key) = self.hub.key(slice.channel)
+        {
+            self.ask_to_resume(key.clone());
+        }
+        self.unfollow(unfollowed);
+    }
+
+    /// A client that has fallen behind has room again.
+    pub(super) fn catch_up(&mut self, index: ConnectionIndex) {
+        for channel in self.hub.catch_up(index) {
+            if let Some(key) = self.hub.key(channel) {
+                self.ask_to_resume(key.clone());
+            }
         }
     }
 
     /// Asks the edge for what the clients of a channel have missed.
-    pub(super) fn ask_to_resume(&mut self, channel: ChannelKey) {
-        let pending = self.pending_follows.entry(channel);
-        pending.or_insert(PendingFollow::Resume);
+    pub(super) fn ask_to_resume(&mut self, key: ChannelKey) {
+        self.follows.entry(key).or_insert(PendingFollow::Resume);
     }
 
-    /// Whether [`Self::next_for_edge`] has an input.
-    pub fn has_news(&self) -> bool {
-        !self.pending_follows.is_empty() || !self.memberships.is_empty() || self.reports
+    pub(super) fn has_news(&self) -> bool {
+        !self.follows.is_empty()
     }
 
-    /// The next input for the edge. Call it only if the edge has room.
-    pub fn next_for_edge(&mut self) -> Option<edge::Input> {
-        let worker = self.id;
-        while let Some((key, pending)) = self.pending_follows.pop_first() {
-            let cursor = self.hub.index(&key).and_then(|index| self.hub.ask(index));
+    pub(super) fn next_for_edge(&mut self, worker: WorkerId) -> Option<edge::Input> {
+        while let Some((key, pending)) = self.follows.pop_first() {
+            let channel = self.hub.index(&key);
+            debug_assert_eq!(
+                channel.is_none(),
+                matches!(pending, PendingFollow::Unfollow),
+                "the edge follows exactly the channels with subscribers"
+            );
+            let cursor = channel.and_then(|channel| self.hub.ask(channel));
             return Some(match (pending, cursor) {
                 (PendingFollow::Follow(follow), cursor) => edge::Input::Follow {
                     worker,
@@ -288,35 +420,24 @@ impl<S: std::io::Write> Worker<S> {
                     key,
                     cursor,
                 },
-                (PendingFollow::Resume, None) if proto::mastodon::needs_key(&key) => {
+                (PendingFollow::Resume, None) if is_on_demand(self.rules(&key).source) => {
                     edge::Input::Renew { key }
                 }
                 (PendingFollow::Resume, None) => continue,
             });
         }
-        // After the channels: a client can only be a member of a channel that is followed.
-        if let Some(membership) = self.memberships.pop_front() {
-            return Some(membership);
+        None
+    }
+
+    fn unfollow(&mut self, unfollowed: Option<Unfollowed>) {
+        if let Some(Unfollowed { channel, key }) = unfollowed {
+            self.fanout.forget(channel);
+            self.counting.forget(&key);
+            self.follows.insert(key, PendingFollow::Unfollow);
         }
-        if !self.reports {
-            return None;
-        }
-        let report = self.report_deliveries().or_else(|| self.report_counts());
-        self.reports = report.is_some();
-        report
     }
 }
 
-/// The position from which a client wants to resume.
-pub(super) fn cursor_of(recover: Recover) -> Option<Position> {
-    match recover {
-        Recover::From(cursor) => Some(cursor),
-        Recover::No | Recover::OptIn => None,
-    }
-}
-
-/// The index of a client in the hub.
-pub(super) fn index(client: usize) -> crate::hub::ConnectionIndex {
-    let index = u32::try_from(client).expect("a worker has fewer than 2^32 connections");
-    crate::hub::ConnectionIndex(index)
+fn is_on_demand(source: Source) -> bool {
+    source == Source::Feed { is_on_demand: true }
 }

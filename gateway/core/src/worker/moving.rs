@@ -8,28 +8,26 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
 use proto::app::App;
 use proto::id::AppId;
 use proto::namespace::{HistoryLimits, Namespaces};
 use proto::time::Timestamp;
 
-use super::channels::index;
-use super::client::{Client, Wire};
-use super::{Count, Worker};
+use super::Count;
+use super::client::Client;
+use super::clients::Clients;
 use crate::broadcast::{Broadcast, Content};
-use crate::hub::ChannelIndex;
-use crate::protocol::mastodon::message::Format;
-use crate::protocol::mastodon::session::close_frame;
-use crate::protocol::{Close, Protocol, sse};
+use crate::hub::{ChannelIndex, Hub};
+use crate::protocol::{Close, Notice};
 use crate::rebalance::{Scope, Settings};
+use crate::workers::ConnectionIndex;
 
 /// How long a client may take to reconnect. The history must hold the publications of that time.
 const AWAY: Duration = Duration::from_secs(3);
 /// A token or a history that lasts no longer than this is too short for a move.
 const MARGIN: Duration = Duration::from_secs(15);
 /// Clients stay if their app has this part of its connections. The old connection counts for a
-/// moment longer, and a client that is refused with 4004 does not come back.
+/// moment longer, and a client that is refused for the quota does not come back.
 const APP_NEARLY_FULL: f64 = 0.8;
 
 /// What a worker needs to choose clients for a move.
@@ -45,9 +43,15 @@ pub struct MoveOrder {
     pub connections_of_apps: BTreeMap<AppId, u32>,
 }
 
+#[derive(Debug, Default)]
+pub(super) struct Moving {
+    /// Set while the gateway moves clients.
+    traffic: Option<Traffic>,
+}
+
 /// What was published lately, by channel, in periods of at least [`AWAY`].
 #[derive(Debug)]
-pub(super) struct Traffic {
+struct Traffic {
     ordered_at: Timestamp,
     period_began: Timestamp,
     current: HashMap<ChannelIndex, Published>,
@@ -62,7 +66,23 @@ struct Published {
 }
 
 impl MoveOrder {
-    /// Whether the limits of an app let its clients in again. An `EventSource` gives up after a
+    /// Whether a client may be moved, and would be admitted again.
+    fn can_reconnect<S>(&self, client: &Client<S>, now: Timestamp) -> bool {
+        let Some(open) = client.open() else {
+            return false;
+        };
+        let opened_at = open.connection.opened_at();
+        opened_at < self.connected_before
+            && !client.output.is_blocked
+            && !client.output.is_held()
+            && open
+                .session
+                .expires_at(opened_at)
+                .is_none_or(|at| at.since(now) > MARGIN)
+            && self.readmits(open.connection.app())
+    }
+
+    /// Whether the limits of an app let its clients in again. A browser gives up on a stream after a
     /// refusal.
     fn readmits(&self, app: &App) -> bool {
         let connections = self.connections_of_apps.get(&app.id).copied();
@@ -79,6 +99,16 @@ impl Traffic {
         now.since(self.ordered_at) < AWAY
     }
 
+    /// Whether a client misses nothing if it reconnects now. One without channels has not shown
+    /// that it resumes.
+    fn can_resume(&self, hub: &Hub, index: ConnectionIndex, order: &MoveOrder) -> bool {
+        let fits = |(channel, key)| self.fits(channel, order.namespaces.rules(key).history);
+        hub.subscriptions_of(index) > 0
+            && hub
+                .positioned_channels_of(index)
+                .all(|channel| channel.is_some_and(fits))
+    }
+
     /// Whether the history of a channel holds what is published while a client is away.
     fn fits(&self, channel: ChannelIndex, history: &HistoryLimits) -> bool {
         let fits = |period: &HashMap<ChannelIndex, Published>| {
@@ -90,10 +120,9 @@ impl Traffic {
     }
 }
 
-impl<S: io::Write> Worker<S> {
+impl Moving {
     /// Counts a publication, while clients are moved.
-    pub(super) fn measure(&mut self, channel: ChannelIndex, broadcast: &Broadcast) {
-        let now = self.now;
+    pub(super) fn measure(&mut self, now: Timestamp, channel: ChannelIndex, broadcast: &Broadcast) {
         self.traffic.take_if(|traffic| !traffic.is_needed(now));
         if let Some(traffic) = &mut self.traffic
             && let Content::Publication(publication) = &broadcast.content
@@ -105,10 +134,37 @@ impl<S: io::Write> Worker<S> {
     }
 
     /// Moves up to this many clients, first those that miss nothing.
-    pub(super) fn move_clients(&mut self, most: usize, order: &MoveOrder) {
-        let now = self.now;
-        let measured = self.traffic.take().filter(|traffic| traffic.is_needed(now));
-        let mut traffic = measured.unwrap_or_else(|| Traffic {
+    pub(super) fn move_clients<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        hub: &Hub,
+        most: usize,
+        order: &MoveOrder,
+    ) {
+        let now = clients.now;
+        let (traffic, all) = (self.renew(now), &*clients);
+        let candidates = |resumes: bool| {
+            let matching = all.iter_open().filter(move |(index, client)| {
+                traffic.can_resume(hub, *index, order) == resumes
+                    && order.can_reconnect(client, now)
+            });
+            matching.map(move |(index, _)| (index, resumes))
+        };
+        let others = (order.settings.scope == Scope::All).then(|| candidates(false));
+        let chosen = candidates(true).chain(others.into_iter().flatten());
+        for (index, resumes) in chosen.take(most).collect::<Vec<_>>() {
+            clients.count(Count::Moved { resumes });
+            if let Some(progress) = clients.open_mut(index).map(|open| open.progress) {
+                clients.notify(hub, index, Notice::Moving(progress));
+            }
+            clients.close(index, &Close::rebalanced());
+        }
+    }
+
+    /// An order has arrived: begins to measure, or goes on.
+    fn renew(&mut self, now: Timestamp) -> &Traffic {
+        self.traffic.take_if(|traffic| !traffic.is_needed(now));
+        let traffic = self.traffic.get_or_insert_with(|| Traffic {
             ordered_at: now,
             period_began: now,
             current: HashMap::new(),
@@ -119,88 +175,6 @@ impl<S: io::Write> Worker<S> {
             traffic.previous = Some(std::mem::take(&mut traffic.current));
             traffic.period_began = now;
         }
-
-        let candidates = |resumes: bool| {
-            let (worker, traffic) = (&*self, &traffic);
-            let all = worker.clients.iter();
-            all.filter(move |(client, state)| {
-                worker.can_resume(*client, order, traffic) == resumes
-                    && worker.can_reconnect(state, order)
-            })
-            .map(move |(client, _)| (client, resumes))
-        };
-        let others = (order.settings.scope == Scope::All).then(|| candidates(false));
-        let chosen = candidates(true).chain(others.into_iter().flatten());
-        for (client, resumes) in chosen.take(most).collect::<Vec<_>>() {
-            self.count(Count::Moved { resumes });
-            self.move_client(client);
-        }
-        self.traffic = Some(traffic);
-    }
-
-    /// Whether a client may be moved, and would be admitted again.
-    fn can_reconnect(&self, client: &Client<S>, order: &MoveOrder) -> bool {
-        let expires_soon = matches!(&client.wire, Wire::EventStream(stream)
-            if stream.expires_at.is_some_and(|at| at.since(self.now) <= MARGIN));
-        let app = client.session.as_ref().map(|open| open.connection.app());
-        client.opened_at < order.connected_before
-            && !client.is_blocked
-            && !client.is_held()
-            && !expires_soon
-            && app.is_some_and(|app| order.readmits(app))
-    }
-
-    /// Whether a client misses nothing if it reconnects now. One without channels has not shown
-    /// that it resumes.
-    fn can_resume(&self, client: usize, order: &MoveOrder, traffic: &Traffic) -> bool {
-        let mut channels = self.hub.positioned_channels_of(index(client));
-        self.hub.subscriptions_of(index(client)) > 0
-            && channels.all(|channel| {
-                channel.is_some_and(|(at, key)| traffic.fits(at, order.namespaces.history(key)))
-            })
-    }
-
-    fn move_client(&mut self, client: usize) {
-        let state = &self.clients[client];
-        if let Wire::EventStream(stream) = &state.wire
-            && state.reader.is_none()
-        {
-            let mut last = sse::retry(sse::RETRY_SOON);
-            if stream.knows_cursor {
-                last.push('\n');
-            } else {
-                last += &sse::body(sse::POSITION, "{}");
-                last += &sse::tail(&stream.cursor);
-            }
-            self.put(client, last.into());
-        }
-        self.refuse(client, Close::rebalanced());
-    }
-
-    /// Takes a new client of Mastodon, and ends its connection as a gateway does that stops.
-    pub(super) fn send_reader_on(
-        &mut self,
-        socket: S,
-        head: Bytes,
-        format: Format,
-        delay: Option<Duration>,
-    ) -> usize {
-        let mut output = head.to_vec();
-        let mut wire = match format {
-            Format::WebSocket => Wire::WebSocket(Box::default()),
-            Format::Chunks | Format::Lines => Wire::EventStream(Box::default()),
-        };
-        match &mut wire {
-            Wire::WebSocket(websocket) => {
-                websocket.close_with(close_frame(&Close::rebalanced()), &mut output);
-            }
-            Wire::EventStream(_) => output.extend(format.encode(&sse::send_on(delay, &[]))),
-        }
-        let mut state = Client::new(socket, wire, Protocol::PUSHER, self.now);
-        state.closing_since = Some(self.now);
-        let client = self.clients.insert(state);
-        self.put(client, output.into());
-        self.schedule(client);
-        client
+        traffic
     }
 }

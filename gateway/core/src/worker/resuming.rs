@@ -1,149 +1,160 @@
 //! Clients that resume a channel: each receives the publications that it missed, and then
-//! the same as all other subscribers.
+//! the same as all other subscribers. The hub knows which of them wait.
 
+use std::io;
 use std::sync::Arc;
 
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::ChannelKey;
 use proto::namespace::Presence;
 use proto::position::{Epoch, Gap, GapReason, Position};
 use proto::publication::Publication;
+use proto::rules::ChannelRules;
 
-use super::channels::Acknowledged;
-use super::client::Wire;
-use super::delivery::{Counts, Why};
-use super::{Count, Worker};
-use crate::attachment::Resumption;
+use super::channels::Channels;
+use super::delivery::{Cause, Delivery};
+use super::{Count, Counts, Transport};
 use crate::branches;
 use crate::broadcast::Broadcast;
-use crate::hub::{ChannelIndex, ConnectionIndex, Given, Return, Returned};
+use crate::hub::{Given, Return, Returned};
+use crate::step::Resumption;
 
-impl<S: std::io::Write> Worker<S> {
-    /// Whether members behind this gap have missed changes of the member list. They need a
-    /// new list. After any other gap the edge sends all members the difference.
-    fn is_list_outdated(&self, key: &ChannelKey, gap: Gap) -> bool {
-        key.channel.kind() == ChannelKind::Presence
-            && self.config.namespaces.presence(key) == Presence::List
-            && gap.reason == GapReason::Expired
+/// Publications from the history of a channel.
+pub(super) struct Replay<'a> {
+    pub(super) key: &'a ChannelKey,
+    /// The epoch in which they begin.
+    pub(super) first: Epoch,
+    /// The epoch to which branches among them may lead.
+    pub(super) latest: Epoch,
+    pub(super) publications: &'a [Arc<Publication>],
+}
+
+impl Replay<'_> {
+    fn broadcasts(&self, rules: &ChannelRules<'_>) -> Vec<Arc<Broadcast>> {
+        let positions = branches::positions(self.first, self.latest, self.publications);
+        let broadcast = |(publication, position): (&Arc<Publication>, Position)| {
+            // A gateway with another configuration may have reported members.
+            let publication = match (publication.change(), rules.presence) {
+                (Some(_), Some(Presence::Count)) => Arc::new(publication.blank()),
+                _ => Arc::clone(publication),
+            };
+            Arc::new(
+                Broadcast::publication(self.key.clone(), position.epoch, publication).under(rules),
+            )
+        };
+        self.publications
+            .iter()
+            .zip(positions)
+            .map(broadcast)
+            .collect()
     }
+}
 
-    /// The edge returns what was missed by clients at `cursor` or, in the same epoch, after
-    /// it.
-    pub(super) fn resumed(&mut self, key: &ChannelKey, cursor: Position, resumption: &Resumption) {
-        let fanout = &self.fanout;
+impl<S: io::Write> Delivery<'_, S> {
+    /// The edge returns what was missed by clients at `cursor` or, in the same epoch, after it.
+    pub(super) fn resume(&mut self, key: &ChannelKey, cursor: Position, resumption: &Resumption) {
+        let Channels { hub, fanout, .. } = &mut *self.channels;
         let sweeps = |channel| fanout.is_busy(channel);
         let Some(Return {
             back,
             given,
             epoch,
             ask,
-        }) = self.hub.resumed(key, cursor, resumption, sweeps)
+        }) = hub.resumed(key, cursor, resumption, sweeps)
         else {
             return;
         };
         if ask {
-            self.ask_to_resume(key.clone());
+            self.channels.ask_to_resume(key.clone());
         }
         match given {
             Given::Publications(publications) => {
-                self.give(key, (cursor.epoch, epoch), back, &publications, Why::Missed);
+                let replay = Replay {
+                    key,
+                    first: cursor.epoch,
+                    latest: epoch,
+                    publications: &publications,
+                };
+                self.replay(&replay, &back, Cause::Missed);
             }
-            Given::Gap(gap) if self.is_list_outdated(key, gap) => {
-                for one in back {
+            // These members have missed changes of the list, and need a new one. After any other
+            // gap the edge sends all members the difference.
+            Given::Gap(Gap {
+                reason: GapReason::Expired,
+                ..
+            }) if self.channels.rules(key).presence == Some(Presence::List) => {
+                for member in back {
                     let message = "reading too slowly: the list of members is out of date";
-                    self.cut_off(one.recipient.connection.0 as usize, message.into());
+                    self.clients.cut_off(
+                        &self.channels.hub,
+                        member.recipient.connection,
+                        message.into(),
+                    );
                 }
             }
-            Given::Gap(gap) => self.send_gap(key, back, gap),
+            Given::Gap(gap) => self.announce_gap(key, &back, gap),
         }
     }
 
-    /// A sweep has ended. Clients that were ahead of this worker may be able to resume now.
-    pub(super) fn resume_after_sweep(&mut self, channel: ChannelIndex) {
-        if self.hub.waits(channel)
-            && let Some(key) = self.hub.key(channel).cloned()
-        {
-            self.ask_to_resume(key);
-        }
-    }
-
-    /// Sends to each client the publications after its cursor. They begin in the epoch `first`,
-    /// and branches may lead to `latest`.
-    pub(super) fn give(
-        &mut self,
-        key: &ChannelKey,
-        (first, latest): (Epoch, Epoch),
-        back: Vec<Returned>,
-        publications: &[Arc<Publication>],
-        why: Why,
-    ) {
-        let has_list = self.config.namespaces.presence(key) == Presence::List;
-        let broadcast = |(publication, position): (&Arc<Publication>, Position)| {
-            // A gateway with another configuration may have reported members.
-            let publication = match publication.change() {
-                Some(_) if !has_list => Arc::new(publication.blank()),
-                _ => Arc::clone(publication),
-            };
-            let broadcast = Broadcast::publication(key.clone(), position.epoch, publication);
-            Arc::new(broadcast)
-        };
-        let positions = branches::positions(first, latest, publications);
-        let broadcasts: Vec<_> = publications.iter().zip(positions).map(broadcast).collect();
+    /// Sends to each client the publications after its cursor.
+    pub(super) fn replay(&mut self, replay: &Replay<'_>, subscribers: &[Returned], cause: Cause) {
+        let broadcasts = replay.broadcasts(&self.channels.rules(replay.key));
         let mut counts = Counts::default();
-        for one in back {
-            self.acknowledge_resumed(key, one, one.cursor, true);
-            let seen = broadcasts.partition_point(|b| b.position().offset <= one.cursor.offset);
+        for subscriber in subscribers {
+            self.acknowledge(replay.key, subscriber, subscriber.cursor, true);
+            let seen = broadcasts.partition_point(|broadcast| {
+                broadcast.position().offset <= subscriber.cursor.offset
+            });
             let missed = &broadcasts[seen..];
             // A long history comes in parts, and only the first one counts.
-            if !one.told || why == Why::MissedByMember {
-                self.count(Count::Resumed {
+            if !subscriber.told || cause == Cause::MissedByMember {
+                self.clients.count(Count::Resumed {
                     missed: !missed.is_empty(),
                 });
             }
-            self.deliver_to(one.recipient, missed, why, &mut counts);
+            self.send(subscriber.recipient, missed, cause, &mut counts);
         }
-        self.count(Count::Delivered(key.app.clone(), counts));
+        self.clients
+            .count(Count::Delivered(replay.key.app.clone(), counts));
     }
 
     /// Announces to each client that what it missed is no longer available.
-    pub(super) fn send_gap(&mut self, key: &ChannelKey, back: Vec<Returned>, gap: Gap) {
+    pub(super) fn announce_gap(&mut self, key: &ChannelKey, subscribers: &[Returned], gap: Gap) {
         let broadcast = [Arc::new(Broadcast::gap(key.clone(), gap))];
         let mut counts = Counts::default();
-        for one in back {
-            self.count(Count::ResumedWithGap(gap.reason.as_str()));
-            // The acknowledgement of an event stream moves the client's cursor. The gap must
-            // come before it: if the connection broke between the two, the client would
-            // never learn of the gap. On a WebSocket the acknowledgement itself reports it.
-            if self.is_stream(one.recipient.connection) {
-                self.deliver_to(one.recipient, &broadcast, Why::Missed, &mut counts);
-                self.acknowledge_resumed(key, one, gap.latest, false);
+        for subscriber in subscribers {
+            self.clients
+                .count(Count::ResumedWithGap(gap.reason.as_str()));
+            // The acknowledgement of a stream moves the client's cursor. The gap must come before
+            // it: if the connection broke between the two, the client would never learn of the
+            // gap. On a WebSocket the acknowledgement itself reports it.
+            let client = self.clients.get(subscriber.recipient.connection);
+            if client.is_some_and(|client| client.transport() == Transport::Stream) {
+                self.send(subscriber.recipient, &broadcast, Cause::Missed, &mut counts);
+                self.acknowledge(key, subscriber, gap.latest, false);
             } else {
-                self.acknowledge_resumed(key, one, gap.latest, false);
-                self.deliver_to(one.recipient, &broadcast, Why::Missed, &mut counts);
+                self.acknowledge(key, subscriber, gap.latest, false);
+                self.send(subscriber.recipient, &broadcast, Cause::Missed, &mut counts);
             }
         }
-        self.count(Count::Delivered(key.app.clone(), counts));
-    }
-
-    fn is_stream(&self, connection: ConnectionIndex) -> bool {
-        let client = self.clients.get(connection.0 as usize);
-        client.is_some_and(|client| matches!(client.wire, Wire::EventStream(_)))
+        self.clients
+            .count(Count::Delivered(key.app.clone(), counts));
     }
 
     /// Acknowledges the subscription, unless an earlier part has done so.
-    fn acknowledge_resumed(
+    fn acknowledge(
         &mut self,
         key: &ChannelKey,
-        one: Returned,
+        subscriber: &Returned,
         position: Position,
         recovered: bool,
     ) {
-        let client = one.recipient.connection.0 as usize;
-        if one.told {
-            // It may have missed a new number while it was not among the subscribers.
-            self.send_count(client, &key.channel);
+        let index = subscriber.recipient.connection;
+        if subscriber.told {
+            // The client may have missed a new number while it was not among the subscribers.
+            self.channels.send_count(self.clients, index, key);
         } else {
-            let acknowledged = Acknowledged::Resumed { recovered };
-            self.acknowledge(client, &key.channel, position, acknowledged);
+            self.channels
+                .acknowledge(self.clients, index, key, Some(position), Some(recovered));
         }
     }
 }

@@ -2,28 +2,29 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use proto::content::Content;
+use proto::app::App;
+use proto::content::{Content, Payload};
 use proto::id::{GatewayRef, Incarnation};
-use proto::namespace::{Namespace, Presence, Slow};
+use proto::namespace::{Namespace, Namespaces, Presence, Slow};
 use proto::position::{Epoch, Offset, Position};
-use proto::publication::Body;
-use proto::publication::Publication;
+use proto::publication::{Body, Publication};
+use proto::shard::{Fence, ShardId};
 
 use super::*;
-use crate::attachment::Resumption;
-use crate::protocol::Protocol;
+use crate::connection;
+use crate::protocol::{Frame, Session, pusher, sse};
+use crate::step::Resumption;
 use crate::workers::Workers;
-use proto::app::{App, Apps};
 
 mod crowd;
 mod moving;
 mod readers;
 
-const NOW: Timestamp = Timestamp(5_000_000);
+pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
 
 /// A socket that keeps what was written, up to a limit.
 #[derive(Clone, Default)]
-struct Socket(Rc<RefCell<(Vec<u8>, usize)>>);
+pub(crate) struct Socket(Rc<RefCell<(Vec<u8>, usize)>>);
 
 impl io::Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -44,22 +45,26 @@ impl io::Write for Socket {
 
 impl Socket {
     /// What was written since the last call, with room for this much more.
-    fn take(&self, room: usize) -> String {
+    pub(crate) fn take_bytes(&self, room: usize) -> Vec<u8> {
         let (written, left) = &mut *self.0.borrow_mut();
         *left = room;
-        String::from_utf8_lossy(&std::mem::take(written)).into_owned()
+        std::mem::take(written)
+    }
+
+    fn take(&self, room: usize) -> String {
+        String::from_utf8_lossy(&self.take_bytes(room)).into_owned()
     }
 }
 
-struct Bench {
-    worker: Worker<Socket>,
-    effects: Vec<Effect>,
+pub(crate) struct Bench {
+    pub(crate) worker: Worker<Socket>,
+    pub(crate) effects: Vec<Effect>,
     /// Whether the app counts subscribers.
     counts: bool,
 }
 
 impl Bench {
-    fn new(slow: Slow) -> Self {
+    pub(crate) fn new(slow: Slow) -> Self {
         Self::with_presence(slow, Presence::List)
     }
 
@@ -92,27 +97,87 @@ impl Bench {
         }
     }
 
-    fn connect(&mut self) -> (ConnectionIndex, Socket) {
+    fn open(&mut self, client: NewClient) -> (ConnectionIndex, Socket) {
         let socket = Socket::default();
         socket.take(usize::MAX);
-        let mut app = App::new("a".parse().unwrap(), "key", "secret");
-        app.subscription_count = self.counts;
         let opening = Opening {
             socket: socket.clone(),
             head: Bytes::new(),
-            client: NewClient::WebSocket(Protocol::PUSHER, Arc::new(app)),
+            client,
         };
-        let client = self.worker.open(NOW, opening, &mut self.effects);
-        (client, socket)
+        (self.worker.open(NOW, opening, &mut self.effects), socket)
+    }
+
+    pub(crate) fn admit(
+        &mut self,
+        app: App,
+        session: Box<dyn Session>,
+    ) -> (ConnectionIndex, Socket) {
+        self.open(NewClient::Admitted(Arc::new(app), session))
+    }
+
+    fn connect(&mut self) -> (ConnectionIndex, Socket) {
+        let app = App {
+            subscription_count: self.counts,
+            ..app()
+        };
+        self.admit(app, pusher::session())
+    }
+
+    /// Opens an event stream of the channel.
+    fn open_stream(&mut self, app: App, valid_for: Option<Duration>) -> (ConnectionIndex, Socket) {
+        let request = sse::Request {
+            channels: vec![key().channel],
+            cursor: vec![None],
+            envelope: false,
+            valid_for,
+            restores_retry: false,
+        };
+        self.admit(app, sse::session(request))
+    }
+
+    /// A client sends a frame. Its mask is zero.
+    pub(crate) fn send(&mut self, client: ConnectionIndex, frame: Frame<'_>) {
+        let (first, payload) = match frame {
+            Frame::Text(text) => (0x81, text.as_bytes()),
+            Frame::Binary(bytes) => (0x82, bytes),
+        };
+        let length = u16::try_from(payload.len()).unwrap().to_be_bytes();
+        let bytes = [&[first, 0x80 | 126], &length[..], &[0; 4], payload].concat();
+        assert!(self.worker.receive(NOW, client, &bytes, &mut self.effects));
     }
 
     /// A client sends a command for a channel.
     fn command(&mut self, client: ConnectionIndex, event: &str) {
         let text = format!(r#"{{"event":"{event}","data":{{"channel":"room"}}}}"#);
-        let mut frame = vec![0x81, 0x80 | text.len() as u8, 0, 0, 0, 0];
-        frame.extend(text.as_bytes());
-        let effects = &mut self.effects;
-        assert!(self.worker.receive(NOW, client, &frame, effects));
+        self.send(client, Frame::Text(&text));
+    }
+
+    /// The edge follows all channels that the worker asks for.
+    pub(crate) fn attach_all(&mut self, now: Timestamp) {
+        while let Some(input) = self.worker.next_for_edge() {
+            if let edge::Input::Follow {
+                worker,
+                follow,
+                key,
+                ..
+            } = input
+            {
+                let step = Step::Attached {
+                    worker,
+                    follow,
+                    position: at(0),
+                    kept: None,
+                };
+                self.worker
+                    .handle(now, Input::Step(key, step), &mut self.effects);
+            }
+        }
+        self.run();
+    }
+
+    pub(crate) fn tick(&mut self, now: Timestamp) {
+        while self.worker.tick(now, 8, &mut self.effects) {}
     }
 
     fn step(&mut self, step: Step) {
@@ -121,7 +186,13 @@ impl Bench {
 
     fn step_of(&mut self, key: ChannelKey, step: Step) {
         let origin = |_: &ChannelKey| (ShardId(0), Fence(1));
-        let input = Input::from_step(NOW, key, step, origin);
+        let input = Input::from_step(
+            NOW,
+            &self.worker.clients.config.namespaces,
+            key,
+            step,
+            origin,
+        );
         self.worker.handle(NOW, input, &mut self.effects);
     }
 
@@ -129,15 +200,7 @@ impl Bench {
     fn subscriber(&mut self) -> (ConnectionIndex, Socket) {
         let (client, socket) = self.connect();
         self.command(client, "pusher:subscribe");
-        if let Some(edge::Input::Follow { worker, follow, .. }) = self.worker.next_for_edge() {
-            self.step(Step::Attached {
-                worker,
-                follow,
-                position: at(0),
-                kept: None,
-            });
-        }
-        self.run();
+        self.attach_all(NOW);
         (client, socket)
     }
 
@@ -145,7 +208,7 @@ impl Bench {
         self.publish_to(key(), offset, data);
     }
 
-    fn publish_to(&mut self, key: ChannelKey, offset: u64, data: &str) {
+    pub(crate) fn publish_to(&mut self, key: ChannelKey, offset: u64, data: impl Into<Payload>) {
         let publication = Publication {
             offset: Offset(offset),
             body: Body::Message(Content::new("e", data)),
@@ -160,7 +223,7 @@ impl Bench {
         self.run();
     }
 
-    fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         let effects = &mut self.effects;
         while let Some(slice) = self.worker.next_slice() {
             let deliveries = self.worker.deliver(&slice, effects);
@@ -171,7 +234,11 @@ impl Bench {
     }
 }
 
-fn key() -> ChannelKey {
+pub(crate) fn app() -> App {
+    App::new("a".parse().unwrap(), "key", "secret")
+}
+
+pub(crate) fn key() -> ChannelKey {
     ChannelKey {
         app: "a".parse().unwrap(),
         channel: "room".parse().unwrap(),
@@ -292,4 +359,70 @@ fn an_app_that_begins_to_count_also_counts_connected_clients() {
         Some(edge::Input::Counts { counts, .. }) => assert_eq!(counts, [(key(), 1)]),
         other => panic!("the number of subscribers, not {other:?}"),
     }
+}
+
+#[test]
+fn a_stream_that_catches_up_receives_no_count() {
+    let mut bench = Bench::new(Slow::Gap);
+    let (client, socket) = bench.open_stream(
+        App {
+            subscription_count: true,
+            ..app()
+        },
+        None,
+    );
+    bench.attach_all(NOW);
+    socket.take(0);
+    (1..=5).for_each(|offset| bench.publish(offset, &"x".repeat(500)));
+    bench.step(Step::Count {
+        workers: Workers::only(WorkerId(0)),
+        position: at(5),
+        count: 7,
+    });
+    bench.run();
+    socket.take(usize::MAX);
+    bench.worker.writable(client, &mut bench.effects);
+    let Some(edge::Input::Resume { cursor, .. }) = bench.worker.next_for_edge() else {
+        panic!("the edge is asked for what it missed");
+    };
+    socket.take(usize::MAX);
+    bench.step(Step::Resumed {
+        worker: WorkerId(0),
+        cursor,
+        resumption: Resumption::Whole(Vec::new()),
+    });
+    bench.run();
+    assert_eq!(socket.take(usize::MAX), "");
+}
+
+#[test]
+fn a_binary_frame_ends_a_protocol_that_has_none() {
+    let mut bench = Bench::new(Slow::Disconnect);
+    let (client, socket) = bench.subscriber();
+    bench.send(client, Frame::Binary(b"x"));
+    bench.run();
+    assert!(socket.take(usize::MAX).contains(r#""code":1003"#));
+    assert_eq!(bench.worker.gauges().subscriptions, 0);
+}
+
+#[test]
+fn a_client_over_the_message_rate_receives_one_error_and_then_the_end() {
+    let mut bench = Bench::new(Slow::Disconnect);
+    let (client, socket) = bench.connect();
+    for _ in 0..connection::Limits::default().messages.burst + 1_000 {
+        bench.command(client, "pusher:pong");
+    }
+    bench.run();
+    let written = socket.take(usize::MAX);
+    assert_eq!(
+        [r#""code":4301"#, r#""code":4100"#].map(|code| written.matches(code).count()),
+        [1, 1]
+    );
+}
+
+/// Each idle connection pays for this, and for its session.
+#[test]
+fn a_client_is_small() {
+    let bytes = size_of::<client::Client<()>>();
+    assert!(bytes <= 320, "{bytes}");
 }

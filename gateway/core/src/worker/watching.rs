@@ -1,92 +1,113 @@
 //! Watchlists: clients that are informed when certain users go online or offline.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::io;
 
 use proto::channel::ChannelName;
 
-use super::channels::{PendingFollow, index};
-use super::{Worker, edge};
-use crate::attachment::Place;
-use crate::broadcast::Broadcast;
-use crate::hub::{Subscribed, Wish};
-use crate::protocol::Frame;
+use super::channels::Channels;
+use super::clients::{Clients, Watchlist};
+use super::presence::Presence;
+use crate::broadcast::{Broadcast, View};
+use crate::hub::{Hub, Recipient, Subscribed, Wish};
+use crate::protocol::Notice;
+use crate::step::Place;
 use crate::watchlist::Watching;
+use crate::workers::ConnectionIndex;
 
-impl<S: std::io::Write> Worker<S> {
-    /// A client has signed in and watches these users.
-    pub(super) fn watch(&mut self, client: usize, own: &ChannelName, users: &[Arc<str>]) {
-        let it = self.clients.get_mut(client);
-        let Some(session) = it.and_then(|it| it.session.as_mut()) else {
+/// The clients that wait for the first states of their watched users.
+#[derive(Debug, Default)]
+pub(super) struct Watchlists {
+    waiting: HashMap<ConnectionIndex, Watching>,
+}
+
+impl Watchlists {
+    /// Subscribes a client to the channels of the users that it watches.
+    pub(super) fn watch<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        channels: &mut Channels,
+        presence: &mut Presence,
+        index: ConnectionIndex,
+        Watchlist {
+            own,
+            users,
+            encoding,
+        }: &Watchlist,
+    ) {
+        if users.is_empty() || clients.connection(index).is_none() {
             return;
-        };
-        let connection = session.connection.id();
-        session.watching = Some(Box::new(Watching::new(users.iter().cloned())));
+        }
+        self.waiting
+            .insert(index, Watching::new(users.iter().cloned()));
         let place = Place {
-            worker: self.id,
-            index: index(client),
+            worker: clients.worker,
+            index,
+        };
+        let view = View {
+            encoding: *encoding,
+            is_filtered: false,
+        };
+        let wish = Wish {
+            enters: true,
+            watches: true,
+            view,
+            ..Wish::default()
         };
         for user in users {
-            let Ok(channel) = ChannelName::of_user(user) else {
+            let (Ok(channel), Some(connection)) =
+                (ChannelName::of_user(user), clients.connection(index))
+            else {
                 continue;
             };
             if channel == *own {
-                // The client itself is online.
-                self.tell_watcher(client, user, true);
+                self.set(clients, &channels.hub, index, user, true);
                 continue;
             }
-            let Some(of_user) = self.key_of(client, channel) else {
-                return;
-            };
-            let wish = Wish {
-                enters: true,
-                watches: true,
-                ..Wish::default()
-            };
-            match self.hub.subscribe(index(client), &of_user, wish) {
-                Subscribed::First(follow) => {
-                    let follow = PendingFollow::Follow(follow);
-                    self.pending_follows.insert(of_user.clone(), follow);
-                }
-                Subscribed::Already(_) => continue,
-                Subscribed::Entering
-                | Subscribed::Pending
-                | Subscribed::Live(_)
-                | Subscribed::Resuming => {}
+            let key = connection.key(channel);
+            if !matches!(channels.insert(index, &key, wish), Subscribed::Already(_)) {
+                presence.watch(place, connection.id(), key);
             }
-            self.memberships.push_back(edge::Input::Watch {
-                place,
-                key: of_user,
-                connection,
-            });
         }
-        self.set_pending(client);
+        clients.set_pending(index);
     }
 
-    /// Sets whether a watched user is online. The client receives the states of all its
-    /// watched users together, and then each change.
-    pub(super) fn tell_watcher(&mut self, client: usize, user: &str, is_online: bool) {
-        let it = self.clients.get_mut(client);
-        let session = it.and_then(|it| it.session.as_mut());
-        let watching = session.and_then(|it| it.watching.as_mut());
-        if let Some(news) = watching.and_then(|it| it.set(user, is_online)) {
-            self.send(client, &Frame::Watched(news));
+    /// Sets the first state of a watched user. The client receives all of them together.
+    pub(super) fn set<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        hub: &Hub,
+        index: ConnectionIndex,
+        user: &str,
+        is_online: bool,
+    ) {
+        let watching = self.waiting.get_mut(&index);
+        if let Some(news) = watching.and_then(|watching| watching.set(user, is_online)) {
+            self.remove(index);
+            clients.notify(hub, index, Notice::Watched(news));
         }
     }
 
-    /// Informs a client that watched users have gone online or offline.
-    pub(super) fn deliver_news(&mut self, client: usize, broadcasts: &[Arc<Broadcast>]) {
-        for broadcast in broadcasts {
-            let it = self.clients.get(client);
-            let session = it.and_then(|it| it.session.as_ref());
-            let (Some(session), Some(is_online)) = (session, broadcast.is_online()) else {
-                continue;
-            };
-            if session.watching.as_ref().is_some_and(|it| it.is_waiting()) {
-                let user = broadcast.key.channel.user().unwrap_or_default();
-                self.tell_watcher(client, user, is_online);
-            } else {
-                self.put_broadcast(client, broadcast);
-            }
+    /// Informs a watcher if a step has made its user go online or offline.
+    pub(super) fn deliver<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        hub: &Hub,
+        watcher: Recipient,
+        broadcast: &Broadcast,
+    ) {
+        let (index, Some(is_online)) = (watcher.connection, broadcast.is_online()) else {
+            return;
+        };
+        if self.waiting.contains_key(&index) {
+            let user = broadcast.key.channel.user().unwrap_or_default();
+            self.set(clients, hub, index, user, is_online);
+        } else if let Some(frame) = broadcast.frame(watcher.view.encoding) {
+            clients.send(index, frame.clone());
         }
+    }
+
+    pub(super) fn remove(&mut self, index: ConnectionIndex) {
+        self.waiting.remove(&index);
     }
 }

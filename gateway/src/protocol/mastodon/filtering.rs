@@ -95,7 +95,7 @@ impl StatusFilter {
         let bytes = publication.bytes() + size_of::<Broadcast>();
         let Ok(_room) = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32) else {
             self.metrics.withhold("overflow");
-            broadcast.set_mastodon(Message::Lost);
+            Message::Lost.store_in(broadcast);
             return false;
         };
         self.send(Mail::Publication(QueuedPublication {
@@ -162,7 +162,7 @@ impl Task {
             while let Some((status, waiting)) = round.pop_front_if(needs_no_query) {
                 if status.is_some() {
                     self.metrics.withhold("database");
-                    waiting.broadcast.set_mastodon(Message::Lost);
+                    Message::Lost.store_in(&waiting.broadcast);
                 }
                 waiting.pass().await;
             }
@@ -178,12 +178,13 @@ impl Task {
                     publication,
                     ..
                 } = &waiting;
-                broadcast.set_mastodon(self.audience.filter(
+                let message = self.audience.filter(
                     UnixTime::now(),
                     &broadcast.key.channel,
                     (publication, status),
                     &relations,
-                ));
+                );
+                message.store_in(broadcast);
                 tokio::task::yield_now().await;
             }
             waiting.pass().await;

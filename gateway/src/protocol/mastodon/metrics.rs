@@ -21,7 +21,7 @@ pub struct Metrics {
     pub(super) rechecks: IntCounterVec,
     pub(super) recheck_age: IntGauge,
     pub(super) revoked: IntCounter,
-    pub(crate) reloads: IntCounter,
+    pub(super) reloads: IntCounter,
     pub(super) connections: IntGauge,
     pub(super) idle: IntGauge,
     pub(super) waiting: IntGauge,
@@ -108,7 +108,7 @@ impl Metrics {
         })
     }
 
-    pub(crate) fn record(&self, count: &Count) {
+    pub(super) fn record(&self, count: &Count) {
         match count {
             Count::Connected(_, transport) => self.clients[*transport as usize].inc(),
             Count::Disconnected { transport, .. } => self.clients[*transport as usize].dec(),

@@ -13,8 +13,9 @@ use tokio::sync::mpsc;
 use super::Metrics;
 use super::database::Database;
 use crate::core::worker;
+use crate::protocol::Opaque;
 use crate::protocol::mastodon::recheck::{Input, Recheck, TOGETHER};
-use crate::protocol::mastodon::{Refusal, TokenId};
+use crate::protocol::mastodon::{Refusal, Revoked, TokenId};
 use crate::worker::Mailbox;
 
 /// How often the task looks for a round that is due.
@@ -29,7 +30,7 @@ enum Mail {
 }
 
 /// The handle of the task that checks tokens again. The task ends with it.
-pub(crate) struct TokenChecker {
+pub(super) struct TokenChecker {
     mailbox: mpsc::UnboundedSender<Mail>,
 }
 
@@ -58,16 +59,16 @@ impl TokenChecker {
     }
 
     /// Sets the workers that have the connections.
-    pub(crate) fn reach(&self, workers: Vec<Mailbox>) {
+    pub(super) fn reach(&self, workers: Vec<Mailbox>) {
         self.send(Mail::Workers(workers));
     }
 
-    pub(crate) fn handle(&self, input: Input) {
+    pub(super) fn handle(&self, input: Input) {
         self.send(Mail::Input(input));
     }
 
     /// Any `kill` may have been lost.
-    pub(crate) fn doubt(&self) {
+    pub(super) fn doubt(&self) {
         self.handle(Input::Doubt);
     }
 
@@ -102,9 +103,13 @@ impl Task {
         for tokens in tokens.chunks(TOGETHER) {
             let revoked: Arc<[TokenId]> = self.database.revoked(tokens).await?.into();
             self.metrics.revoked.inc_by(revoked.len() as u64);
-            for mailbox in self.workers.iter().filter(|_| !revoked.is_empty()) {
+            if revoked.is_empty() {
+                continue;
+            }
+            let announcement = Opaque::new(Revoked(revoked));
+            for mailbox in &self.workers {
                 mailbox
-                    .send(worker::Input::Revoked(Arc::clone(&revoked)))
+                    .send(worker::Input::Announcement(announcement.clone()))
                     .await;
             }
         }

@@ -48,7 +48,7 @@ pub(super) async fn answer(
     let transport = if upgrades || is_websocket_stream(request.extensions()) {
         Transport::WebSocket
     } else {
-        Transport::EventStream
+        Transport::Stream
     };
     let attempt = Attempt::new(context, request, transport);
     let call = Call {
@@ -251,7 +251,7 @@ impl Call {
 
     async fn hand_over(&self, head: Response, opening: Opening) -> Result<Response, Refusal> {
         let client = match self.attempt.admit(&self.instance.app) {
-            Ok(permit) => Client::Mastodon(permit, Box::new(opening)),
+            Ok(permit) => Client::admitted(permit, &self.instance.app, super::session(opening)),
             Err(Denial::Refused(_)) => return Err(Refusal::FULL),
             Err(Denial::SentOn(why)) => {
                 let permit = self
@@ -263,7 +263,7 @@ impl Call {
                 if !self.attempt.delay(why).await {
                     return Err(Refusal::FULL);
                 }
-                Client::MastodonSentOn(permit, opening.format, why.delay())
+                Client::refused(permit, super::send_on(opening.format, why.delay()))
             }
         };
         Ok(self.attempt.hand_over(head.map(drop), client).await)

@@ -20,7 +20,7 @@ type LookupResult = Result<Arc<Viewer>, Refusal>;
 type Lookup = (String, oneshot::Sender<LookupResult>);
 
 /// The handle of the task that looks up tokens. The task ends with it.
-pub(crate) struct Tokens {
+pub(super) struct Tokens {
     asked: mpsc::Sender<Lookup>,
 }
 
@@ -31,7 +31,7 @@ impl Tokens {
         Self { asked }
     }
 
-    pub(crate) async fn viewer(&self, token: &str) -> LookupResult {
+    pub(super) async fn viewer(&self, token: &str) -> LookupResult {
         // PostgreSQL would refuse the whole query.
         if token.contains('\0') {
             return Err(Refusal::INVALID_TOKEN);

@@ -7,12 +7,12 @@ use proto::time::Timestamp;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-use super::{Worker, read};
+use super::Worker;
+use super::sockets::read;
 use crate::core::hub::ConnectionIndex;
-use crate::core::worker::{NewClient, Opening};
-use crate::protocol::sse;
+use crate::core::worker::Opening;
+use crate::worker::Takeover;
 use crate::worker::socket::Socket;
-use crate::worker::{Client, Takeover};
 
 impl Worker {
     /// Takes a connection over and begins to read it.
@@ -39,7 +39,7 @@ impl Worker {
     ) -> io::Result<(ConnectionIndex, Arc<TcpStream>, bytes::Bytes)> {
         let Takeover {
             stream,
-            mut head,
+            head,
             leftover,
             client,
             since,
@@ -49,56 +49,16 @@ impl Worker {
         let bytes = self.config.outbox.send_buffer_bytes;
         sockopt::set_socket_send_buffer_size(&stream, bytes)?;
         let stream = Arc::new(TcpStream::from_std(stream)?);
-        let (client, permit) = match client {
-            Client::WebSocket(permit, protocol) => {
-                let app = permit.app().cloned();
-                let app = app.ok_or(io::ErrorKind::InvalidInput)?;
-                (NewClient::WebSocket(protocol, app), permit)
-            }
-            Client::Mastodon(permit, opening) => {
-                let app = permit.app().cloned().ok_or(io::ErrorKind::InvalidInput)?;
-                (NewClient::Mastodon(app, opening), permit)
-            }
-            Client::MastodonSentOn(permit, format, delay) => {
-                (NewClient::MastodonSentOn(format, delay), permit)
-            }
-            Client::Refused(permit, protocol, close) => {
-                (NewClient::Refused(protocol, close), permit)
-            }
-            Client::EventStream {
-                permit,
-                channels,
-                cursor,
-                envelope,
-                valid_for,
-            } => {
-                // A client keeps the short pause with which it was sent here, also for an outage.
-                if permit.may_have_been_shed() {
-                    head = [&head[..], sse::retry(sse::RETRY_USUAL).as_bytes()]
-                        .concat()
-                        .into();
-                }
-                let app = permit.app().cloned();
-                let client = NewClient::EventStream {
-                    app: app.ok_or(io::ErrorKind::InvalidInput)?,
-                    channels,
-                    cursor,
-                    envelope,
-                    valid_for,
-                };
-                (client, permit)
-            }
-        };
         let opening = Opening {
             socket: Socket {
                 stream: Arc::clone(&stream),
                 reader: None,
                 writer: None,
-                permit,
+                permit: client.permit,
                 _pending: pending,
             },
             head,
-            client,
+            client: client.opening,
         };
         let client = self.call(|state| {
             let effects = &mut state.effects;

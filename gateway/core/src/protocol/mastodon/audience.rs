@@ -18,7 +18,7 @@ use super::message::{Event, Message};
 use super::session::Change;
 use super::status::{self, Status};
 
-/// See the [module](self).
+/// The readers of shared channels, and their filters.
 #[derive(Debug, Default)]
 pub struct Audience {
     /// The number of streams of each account.
@@ -83,13 +83,16 @@ impl Audience {
 
     /// The readers of some channels, and those of them whose filters are not known.
     pub fn readers(&self, channels: BTreeSet<&ChannelName>) -> (Vec<AccountId>, Vec<AccountId>) {
-        let mut all: Vec<AccountId> = channels.into_iter().flat_map(|it| self.of(it)).collect();
+        let mut all: Vec<AccountId> = channels
+            .into_iter()
+            .flat_map(|channel| self.of(channel))
+            .collect();
         all.sort_unstable();
         all.dedup();
         let unknown = all
             .iter()
             .copied()
-            .filter(|it| !self.filters.contains_key(it))
+            .filter(|account| !self.filters.contains_key(account))
             .collect();
         (all, unknown)
     }
@@ -97,7 +100,7 @@ impl Audience {
     /// Takes all filters of these accounts.
     pub fn learn(&mut self, accounts: &[AccountId], filters: Vec<Filter>) {
         self.filters
-            .extend(accounts.iter().map(|it| (*it, Vec::new())));
+            .extend(accounts.iter().map(|account| (*account, Vec::new())));
         for filter in filters {
             self.filters.entry(filter.account).or_default().push(filter);
         }
@@ -113,7 +116,7 @@ impl Audience {
     ) -> Message {
         let excluded: HashSet<AccountId> = relations
             .iter()
-            .filter_map(|it| it.excludes(&status))
+            .filter_map(|relation| relation.excludes(&status))
             .collect();
         let Some(Content {
             event,
@@ -133,12 +136,13 @@ impl Audience {
         );
         let events = self
             .of(channel)
-            .filter(|it| !excluded.contains(it))
+            .filter(|account| !excluded.contains(account))
             .map(|account| {
                 let filters = self.filters.get(&account).into_iter().flatten();
-                let valid = filters.filter(|it| it.expires.is_none_or(|at| at > now.0));
-                let results: Vec<String> =
-                    valid.filter_map(|it| it.result(text.as_ref()?)).collect();
+                let valid = filters.filter(|filter| filter.expires.is_none_or(|at| at > now.0));
+                let results: Vec<String> = valid
+                    .filter_map(|filter| filter.result(text.as_ref()?))
+                    .collect();
                 (
                     account,
                     if results.is_empty() {

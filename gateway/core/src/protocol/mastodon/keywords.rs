@@ -48,7 +48,9 @@ fn fold(text: &str) -> String {
         let mut upper = c.to_uppercase();
         upper
             .next()
-            .filter(|it| upper.len() == 0 && it.is_ascii() == c.is_ascii() && c.len_utf16() == 1)
+            .filter(|folded| {
+                upper.len() == 0 && folded.is_ascii() == c.is_ascii() && c.len_utf16() == 1
+            })
             .unwrap_or(c)
     };
     text.chars().map(upper).collect()
@@ -97,7 +99,7 @@ impl Filter {
         let found = self
             .keywords
             .iter()
-            .filter_map(|it| Some((it.find(&text.folded)?, it)));
+            .filter_map(|keyword| Some((keyword.find(&text.folded)?, keyword)));
         let (at, keyword) = found.min_by_key(|(at, _)| *at)?;
         let (before, length) = (
             text.folded[..at].chars().count(),

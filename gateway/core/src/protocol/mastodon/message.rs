@@ -14,7 +14,18 @@ use serde_json::json;
 
 use super::stream::Stream;
 use super::{AccountId, Viewer};
+use crate::broadcast::{self, Broadcast};
+use crate::protocol::{Encoded, Encoder, Encoding, Opaque, Transport};
 use crate::websocket::text_frame;
+
+/// A [`Message`]. It cannot be replayed, because statuses are filtered when they arrive.
+pub(super) const MESSAGE: Encoding = Encoding::named("mastodon");
+
+pub(in crate::protocol) const ENCODERS: &[Encoder] = &[Encoder {
+    name: "mastodon",
+    encode: parse,
+    is_replayable: false,
+}];
 
 /// Frames that an event keeps. Further spellings of a hashtag are encoded for each client.
 const FRAMES_MAX: usize = 8;
@@ -30,6 +41,13 @@ pub enum Format {
 }
 
 impl Format {
+    pub(super) fn transport(self) -> Transport {
+        match self {
+            Self::WebSocket => Transport::WebSocket,
+            Self::Chunks | Self::Lines => Transport::Stream,
+        }
+    }
+
     /// Text as it is written. An empty text ends an event stream.
     pub fn encode(self, text: &str) -> Bytes {
         match self {
@@ -73,7 +91,31 @@ pub struct Event {
     frames: [OnceLock<(Format, Box<str>, Bytes)>; FRAMES_MAX],
 }
 
+fn parse(broadcast: &Broadcast) -> Encoded {
+    Encoded::Parsed(Opaque::new(match &broadcast.content {
+        broadcast::Content::Publication(publication) => {
+            Message::of(&broadcast.key.channel, publication)
+        }
+        broadcast::Content::Gap(_) => Message::Lost,
+        broadcast::Content::Members { .. } | broadcast::Content::Count(_) => Message::Nothing,
+    }))
+}
+
 impl Message {
+    /// What a broadcast means to clients.
+    pub fn of_broadcast(broadcast: &Broadcast) -> &Self {
+        match broadcast.encoded(MESSAGE) {
+            Encoded::Parsed(parsed) => parsed.get(),
+            _ => None,
+        }
+        .expect("only messages are stored in this encoding")
+    }
+
+    /// Stores the filtered message. Call it before a worker receives the broadcast.
+    pub fn store_in(self, broadcast: &Broadcast) {
+        broadcast.store(MESSAGE, Encoded::Parsed(Opaque::new(self)));
+    }
+
     pub fn of(channel: &ChannelName, publication: &Publication) -> Self {
         let Some(Content {
             event,
@@ -83,7 +125,7 @@ impl Message {
         else {
             return Self::Nothing;
         };
-        let account = || channel.base().strip_prefix("system.")?.parse().ok();
+        let account = || channel.as_str().rsplit_once("-system.")?.1.parse().ok();
         match (&**event, is_system(channel)) {
             ("kill", true) => Self::Kill,
             ("filters_changed", true) => account().map_or(Self::Nothing, Self::FiltersChanged),
@@ -112,7 +154,7 @@ impl Message {
                 let is_read = viewer
                     .languages
                     .as_ref()
-                    .is_none_or(|it| it.contains(language));
+                    .is_none_or(|languages| languages.contains(language));
                 Some(
                     events
                         .get(&viewer.account)
@@ -142,8 +184,8 @@ impl Event {
         let mut known = self
             .frames
             .iter()
-            .map(|it| it.get_or_init(|| (format, label.into(), self.encode(format, label))));
-        match known.find(|it| (it.0, &*it.1) == (format, label)) {
+            .map(|slot| slot.get_or_init(|| (format, label.into(), self.encode(format, label))));
+        match known.find(|cached| (cached.0, &*cached.1) == (format, label)) {
             Some((.., frame)) => Cow::Borrowed(frame),
             None => Cow::Owned(self.encode(format, label)),
         }

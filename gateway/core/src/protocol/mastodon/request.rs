@@ -26,7 +26,7 @@ impl Parameters {
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
         self.0
             .get(name)
-            .filter(|it| !(it.is_null() || *it == false || *it == "" || *it == 0.0))
+            .filter(|value| !(value.is_null() || *value == false || *value == "" || *value == 0.0))
     }
 
     /// Whether a switch is given, and is none of Mastodon's words for false.
@@ -39,7 +39,7 @@ impl Parameters {
     /// The name of the stream; empty if there is none.
     pub(super) fn stream(&self) -> &str {
         self.get("stream")
-            .and_then(|it| it.get(0).unwrap_or(it).as_str())
+            .and_then(|value| value.get(0).unwrap_or(value).as_str())
             .unwrap_or_default()
     }
 
@@ -66,9 +66,9 @@ impl Parameters {
     pub fn stream_at(&self, path: &str) -> Option<&'static str> {
         let path = path
             .strip_prefix("/api/v1/streaming/")
-            .filter(|it| !it.contains(':') && !it.ends_with("media"))?;
+            .filter(|path| !path.contains(':') && !path.ends_with("media"))?;
         let has_media = path.starts_with("public") && self.is_on("only_media");
         let name = path.replace('/', ":") + if has_media { ":media" } else { "" };
-        NAMES.into_iter().find(|it| *it == name)
+        NAMES.into_iter().find(|known| *known == name)
     }
 }

@@ -11,7 +11,7 @@ use super::AccountId;
 static LINE_BREAK: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"<br\s*/?>").expect("a valid pattern"));
 
-/// See the [module](self).
+/// The parts of a status that filters look at.
 #[derive(Debug)]
 pub struct Status {
     pub author: AccountId,
@@ -45,9 +45,11 @@ impl Status {
         });
         let texts = [&status["spoiler_text"], &status["content"]]
             .into_iter()
-            .chain(each("/poll/options").map(|it| &it["title"]))
-            .chain(each("/media_attachments").map(|it| &it["description"]));
-        let texts: Vec<&str> = texts.map(|it| it.as_str().unwrap_or_default()).collect();
+            .chain(each("/poll/options").map(|option| &option["title"]))
+            .chain(each("/media_attachments").map(|media| &media["description"]));
+        let texts: Vec<&str> = texts
+            .map(|text| text.as_str().unwrap_or_default())
+            .collect();
         Some(Self {
             author: id(account)?,
             involved: each("/mentions").chain([account]).filter_map(id).collect(),

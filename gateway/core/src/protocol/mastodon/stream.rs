@@ -86,7 +86,7 @@ impl Stream {
         let name = NAMES
             .into_iter()
             .chain(FORK_NAMES)
-            .find(|it| *it == name)
+            .find(|known| *known == name)
             .ok_or(Refusal::new(400, "Unknown stream type"))?;
         let (account, mut label) = (viewer.account, json!([name]));
         let notifications = format!("{account}:notifications");
@@ -131,7 +131,7 @@ impl Stream {
         let first = channel(&first)
             .filter(|_| label.len() <= LABEL_BYTES_MAX)
             .ok_or(Refusal::new(400, "Parameter is too long"))?;
-        let channels = (first, second.and_then(|it| channel(&it)));
+        let channels = (first, second.and_then(|name| channel(&name)));
         Ok(Self {
             name,
             label,
@@ -156,6 +156,6 @@ impl Stream {
     }
 
     pub(super) fn receives(&self, channel: &ChannelName) -> bool {
-        self.question.is_none() && self.channels().any(|it| it == channel)
+        self.question.is_none() && self.channels().any(|own| own == channel)
     }
 }

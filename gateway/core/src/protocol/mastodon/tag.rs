@@ -13,7 +13,7 @@ static REMOVED: LazyLock<[Regex; 2]> = LazyLock::new(|| {
         r"[^\p{Alphabetic}\p{Nd}\p{Cn}\u0e47-\u0e4e_\u00b7\u30fb\u200c]",
         r"[^\p{L}\p{N}\p{Cn}_\u00b7\u200c]",
     ]
-    .map(|it| Regex::new(it).expect("a valid pattern"))
+    .map(|pattern| Regex::new(pattern).expect("a valid pattern"))
 });
 
 /// Characters that are later than the Unicode of the regex library.

@@ -5,11 +5,13 @@ use serde_json::json;
 use super::keywords::Filter;
 use super::message::{Event, Format};
 use super::request::Parameters;
-use super::session::{Effect, Opening, Session};
-use super::stream::{Hidden, Question};
+use super::session::Opening;
+use super::stream::{Answer, Hidden, Question};
 use super::*;
+use crate::protocol::harness::{Harness, Response};
+use crate::protocol::{Action, Notice, Opaque};
 
-fn session(query: &str, effects: &mut Vec<Effect>) -> Session {
+fn connect(query: &str) -> (Harness, Response) {
     let viewer = Viewer {
         id: 1,
         account: 2,
@@ -17,10 +19,28 @@ fn session(query: &str, effects: &mut Vec<Effect>) -> Session {
         languages: None,
         views_feeds: false,
     };
-    Session::open(
-        Opening::websocket(Arc::new(viewer), &Parameters::of_query(query)),
-        effects,
+    let opening = Opening::websocket(Arc::new(viewer), &Parameters::of_query(query));
+    Harness::open(
+        session(opening),
+        proto::app::App::new(proto::mastodon::app(), "", ""),
     )
+}
+
+fn allow(client: &mut Harness, question: Question) -> Response {
+    let (question, answer) = (
+        &Opaque::new(question),
+        &Opaque::new::<Answer>(Ok(Hidden::default())),
+    );
+    client.call(|session, context| {
+        session.notify(
+            Notice::Answer {
+                question,
+                answer,
+                request: None,
+            },
+            context,
+        )
+    })
 }
 
 #[test]
@@ -69,21 +89,21 @@ fn keywords_match_as_in_javascript() {
         let result = serde_json::from_value::<Filter>(filter)
             .unwrap()
             .result(&status::text(html).into());
-        let result: serde_json::Value = result.map(|it| it.parse().unwrap()).unwrap_or_default();
+        let result: serde_json::Value =
+            result.map(|json| json.parse().unwrap()).unwrap_or_default();
         assert_eq!(result["keyword_matches"][0].as_str(), expected, "{html}");
     }
 }
 
 #[test]
 fn a_stream_that_is_left_before_the_database_answers_never_begins() {
-    let (mut session, mut effects) = (session("stream=list&list=7", &mut Vec::new()), Vec::new());
-    session.receive(
-        r#"{"type":"unsubscribe","stream":"list","list":7}"#,
-        9,
-        &mut effects,
+    let (mut client, _) = connect("stream=list&list=7");
+    let response = client.receive(r#"{"type":"unsubscribe","stream":"list","list":7}"#);
+    assert!(matches!(response.actions[..], [Action::Count(_)]));
+    assert_eq!(
+        allow(&mut client, Question::List(2, 7)),
+        Response::default()
     );
-    session.answer(Question::List(2, 7), Ok(Hidden::default()), &mut effects);
-    assert_eq!(effects, []);
 }
 
 #[test]
@@ -102,15 +122,18 @@ fn each_of_many_spellings_gets_its_own_frame() {
 proptest::proptest! {
     #[test]
     fn every_stream_that_begins_ends(query: String, commands in proptest::collection::vec(("(un)?subscribe", 0..12_usize, "[1a\\PC]?"), 0..40)) {
-        let mut effects = Vec::new();
-        let mut session = session(&query, &mut effects);
+        let (mut client, Response { mut actions, .. }) = connect(&query);
         for (command, name, value) in commands {
             let text = json!({ "type": command, "stream": stream::NAMES[name], "tag": value, "list": value });
-            session.receive(&text.to_string(), 5, &mut effects);
-            session.answer(Question::Feeds("topic"), Ok(Hidden::default()), &mut effects);
+            actions.extend(client.receive(&text.to_string()).actions);
+            actions.extend(allow(&mut client, Question::Feeds("topic")).actions);
         }
-        session.close(&mut effects);
-        let count = |begins| effects.iter().filter(|it| matches!(it, Effect::Change(it) if it.begins == begins)).count();
+        actions.extend(client.session.end().into_iter().map(Action::Report));
+        let changes = actions.iter().filter_map(|action| match action {
+            Action::Report(report) => report.get::<Report>(),
+            _ => None,
+        });
+        let count = |begins| changes.clone().filter(|report| matches!(report, Report::Stream(_, change) if change.begins == begins)).count();
         assert_eq!(count(true), count(false));
     }
 }

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_we_sign_we_accept() {
+    fn own_signatures_are_accepted() {
         let now = UnixTime(5_000_000_000);
         let request = Request {
             method: "GET",

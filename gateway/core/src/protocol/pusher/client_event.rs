@@ -3,8 +3,8 @@
 use proto::app::App;
 use proto::channel::{ChannelKind, ChannelName};
 
-use crate::protocol::session::Held;
-use crate::protocol::{ClientEvent, has_control};
+use super::message::ClientEvent;
+use crate::protocol::has_control;
 
 /// The prefix of the names of such events.
 pub(super) const PREFIX: &str = "client-";
@@ -16,7 +16,7 @@ pub(super) const PREFIX: &str = "client-";
 pub(super) fn check(
     client_event: &ClientEvent,
     app: &App,
-    held: &Held<'_>,
+    is_subscribed: impl Fn(&ChannelName) -> bool,
 ) -> Result<ChannelName, String> {
     let ClientEvent {
         event,
@@ -55,7 +55,7 @@ pub(super) fn check(
             ));
         }
     }
-    if !(held.has)(&channel) {
+    if !is_subscribed(&channel) {
         return Err(format!("{channel}: subscribe to it first"));
     }
     let (bytes, most) = (data.len(), app.payload_bytes_max);
@@ -82,15 +82,12 @@ mod tests {
         };
         change(&mut app, &mut event);
         let has = |channel: &ChannelName| channel.as_str().ends_with("-a");
-        let held = Held {
-            count: 1,
-            has: &has,
-        };
-        super::check(&event, &app, &held).map(|channel| channel.to_string())
+
+        super::check(&event, &app, has).map(|channel| channel.to_string())
     }
 
     #[test]
-    fn who_is_subscribed_may_publish_where_clients_do() {
+    fn subscribers_may_publish_only_to_private_and_presence_channels() {
         assert_eq!(check(|_, _| {}), Ok("private-a".into()));
         let refused = |change: &dyn Fn(&mut App, &mut ClientEvent)| check(change).unwrap_err();
         let in_channel = |name: &str| refused(&|_, event| event.channel = name.into());

@@ -6,8 +6,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
+use super::message::{ClientEvent, Command, Malformed};
 use super::{client_event, surrogates};
-use crate::protocol::{ClientEvent, Command, Malformed, Recover};
+use crate::protocol::Recover;
 
 #[derive(Deserialize)]
 struct Envelope<'a> {
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_of_the_protocol_is_refused_with_a_reason() {
+    fn malformed_frames_are_refused_with_a_reason() {
         let refused = |text: &str| decode(text).unwrap_err().to_string();
         assert!(refused("").contains("not a JSON object"));
         assert!(refused("[]").contains("not a JSON object"));

@@ -13,9 +13,7 @@ use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::MESSAGE_REJECTED;
-use super::refusal::{not_entered, not_published};
-use crate::protocol::Frame;
+use super::message::ServerMessage;
 
 #[derive(Serialize)]
 struct Envelope<'a, D: Serialize> {
@@ -51,7 +49,11 @@ pub fn publication(channel: &ChannelName, publication: &Publication) -> String {
 }
 
 /// Encodes a publication with its position.
-pub fn positioned(channel: &ChannelName, publication: &Publication, position: Position) -> String {
+pub(super) fn positioned(
+    channel: &ChannelName,
+    publication: &Publication,
+    position: Position,
+) -> String {
     published(channel, publication, Some(position.into()))
 }
 
@@ -91,7 +93,7 @@ const MEMBER_ADDED: &str = "pusher_internal:member_added";
 const MEMBER_REMOVED: &str = "pusher_internal:member_removed";
 
 /// Encodes the users that have joined and left, one frame for each.
-pub fn members<'a>(
+pub(super) fn members<'a>(
     channel: &'a ChannelName,
     came: &'a [User],
     went: &'a [Arc<str>],
@@ -160,7 +162,7 @@ impl Serialize for Hash<'_> {
 }
 
 /// Encodes a frame. Strict clients need `data` to be a string, except in errors, pings and pongs.
-pub fn encode(frame: &Frame) -> String {
+pub(super) fn encode(frame: &ServerMessage) -> String {
     #[derive(Serialize)]
     struct Established {
         socket_id: String,
@@ -219,7 +221,7 @@ pub fn encode(frame: &Frame) -> String {
         latest: String,
     }
     match frame {
-        Frame::Established {
+        ServerMessage::Established {
             connection,
             activity_timeout_secs,
         } => {
@@ -229,7 +231,7 @@ pub fn encode(frame: &Frame) -> String {
             };
             json("pusher:connection_established", None, text(&data))
         }
-        Frame::Error { code, message } => json(
+        ServerMessage::Error { code, message } => json(
             "pusher:error",
             None,
             Error {
@@ -237,15 +239,9 @@ pub fn encode(frame: &Frame) -> String {
                 message,
             },
         ),
-        Frame::Rejected { message } => encode(&Frame::Error {
-            code: Some(MESSAGE_REJECTED),
-            message: message.clone(),
-        }),
-        Frame::NotPublished { event, code } => encode(&not_published(event, *code)),
-        Frame::NotEntered { channel, code } => encode(&not_entered(channel, *code)),
-        Frame::Ping => json("pusher:ping", None, Empty {}),
-        Frame::Pong => json("pusher:pong", None, Empty {}),
-        Frame::Subscribed {
+        ServerMessage::Ping => json("pusher:ping", None, Empty {}),
+        ServerMessage::Pong => json("pusher:pong", None, Empty {}),
+        ServerMessage::Subscribed {
             channel,
             position,
             recovered,
@@ -257,7 +253,7 @@ pub fn encode(frame: &Frame) -> String {
             };
             json(SUCCEEDED, Some(channel.as_str()), text(&data))
         }
-        Frame::Entered {
+        ServerMessage::Entered {
             channel,
             position,
             recovered,
@@ -271,11 +267,11 @@ pub fn encode(frame: &Frame) -> String {
             };
             json(SUCCEEDED, Some(channel.as_str()), text(&data))
         }
-        Frame::SignedIn { user_data } => {
+        ServerMessage::SignedIn { user_data } => {
             let data = SignedInData { user_data };
             json("pusher:signin_success", None, text(&data))
         }
-        Frame::Watched(news) => {
+        ServerMessage::Watched(news) => {
             let event = |name, user_ids: &[Arc<str>]| WatchlistEvent {
                 name,
                 user_ids: user_ids.to_vec(),
@@ -284,20 +280,22 @@ pub fn encode(frame: &Frame) -> String {
                 event("online", &news.online),
                 event("offline", &news.offline),
             ];
-            let events = events.into_iter().filter(|it| !it.user_ids.is_empty());
+            let events = events
+                .into_iter()
+                .filter(|event| !event.user_ids.is_empty());
             let events = events.collect();
             json(WATCHLIST, None, text(&WatchlistEvents { events }))
         }
-        Frame::Count { channel, count } => {
+        ServerMessage::Count { channel, count } => {
             let data = CountData {
                 subscription_count: *count,
             };
             json(COUNT, Some(channel.as_str()), text(&data))
         }
-        Frame::CacheMiss { channel } => {
+        ServerMessage::CacheMiss { channel } => {
             json("pusher:cache_miss", Some(channel.as_str()), text(&Empty {}))
         }
-        Frame::Moved { channel, position } => {
+        ServerMessage::Moved { channel, position } => {
             let data = MovedData {
                 channel: channel.as_str(),
                 epoch: position.epoch.to_string(),
@@ -305,7 +303,7 @@ pub fn encode(frame: &Frame) -> String {
             };
             json("dunlin:position", None, text(&data))
         }
-        Frame::SubscriptionRefused {
+        ServerMessage::SubscriptionRefused {
             channel,
             kind,
             message,
@@ -320,7 +318,7 @@ pub fn encode(frame: &Frame) -> String {
         }
         // Without a `channel` member: clients would pass the frame to the handlers of that
         // channel, as if it were a publication.
-        Frame::Gap { channel, gap } => {
+        ServerMessage::Gap { channel, gap } => {
             let data = GapData {
                 channel: channel.as_str(),
                 reason: gap.reason.as_str(),
@@ -355,14 +353,14 @@ mod tests {
     use proto::position::{Epoch, Gap, GapReason, Offset};
     use proto::time::UnixTime;
 
-    fn check(frame: &Frame, golden: Expect) {
+    fn check(frame: &ServerMessage, golden: Expect) {
         golden.assert_eq(&encode(frame));
     }
 
     #[test]
     fn golden_frames() {
         check(
-            &Frame::Established {
+            &ServerMessage::Established {
                 connection: ConnectionId {
                     gateway: 123,
                     number: 456,
@@ -374,29 +372,29 @@ mod tests {
             ]],
         );
         check(
-            &Frame::Error {
+            &ServerMessage::Error {
                 code: Some(4001),
                 message: "no".into(),
             },
             expect![[r#"{"event":"pusher:error","data":{"code":4001,"message":"no"}}"#]],
         );
         check(
-            &Frame::Error {
+            &ServerMessage::Error {
                 code: None,
                 message: "no".into(),
             },
             expect![[r#"{"event":"pusher:error","data":{"code":null,"message":"no"}}"#]],
         );
         check(
-            &Frame::Ping,
+            &ServerMessage::Ping,
             expect![[r#"{"event":"pusher:ping","data":{}}"#]],
         );
         check(
-            &Frame::Pong,
+            &ServerMessage::Pong,
             expect![[r#"{"event":"pusher:pong","data":{}}"#]],
         );
         check(
-            &Frame::Subscribed {
+            &ServerMessage::Subscribed {
                 channel: "room".parse().unwrap(),
                 position: None,
                 recovered: None,
@@ -410,7 +408,7 @@ mod tests {
             offset: Offset(9),
         };
         check(
-            &Frame::Subscribed {
+            &ServerMessage::Subscribed {
                 channel: "room".parse().unwrap(),
                 position: Some(position),
                 recovered: Some(true),
@@ -420,7 +418,7 @@ mod tests {
             ]],
         );
         check(
-            &Frame::Moved {
+            &ServerMessage::Moved {
                 channel: "room".parse().unwrap(),
                 position,
             },
@@ -429,7 +427,7 @@ mod tests {
             ]],
         );
         check(
-            &Frame::SubscriptionRefused {
+            &ServerMessage::SubscriptionRefused {
                 channel: "private-x".into(),
                 kind: "AuthError",
                 message: "no".into(),
@@ -440,7 +438,7 @@ mod tests {
             ]],
         );
         check(
-            &Frame::Gap {
+            &ServerMessage::Gap {
                 channel: "room".parse().unwrap(),
                 gap: Gap {
                     reason: GapReason::Expired,

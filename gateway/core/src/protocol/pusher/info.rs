@@ -1,7 +1,8 @@
 //! The parameter `info`: the attributes of channels that a backend requests.
 
 use proto::app::App;
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::ChannelName;
+use proto::rules::ChannelRules;
 
 /// The requested attributes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -57,13 +58,13 @@ impl Info {
     ///
     /// # Errors
     /// The message for the backend.
-    pub fn check(self, channel: &ChannelName) -> Result<(), String> {
-        if self.user_count && channel.kind() != ChannelKind::Presence {
+    pub fn check(self, channel: &ChannelName, rules: &ChannelRules<'_>) -> Result<(), String> {
+        if self.user_count && rules.presence.is_none() {
             return Err(format!(
                 "info: {channel} is not a presence channel, so it has no user_count"
             ));
         }
-        if self.cache && !channel.is_cache() {
+        if self.cache && !rules.is_cache {
             return Err(format!(
                 "info: {channel} is not a cache channel, so it has no cache"
             ));
@@ -73,11 +74,11 @@ impl Info {
 
     /// The attributes that an app and a channel have. Publishing ignores the others.
     #[must_use]
-    pub fn of(self, app: &App, channel: &ChannelName) -> Self {
+    pub fn of(self, app: &App, rules: &ChannelRules<'_>) -> Self {
         Self {
-            user_count: self.user_count && channel.kind() == ChannelKind::Presence,
+            user_count: self.user_count && rules.presence.is_some(),
             subscription_count: self.subscription_count && app.subscription_count,
-            cache: self.cache && channel.is_cache(),
+            cache: self.cache && rules.is_cache,
         }
     }
 
@@ -89,14 +90,29 @@ impl Info {
 
 #[cfg(test)]
 mod tests {
+    use proto::channel::ChannelKey;
+    use proto::namespace::Namespaces;
+
     use super::*;
 
+    fn key(channel: &str) -> ChannelKey {
+        ChannelKey {
+            app: "a".parse().unwrap(),
+            channel: channel.parse().unwrap(),
+        }
+    }
+
+    fn check(info: Info, channel: &str) -> Result<(), String> {
+        let key = key(channel);
+        info.check(&key.channel, &Namespaces::default().rules(&key))
+    }
+
     #[test]
-    fn a_publication_is_told_what_its_channel_has() {
+    fn a_publish_returns_only_attributes_that_its_channel_has() {
         let mut app = App::new("a".parse().unwrap(), "key", "secret");
         let all = Info::parse("user_count,subscription_count,cache").unwrap();
         let of = |app: &App, channel: &str| {
-            let info = all.of(app, &channel.parse().unwrap());
+            let info = all.of(app, &Namespaces::default().rules(&key(channel)));
             (info.user_count, info.subscription_count, info.cache)
         };
         assert_eq!(of(&app, "a"), (false, false, false));
@@ -106,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_may_be_asked_of_channels_that_have_it() {
+    fn attributes_need_a_channel_that_has_them() {
         let info = Info::parse(" user_count, ").unwrap();
         assert!(info.user_count);
-        assert_eq!(info.check(&"presence-a".parse().unwrap()), Ok(()));
-        assert!(info.check(&"private-a".parse().unwrap()).is_err());
+        assert_eq!(check(info, "presence-a"), Ok(()));
+        assert!(check(info, "private-a").is_err());
         let info = Info::parse("cache").unwrap();
-        assert_eq!(info.check(&"private-cache-a".parse().unwrap()), Ok(()));
-        assert!(info.check(&"mycache-a".parse().unwrap()).is_err());
+        assert_eq!(check(info, "private-cache-a"), Ok(()));
+        assert!(check(info, "mycache-a").is_err());
         assert!(Info::parse("").unwrap().is_empty());
         assert!(
             Info::parse("user_count,colour")

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_in_user_data_are_named() {
         let long = format!(r#"{{"user_id":"{}"}}"#, "x".repeat(129));
         let large = format!(r#"{{"user_id":"a","user_info":"{}"}}"#, "x".repeat(2_047));
         for (data, word) in [

@@ -3,29 +3,20 @@
 use proto::channel::{ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 
-use super::MESSAGE_REJECTED;
-use crate::protocol::session::Effect;
-use crate::protocol::{CloseCode, Frame};
+use super::message::ServerMessage;
+use super::{MESSAGE_REJECTED, close};
+use crate::protocol::CloseReason;
 
-pub(super) fn refused(channel: String, kind: &'static str, message: String, status: u16) -> Effect {
-    Effect::Send(Frame::SubscriptionRefused {
-        channel,
-        kind,
-        message,
-        status,
-    })
-}
-
-pub(super) fn error(code: Option<u16>, message: String) -> Effect {
-    Effect::Send(Frame::Error { code, message })
+pub(super) fn error(code: Option<u16>, message: String) -> ServerMessage {
+    ServerMessage::Error { code, message }
 }
 
 /// The error for a client that could not become a member of a presence channel, or could not sign
 /// in.
-pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> Frame {
+pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> ServerMessage {
     if channel.kind() == ChannelKind::User {
-        return Frame::Error {
-            code: Some(CloseCode::Unauthorized.number()),
+        return ServerMessage::Error {
+            code: Some(close::code(CloseReason::Unauthorized)),
             message: format!("signing in: {code}; try again later"),
         };
     }
@@ -38,7 +29,7 @@ pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> Frame {
         ),
         code => ("Unavailable", format!("subscribing to {channel}: {code}")),
     };
-    Frame::SubscriptionRefused {
+    ServerMessage::SubscriptionRefused {
         channel: channel.to_string(),
         kind,
         message,
@@ -47,7 +38,7 @@ pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> Frame {
 }
 
 /// The error for a client whose event was not published, or perhaps not.
-pub(super) fn not_published(event: &str, code: ErrorCode) -> Frame {
+pub(super) fn not_published(event: &str, code: ErrorCode) -> ServerMessage {
     let message = match code {
         ErrorCode::UnknownOutcome => format!("{event}: whether it was published is not known"),
         ErrorCode::Unprotected => {
@@ -58,7 +49,7 @@ pub(super) fn not_published(event: &str, code: ErrorCode) -> Frame {
             format!("{event} was not published: {code}; try again later")
         }
     };
-    Frame::Error {
+    ServerMessage::Error {
         code: Some(MESSAGE_REJECTED),
         message,
     }
@@ -71,7 +62,7 @@ mod tests {
     #[test]
     fn a_full_channel_names_the_settings() {
         let channel = "presence-a".parse().unwrap();
-        let Frame::SubscriptionRefused {
+        let ServerMessage::SubscriptionRefused {
             message, status, ..
         } = not_entered(&channel, ErrorCode::RosterFull)
         else {
@@ -85,7 +76,7 @@ mod tests {
     #[test]
     fn the_publisher_learns_only_what_is_certain() {
         let message = |code| match not_published("client-x", code) {
-            Frame::Error { message, .. } => message,
+            ServerMessage::Error { message, .. } => message,
             other => panic!("{other:?}"),
         };
         assert!(message(ErrorCode::Overloaded).contains("was not published: overloaded"));

@@ -12,8 +12,8 @@ use proto::channel::ChannelName;
 use proto::id::ConnectionId;
 use proto::presence::User;
 
+use super::message::ServerMessage;
 use super::{auth, member};
-use crate::protocol::Frame;
 use crate::watchlist::WATCHED_MAX;
 use proto::app::App;
 
@@ -28,22 +28,22 @@ pub(super) struct SignIn {
 #[derive(Debug, Default)]
 enum Identity {
     #[default]
-    Nobody,
+    Anonymous,
     /// The client is not a member of its user's channel yet.
-    Waits(Box<Waits>),
-    Is(Box<Known>),
+    Pending(Box<PendingSignIn>),
+    SignedIn(Box<SignedInUser>),
 }
 
 /// A user that has signed in.
 #[derive(Debug)]
-struct Known {
+struct SignedInUser {
     channel: ChannelName,
     user: User,
 }
 
 #[derive(Debug)]
-struct Waits {
-    known: Known,
+struct PendingSignIn {
+    known: SignedInUser,
     /// The data for the acknowledgement.
     user_data: Arc<str>,
     watches: Vec<Arc<str>>,
@@ -62,7 +62,7 @@ pub(super) enum Started {
         watches_too_many: bool,
     },
     /// The client has signed in as this user before. The acknowledgement is repeated.
-    Done(Frame),
+    Done(ServerMessage),
     /// The first sign-in as this user is not complete yet.
     Pending,
 }
@@ -98,15 +98,15 @@ impl SignIn {
             ChannelName::of_user(&user.id).map_err(|invalid| Refusal::Data(invalid.to_string()))?;
         let user_data: Arc<str> = user_data.into();
         match &mut self.identity {
-            Identity::Nobody => {}
-            Identity::Waits(waits) if waits.known.channel == channel => {
-                waits.user_data = user_data;
+            Identity::Anonymous => {}
+            Identity::Pending(pending) if pending.known.channel == channel => {
+                pending.user_data = user_data;
                 return Ok(Started::Pending);
             }
-            Identity::Is(known) if known.channel == channel => {
-                return Ok(Started::Done(Frame::SignedIn { user_data }));
+            Identity::SignedIn(known) if known.channel == channel => {
+                return Ok(Started::Done(ServerMessage::SignedIn { user_data }));
             }
-            Identity::Waits(_) | Identity::Is(_) => return Err(Refusal::OtherUser),
+            Identity::Pending(_) | Identity::SignedIn(_) => return Err(Refusal::OtherUser),
         }
         for user in &watchlist {
             ChannelName::of_user(user)
@@ -116,8 +116,8 @@ impl SignIn {
         watchlist.retain(|user| seen.insert(Arc::clone(user)));
         let watches_too_many = watchlist.len() > WATCHED_MAX;
         watchlist.truncate(WATCHED_MAX);
-        self.identity = Identity::Waits(Box::new(Waits {
-            known: Known {
+        self.identity = Identity::Pending(Box::new(PendingSignIn {
+            known: SignedInUser {
                 channel: channel.clone(),
                 user: user.clone(),
             },
@@ -137,45 +137,48 @@ impl SignIn {
     /// The user that the client has signed in as, also before the sign-in is complete.
     pub(super) fn user(&self) -> Option<&User> {
         match &self.identity {
-            Identity::Nobody => None,
-            Identity::Waits(waits) => Some(&waits.known.user),
-            Identity::Is(known) => Some(&known.user),
+            Identity::Anonymous => None,
+            Identity::Pending(pending) => Some(&pending.known.user),
+            Identity::SignedIn(known) => Some(&known.user),
         }
     }
 
     /// The client has become a member of a channel. If it is the channel of its user, returns the
     /// acknowledgement of the sign-in, and the watchlist.
-    pub(super) fn entered(&mut self, channel: &ChannelName) -> Option<(Frame, Vec<Arc<str>>)> {
+    pub(super) fn entered(
+        &mut self,
+        channel: &ChannelName,
+    ) -> Option<(ServerMessage, Vec<Arc<str>>)> {
         if !self.waits_for(channel) {
             return None;
         }
-        let Identity::Waits(waits) = std::mem::take(&mut self.identity) else {
+        let Identity::Pending(pending) = std::mem::take(&mut self.identity) else {
             return None;
         };
-        let Waits {
+        let PendingSignIn {
             known,
             user_data,
             watches,
-        } = *waits;
-        self.identity = Identity::Is(Box::new(known));
-        Some((Frame::SignedIn { user_data }, watches))
+        } = *pending;
+        self.identity = Identity::SignedIn(Box::new(known));
+        Some((ServerMessage::SignedIn { user_data }, watches))
     }
 
     /// The client could not become a member of a channel. If it is the channel of its user, the
     /// client can try again to sign in.
     pub(super) fn not_entered(&mut self, channel: &ChannelName) {
         if self.waits_for(channel) {
-            self.identity = Identity::Nobody;
+            self.identity = Identity::Anonymous;
         }
     }
 
     fn waits_for(&self, channel: &ChannelName) -> bool {
-        matches!(&self.identity, Identity::Waits(waits) if waits.known.channel == *channel)
+        matches!(&self.identity, Identity::Pending(pending) if pending.known.channel == *channel)
     }
 
     /// Whether the client has signed in as the user of this channel.
     pub(super) fn has(&self, channel: &ChannelName) -> bool {
-        matches!(&self.identity, Identity::Is(known) if known.channel == *channel)
+        matches!(&self.identity, Identity::SignedIn(known) if known.channel == *channel)
     }
 }
 
@@ -208,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_told_that_it_has_signed_in_when_its_channel_is_attached() {
+    fn a_sign_in_is_acknowledged_when_its_channel_is_attached() {
         let mut signing = SignIn::default();
         let channel = channel_of(sign_in(&mut signing, DATA, AUTH).unwrap());
         assert_eq!(channel.as_str(), "#server-to-user-Zoë");
         assert!(!signing.has(&channel), "not yet");
         assert_eq!(signing.entered(&"other".parse().unwrap()), None);
         assert_eq!(sign_in(&mut signing, DATA, AUTH), Ok(Started::Pending));
-        let told = Frame::SignedIn {
+        let told = ServerMessage::SignedIn {
             user_data: DATA.into(),
         };
         assert_eq!(signing.entered(&channel), Some((told.clone(), vec![])));
@@ -260,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_signed_so_signs_nobody_in() {
+    fn an_invalid_sign_in_is_refused() {
         let wrong = |data: &str| {
             let of = format!("{}::user::{data}", connection());
             Refusal::Signature(auth::Error::WrongSignature { of })

@@ -5,8 +5,8 @@ use proto::presence::{Change, Member, User, Users};
 use proto::publication::Body;
 
 use super::*;
-use crate::attachment::Resumption;
-use crate::protocol::Recover;
+use crate::protocol::{Encoding, Recover, Subscription};
+use crate::step::Resumption;
 
 fn room() -> ChannelKey {
     ChannelKey {
@@ -22,14 +22,29 @@ fn user(id: &str) -> User {
     }
 }
 
+fn join(bench: &mut Bench, client: ConnectionIndex, recover: Recover, id: &str) {
+    let subscription = Subscription {
+        recover,
+        ..Subscription::new(
+            room().channel,
+            Encoding::named(if recover == Recover::No {
+                "pusher"
+            } else {
+                "pusher-positioned"
+            }),
+        )
+    };
+    bench
+        .worker
+        .perform(client, Task::Join(subscription, user(id)));
+    bench.worker.settle(&mut bench.effects);
+}
+
 /// A worker with one member, and the socket of the member.
 fn with_member(slow: Slow) -> (Bench, ConnectionIndex, Socket) {
     let mut bench = Bench::with_presence(slow, Presence::Count);
     let (client, socket) = bench.connect();
-    let at_index = client.0 as usize;
-    bench
-        .worker
-        .enter(at_index, room(), Recover::OptIn, user("me"));
+    join(&mut bench, client, Recover::OptIn, "me");
     let Some(edge::Input::Follow { worker, follow, .. }) = bench.worker.next_for_edge() else {
         panic!("the edge follows the channel");
     };
@@ -88,9 +103,7 @@ fn the_number_follows_although_the_app_does_not_count_subscribers() {
     };
     assert_eq!(reported(&mut bench), [(room(), 1)]);
     let (second, _) = bench.connect();
-    let at_index = second.0 as usize;
-    let other = user("other");
-    bench.worker.enter(at_index, room(), Recover::No, other);
+    join(&mut bench, second, Recover::No, "other");
     bench.worker.next_for_edge();
     assert_eq!(reported(&mut bench), [(room(), 2)]);
     bench.worker.lost(client, &mut bench.effects);
@@ -104,7 +117,7 @@ fn a_member_that_has_missed_changes_of_a_list_does_not_receive_them() {
     let (mut bench, client, socket) = with_member(Slow::Gap);
     socket.take(0);
     for offset in 1..=5 {
-        bench.publish_to(room(), offset, &"x".repeat(500));
+        bench.publish_to(room(), offset, "x".repeat(500));
     }
     socket.take(usize::MAX);
     bench.worker.writable(client, &mut bench.effects);
@@ -143,7 +156,7 @@ fn a_member_stays_connected_after_a_gap() {
     let (mut bench, client, socket) = with_member(Slow::Gap);
     socket.take(0);
     for offset in 1..=5 {
-        bench.publish_to(room(), offset, &"x".repeat(500));
+        bench.publish_to(room(), offset, "x".repeat(500));
     }
     socket.take(usize::MAX);
     bench.worker.writable(client, &mut bench.effects);

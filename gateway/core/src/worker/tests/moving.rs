@@ -5,13 +5,10 @@ use proto::namespace::HistoryLimits;
 
 use super::*;
 use crate::protocol::mastodon::message::Format;
+use crate::protocol::mastodon::send_on;
 use crate::rebalance::{Scope, Settings};
 
 const LATER: Timestamp = Timestamp(NOW.0 + 4_000);
-
-fn app() -> App {
-    App::new("a".parse().unwrap(), "key", "secret")
-}
 
 fn order(scope: Scope) -> MoveOrder {
     MoveOrder {
@@ -33,28 +30,9 @@ impl Bench {
         (bench, plain)
     }
 
-    fn open(&mut self, client: NewClient) -> (ConnectionIndex, Socket) {
-        let socket = Socket::default();
-        socket.take(usize::MAX);
-        let (head, effects) = (Bytes::new(), &mut self.effects);
-        let opening = Opening {
-            socket: socket.clone(),
-            head,
-            client,
-        };
-        let client = self.worker.open(NOW, opening, effects);
-        self.run();
-        (client, socket)
-    }
-
     fn stream(&mut self, app: App, valid_for: Option<Duration>) -> Socket {
-        let (_, socket) = self.open(NewClient::EventStream {
-            app: Arc::new(app),
-            channels: vec![key().channel],
-            cursor: vec![None],
-            envelope: false,
-            valid_for,
-        });
+        let (_, socket) = self.open_stream(app, valid_for);
+        self.run();
         socket.take(usize::MAX);
         socket
     }
@@ -86,9 +64,7 @@ fn clients_that_resume_are_moved_first_and_others_only_if_chosen() {
         let (mut bench, plain) = Bench::with_plain_client();
         let (client, socket) = bench.connect();
         let text = r#"{"event":"pusher:subscribe","data":{"channel":"room","recover":true}}"#;
-        let mut frame = vec![0x81, 0x80 | text.len() as u8, 0, 0, 0, 0];
-        frame.extend(text.as_bytes());
-        assert!(bench.worker.receive(NOW, client, &frame, &mut Vec::new()));
+        bench.send(client, Frame::Text(text));
         assert_eq!(bench.moves(most, order(scope)), expected);
         let is_moved = |socket: &Socket| socket.take(usize::MAX).contains(r#""code":4200"#);
         assert!(is_moved(&socket));
@@ -183,10 +159,12 @@ fn a_client_that_has_come_back_stays() {
 fn clients_of_mastodon_are_sent_on_in_their_own_protocol() {
     let mut bench = Bench::new(Slow::Disconnect);
     let delay = Some(Duration::from_secs(1));
-    let (_, stream) = bench.open(NewClient::MastodonSentOn(Format::Chunks, delay));
+    let (_, stream) = bench.open(NewClient::Refused(send_on(Format::Chunks, delay)));
+    bench.run();
     assert_eq!(stream.take(0), "d\r\nretry: 1000\n\n\r\n");
     assert_eq!(bench.worker.connections(), 0);
-    let (_, socket) = bench.open(NewClient::MastodonSentOn(Format::WebSocket, None));
+    let (_, socket) = bench.open(NewClient::Refused(send_on(Format::WebSocket, None)));
+    bench.run();
     let (written, _) = &*socket.0.borrow();
     assert_eq!(
         (written[0], &written[2..4]),

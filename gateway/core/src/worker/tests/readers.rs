@@ -4,17 +4,17 @@ use proto::mastodon::{self, BEGINS_WITHIN};
 use proto::position::{Gap, GapReason};
 
 use super::*;
-use crate::protocol::mastodon::Viewer;
+use crate::protocol::Opaque;
 use crate::protocol::mastodon::request::Parameters;
 use crate::protocol::mastodon::session::Opening as Reading;
+use crate::protocol::mastodon::{Report, Revoked, TokenId, Viewer, recheck, session};
 
 /// Readers of one home timeline, with the tokens 0, 1, 2 …, whose channels attach after a time.
 fn readers(count: TokenId, after: Duration) -> (Bench, Vec<Socket>) {
     let mut bench = Bench::new(Slow::Disconnect);
     bench.worker = bench.worker.among(100);
-    let sockets: Vec<Socket> = (0..count).map(|_| Socket::default()).collect();
-    for (id, socket) in (0..).zip(&sockets) {
-        socket.take(usize::MAX);
+    let mut sockets = Vec::new();
+    for id in 0..count {
         let viewer = Viewer {
             id,
             account: 1,
@@ -23,36 +23,20 @@ fn readers(count: TokenId, after: Duration) -> (Bench, Vec<Socket>) {
             views_feeds: false,
         };
         let reading = Reading::websocket(Arc::new(viewer), &Parameters::of_query("stream=user"));
-        let client = NewClient::Mastodon(
-            Arc::new(App::new(mastodon::app(), "", "")),
-            Box::new(reading),
+        sockets.push(
+            bench
+                .admit(App::new(mastodon::app(), "", ""), session(reading))
+                .1,
         );
-        let opening = Opening {
-            socket: socket.clone(),
-            head: Bytes::new(),
-            client,
-        };
-        bench.worker.open(NOW, opening, &mut bench.effects);
     }
-    while let Some(edge::Input::Follow {
-        worker,
-        follow,
-        key,
-        ..
-    }) = bench.worker.next_for_edge()
-    {
-        let step = Step::Attached {
-            worker,
-            follow,
-            position: at(0),
-            kept: None,
-        };
-        bench
-            .worker
-            .handle(NOW + after, Input::Step(key, step), &mut bench.effects);
-    }
-    bench.run();
+    bench.attach_all(NOW + after);
     (bench, sockets)
+}
+
+/// How often the sessions have reported this.
+fn reported(bench: &Bench, expected: &Report) -> usize {
+    let is_expected = |effect: &&Effect| matches!(effect, Effect::Report(report) if report.get() == Some(expected));
+    bench.effects.iter().filter(is_expected).count()
 }
 
 fn home() -> ChannelKey {
@@ -90,14 +74,7 @@ fn readers_with_a_gap_are_disconnected_in_turn_and_receive_until_then() {
     }
     bench.run();
     assert_eq!(received(&sockets, "events were lost"), 2);
-    assert_eq!(
-        bench
-            .effects
-            .iter()
-            .filter(|effect| **effect == Effect::Reload)
-            .count(),
-        5
-    );
+    assert_eq!(reported(&bench, &Report::Reload), 5);
     bench.publish_to(home(), 1, "4711");
     assert_eq!(received(&sockets, "4711"), 3);
     for (second, expected) in [(1, 2), (2, 1), (3, 0)] {
@@ -112,28 +89,22 @@ fn a_stream_that_begins_late_has_lost_events() {
     for (after, expected) in [(BEGINS_WITHIN / 2, 0), (BEGINS_WITHIN, 1)] {
         let (bench, sockets) = readers(1, after);
         assert_eq!(received(&sockets, "events were lost"), expected);
-        assert!(
-            bench
-                .effects
-                .contains(&Effect::Recheck(recheck::Input::Attached(0)))
-        );
+        assert!(reported(&bench, &Report::Recheck(recheck::Input::Attached(0))) > 0);
     }
 }
 
 #[test]
 fn only_revoked_tokens_lose_their_connections() {
     let (mut bench, sockets) = readers(3, Duration::ZERO);
-    bench
-        .worker
-        .handle(NOW, Input::Revoked([0, 2].into()), &mut bench.effects);
+    bench.worker.handle(
+        NOW,
+        Input::Announcement(Opaque::new(Revoked([0, 2].into()))),
+        &mut bench.effects,
+    );
     bench.publish_to(home(), 1, "4711");
     assert_eq!(
         [0, 1, 2].map(|token| received(&sockets[token..=token], "4711")),
         [0, 1, 0]
     );
-    assert!(
-        bench
-            .effects
-            .contains(&Effect::Recheck(recheck::Input::Closed(2)))
-    );
+    assert!(reported(&bench, &Report::Recheck(recheck::Input::Closed(2))) > 0);
 }

@@ -47,8 +47,9 @@ async fn describe(context: &Context, id: &str, name: &str, head: &Parts) -> Resu
     let channel = channel_name(name)?;
     let bad = |message| Problem::new(ErrorCode::BadRequest, message);
     let info = Info::parse(&parameter(&head.uri, "info").unwrap_or_default()).map_err(bad)?;
+    let rules = context.config.namespaces.rules(&key(&app, channel.clone()));
     info.check_app(&app)
-        .and_then(|()| info.check(&channel))
+        .and_then(|()| info.check(&channel, &rules))
         .map_err(bad)?;
     let counts = counts(context, &app, &channel).await?;
     let mut attributes = info_of(counts, info);
@@ -66,7 +67,8 @@ pub(super) async fn attributes(
     channel: &ChannelName,
     info: Info,
 ) -> Result<Map<String, Value>, Problem> {
-    let info = info.of(app, channel);
+    let rules = context.config.namespaces.rules(&key(app, channel.clone()));
+    let info = info.of(app, &rules);
     if info.is_empty() {
         return Ok(Map::new());
     }

@@ -1,228 +1,237 @@
-use std::time::Duration;
+use proto::app::App;
+use serde_json::json;
 
 use super::*;
-use crate::connection::{Connection, Limits};
-use crate::protocol::session::Held;
-use crate::protocol::{Close, Malformed, Protocol};
-use proto::app::App;
-use proto::time::Timestamp;
+use crate::connection::Limits;
+use crate::protocol::harness::{Channels, Harness, Response};
+use crate::protocol::pusher;
+use crate::websocket::PING;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-
-fn connection() -> Connection {
-    let app = App::new("a".parse().unwrap(), "key", "secret");
-    let limits = Limits::default();
-    let id = "1.2".parse().unwrap();
-    Connection::new(Protocol::PUSHER, id, Arc::new(app), &limits, Timestamp(0))
+fn app() -> App {
+    App::new("a".parse().unwrap(), "key", "secret")
 }
 
-fn tick(connection: &mut Connection, now: u64) -> Vec<Effect> {
-    let mut effects = Vec::new();
-    let now = Timestamp(now);
-    connection.tick(now, now, TIMEOUT, &mut effects);
-    effects
+fn client_of(app: App) -> Harness {
+    Harness::open(pusher::session(), app).0
 }
 
-fn handle(
-    connection: &mut Connection,
-    message: Result<Command, Malformed>,
-    held: &Held<'_>,
-) -> Vec<Effect> {
-    let mut effects = Vec::new();
-    connection.handle(
-        message,
-        Timestamp(0),
-        &Limits::default(),
-        held,
-        &mut effects,
-    );
-    effects
+fn client() -> Harness {
+    client_of(app())
 }
 
-/// This number of channels. If there are any, `x` is among them.
-fn held(count: usize) -> Held<'static> {
-    fn only_x(channel: &ChannelName) -> bool {
-        channel.as_str() == "x"
+fn subscribe(client: &mut Harness, channel: &str, auth: &str) -> Response {
+    let data = json!({ "channel": channel, "auth": auth });
+    client.receive(&json!({ "event": "pusher:subscribe", "data": data }).to_string())
+}
+
+fn signature(channel: &str) -> String {
+    let (id, channel) = (client().connection.id(), channel.parse().unwrap());
+    format!(
+        "key:{}",
+        auth::channel_signature(&app().secret, id, &channel, None)
+    )
+}
+
+fn subscribed(channel: &str) -> Response {
+    let subscription = Subscription::new(channel.parse().unwrap(), PLAIN);
+    Response {
+        actions: vec![
+            Action::Count(Metric::Received("subscribe")),
+            Action::Subscribe(subscription),
+        ],
+        written: Vec::new(),
     }
-    let has: &'static dyn Fn(&ChannelName) -> bool = if count > 0 { &only_x } else { &|_| false };
-    Held { count, has }
 }
 
-fn subscribe(channel: &str, auth: Option<String>) -> Vec<Effect> {
-    let command = Command::Subscribe {
-        channel: channel.into(),
-        auth,
-        channel_data: None,
-        recover: Recover::No,
-    };
-    handle(&mut connection(), Ok(command), &held(0))
+#[track_caller]
+fn assert_refused(response: &Response, kind: &str, status: u16) {
+    let text = response.text();
+    assert!(text.contains(&format!(r#""type":"{kind}""#)), "{text}");
+    assert!(text.contains(&format!(r#""status":{status}"#)), "{text}");
+    assert!(
+        response
+            .actions
+            .iter()
+            .all(|action| matches!(action, Action::Count(_)))
+    );
 }
 
-fn refusal(effects: &[Effect]) -> (&str, u16) {
-    match effects.last() {
-        Some(Effect::Send(Frame::SubscriptionRefused { kind, status, .. })) => (kind, *status),
-        other => panic!("a refusal expected, got {other:?}"),
+/// A tick just after the server has sent something.
+fn busy_tick(client: &mut Harness, now_ms: u64) -> Response {
+    client.write_at(now_ms);
+    client.tick(now_ms)
+}
+
+fn close_code(response: &Response) -> Option<u16> {
+    match &response.actions[..] {
+        [Action::Close(close)] => Some(close::code(close.reason)),
+        _ => None,
     }
 }
 
 #[test]
 fn public_channels_need_no_signature_and_private_ones_do() {
-    let room: ChannelName = "private-room".parse().unwrap();
+    let room = "private-room";
+    assert_eq!(subscribe(&mut client(), "room", ""), subscribed("room"));
     assert_eq!(
-        subscribe("room", None),
-        [Effect::Subscribe("room".parse().unwrap(), Recover::No)]
+        subscribe(&mut client(), room, &signature(room)),
+        subscribed(room)
     );
-    let connection = connection();
-    let signature = auth::channel_signature(&connection.app().secret, connection.id(), &room, None);
-    assert_eq!(
-        subscribe("private-room", Some(format!("key:{signature}"))),
-        [Effect::Subscribe(room, Recover::No)]
-    );
-    let effects = subscribe("private-room", Some("key:00".into()));
-    assert_eq!(effects[0], Effect::AuthFailed("bad_signature"));
-    assert_eq!(refusal(&effects), ("AuthError", 401));
-    let effects = subscribe("private-room", None);
-    assert_eq!(effects[0], Effect::AuthFailed("missing"));
+    for (auth, reason) in [("key:00", "bad_signature"), ("", "missing")] {
+        let response = subscribe(&mut client(), room, auth);
+        assert_eq!(
+            response.actions[1],
+            Action::Count(Metric::AuthFailed(reason))
+        );
+        assert_refused(&response, "AuthError", 401);
+    }
 }
 
 #[test]
-fn a_client_that_has_to_say_who_it_is_has_so_long() {
-    let mut app = App::new("a".parse().unwrap(), "key", "secret");
+fn a_client_that_does_not_authenticate_in_time_is_disconnected() {
+    let mut app = app();
     app.authentication_timeout = Some(Duration::from_secs(10));
-    let app = Arc::new(app);
-    let open = || {
-        let id = "1.2".parse().unwrap();
-        let (app, limits) = (Arc::clone(&app), Limits::default());
-        Connection::new(Protocol::PUSHER, id, app, &limits, Timestamp(0))
-    };
-    let mut silent = open();
-    assert_eq!(
-        silent.due(Timestamp(4_000), Timestamp(4_000), TIMEOUT),
-        Duration::from_secs(6)
-    );
-    assert_eq!(tick(&mut silent, 9_999), []);
-    match &tick(&mut silent, 10_000)[..] {
-        [Effect::Close(Close { code, .. })] => {
-            assert_eq!((*code, code.number()), (CloseCode::Unauthenticated, 4009));
-        }
-        other => panic!("closed, not {other:?}"),
-    }
+    let mut silent = client_of(app.clone());
+    assert_eq!(silent.due(4_000), Duration::from_secs(6));
+    assert_eq!(silent.tick(9_999), Response::default());
+    assert_eq!(close_code(&silent.tick(10_000)), Some(4009));
 
-    let room: ChannelName = "private-room".parse().unwrap();
-    let signature = auth::channel_signature(&app.secret, open().id(), &room, None);
-    for (channel, auth, stays) in [
-        ("private-room", format!("key:{signature}"), true),
-        ("private-room", "key:00".into(), false),
-        ("room", String::new(), false),
+    for (channel, auth, code) in [
+        ("private-room", signature("private-room"), None),
+        ("private-room", "key:00".into(), Some(4009)),
+        ("room", String::new(), Some(4009)),
     ] {
-        let mut connection = open();
-        let command = Command::Subscribe {
-            channel: channel.into(),
-            auth: Some(auth),
-            channel_data: None,
-            recover: Recover::No,
-        };
-        handle(&mut connection, Ok(command), &held(0));
-        let ends = !tick(&mut connection, 10_000).is_empty();
-        assert_eq!(ends, !stays, "{channel}");
+        let mut client = client_of(app.clone());
+        subscribe(&mut client, channel, &auth);
+        assert_eq!(close_code(&client.tick(10_000)), code, "{channel}");
     }
 }
 
 #[test]
-fn a_user_s_channel_is_for_whoever_has_signed_in() {
+fn a_new_authentication_timeout_spares_connected_clients() {
+    let (mut client, mut app) = (client(), app());
+    app.authentication_timeout = Some(Duration::from_secs(1));
+    client.connection.set_app(Arc::new(app), Timestamp(0));
+    assert_eq!(client.tick(2_000), Response::default());
+}
+
+#[test]
+fn the_channel_of_a_user_needs_a_sign_in() {
+    assert_refused(
+        &subscribe(&mut client(), "#server-to-user-a", "key:00"),
+        "AuthError",
+        401,
+    );
+    let text = r##"{"event":"pusher:unsubscribe","data":{"channel":"#server-to-user-a"}}"##;
     assert_eq!(
-        refusal(&subscribe("#server-to-user-a", Some("key:00".into()))),
-        ("AuthError", 401)
+        client().receive(text).actions,
+        [Action::Count(Metric::Received("unsubscribe"))]
     );
-    let channel = "#server-to-user-a".into();
-    let left = handle(
-        &mut connection(),
-        Ok(Command::Unsubscribe { channel }),
-        &held(0),
-    );
-    assert_eq!(left, []);
 }
 
 #[test]
-fn what_is_no_channel_is_refused() {
-    assert_eq!(refusal(&subscribe("a b", None)), ("InvalidChannel", 400));
+fn names_outside_the_basic_alphabet_are_refused() {
+    for name in ["a b", "chat:7"] {
+        assert_refused(&subscribe(&mut client(), name, ""), "InvalidChannel", 400);
+    }
 }
 
 #[test]
-fn subscriptions_are_limited_and_those_it_has_may_be_repeated() {
-    let asks = |channel: &str| {
-        let command = Command::Subscribe {
-            channel: channel.into(),
-            auth: None,
-            channel_data: None,
-            recover: Recover::No,
-        };
-        handle(&mut connection(), Ok(command), &held(1_000))
-    };
-    let effects = asks("y");
-    assert_eq!(effects[0], Effect::Limited(Limiter::Subscriptions));
-    assert_eq!(refusal(&effects), ("LimitReached", 400));
+fn a_client_at_its_limit_can_only_repeat_subscriptions() {
+    let mut client = client();
+    client.subscriptions = Channels(1_000);
+    let response = subscribe(&mut client, "y", "");
     assert_eq!(
-        asks("x"),
-        [Effect::Subscribe("x".parse().unwrap(), Recover::No)]
+        response.actions[1],
+        Action::Count(Metric::Limited(Limiter::Subscriptions))
     );
+    assert_refused(&response, "LimitReached", 400);
+    assert_eq!(subscribe(&mut client, "x", ""), subscribed("x"));
 }
 
 #[test]
-fn who_subscribes_too_often_is_told_so_each_time() {
-    let mut connection = connection();
-    let mut asks = |at| {
-        let command = Command::Subscribe {
-            channel: "x".into(),
-            auth: None,
-            channel_data: None,
-            recover: Recover::No,
-        };
-        let (now, limits) = (Timestamp(at), Limits::default());
-        let mut effects = Vec::new();
-        connection.handle(Ok(command), now, &limits, &held(0), &mut effects);
-        effects
-    };
+fn subscriptions_over_the_rate_are_refused() {
+    let mut client = client();
     for _ in 0..1_000 {
-        assert_eq!(asks(0).len(), 1);
+        assert_eq!(subscribe(&mut client, "x", ""), subscribed("x"));
     }
-    let effects = asks(0);
-    assert_eq!(effects[0], Effect::Limited(Limiter::Subscribe));
-    assert_eq!(refusal(&effects), ("LimitReached", 429));
-    let wait = 1_000 / u64::from(Limits::default().subscribes.per_s);
+    let response = subscribe(&mut client, "x", "");
     assert_eq!(
-        asks(wait),
-        [Effect::Subscribe("x".parse().unwrap(), Recover::No)]
+        response.actions[1],
+        Action::Count(Metric::Limited(Limiter::Subscribe))
     );
+    assert_refused(&response, "LimitReached", 429);
+    client.now = Timestamp(1_000 / u64::from(Limits::default().subscribes.per_s));
+    assert_eq!(subscribe(&mut client, "x", ""), subscribed("x"));
 }
 
 #[test]
 fn errors_of_clients_keep_the_connection() {
-    let told = |frame| {
-        let effects = handle(&mut connection(), frame, &held(0));
-        match &effects[..] {
-            [Effect::Send(Frame::Error { code, .. })] => *code,
-            other => panic!("one error expected, got {other:?}"),
+    for (text, code) in [
+        (
+            r#"{"event":"client-x","channel":"private-x","data":{}}"#,
+            "4301",
+        ),
+        // Clients cannot send events of the server.
+        (r#"{"event":"dunlin:gap"}"#, "null"),
+        (r#"{"event":"foo"}"#, "null"),
+        ("{", "null"),
+    ] {
+        let response = client().receive(text);
+        let error = format!(r#"{{"event":"pusher:error","data":{{"code":{code},"#);
+        assert_eq!(response.text().matches(&error).count(), 1, "{text}");
+        assert!(matches!(response.actions[..], [Action::Count(_)]), "{text}");
+    }
+}
+
+#[test]
+fn a_client_that_answers_no_ping_is_disconnected() {
+    let mut client = client();
+    for at in [25_000, 50_000, 75_000, 100_000] {
+        assert_eq!(busy_tick(&mut client, at - 1), Response::default());
+        assert_eq!(busy_tick(&mut client, at).written, PING);
+    }
+    let both = [PING, &ServerMessage::Ping.frame()].concat();
+    assert_eq!(busy_tick(&mut client, 120_000).written, both);
+    assert_eq!(busy_tick(&mut client, 145_000).written, PING);
+    assert_eq!(busy_tick(&mut client, 149_999), Response::default());
+    assert_eq!(close_code(&busy_tick(&mut client, 150_000)), Some(4201));
+}
+
+/// Pusher's client for iOS answers ping frames but not `pusher:ping`. Other clients cannot
+/// see ping frames.
+#[test]
+fn the_answer_to_either_ping_is_a_sign_of_life() {
+    for ping in [PING, &ServerMessage::Ping.frame()] {
+        let mut client = client();
+        for second in 1..3_600 {
+            let response = busy_tick(&mut client, second * 1_000);
+            assert_eq!(response.actions, [], "at {second} s");
+            if response
+                .written
+                .windows(ping.len())
+                .any(|bytes| bytes == ping)
+            {
+                client.connection.heard(client.now);
+            }
         }
-    };
-    let event = ClientEvent {
-        event: "client-x".into(),
-        channel: "private-x".into(),
-        data: "{}".into(),
-    };
-    assert_eq!(told(Ok(Command::Publish(event))), Some(4301));
-    // Clients cannot send events of the server.
-    assert_eq!(
-        told(Ok(Command::Unsupported {
-            event: "dunlin:gap".into()
-        })),
-        None
-    );
-    assert_eq!(
-        told(Ok(Command::Unsupported {
-            event: "foo".into()
-        })),
-        None
-    );
-    assert_eq!(told(super::super::decode("{")), None);
+    }
+}
+
+/// Proxies have a timeout for each direction.
+#[test]
+fn no_direction_is_quiet_for_a_minute() {
+    let mut talking = client();
+    for second in 1..25 {
+        talking.connection.heard(Timestamp(second * 1_000));
+        assert_eq!(talking.tick(second * 1_000), Response::default());
+    }
+    assert_eq!(talking.tick(25_000).written, PING);
+
+    for (written_at, due_ms) in [(24_000, 25_000), (10_000, 11_000)] {
+        let mut client = client();
+        client.connection.heard(Timestamp(24_000));
+        client.write_at(written_at);
+        assert_eq!(client.due(24_000).as_millis(), due_ms);
+    }
 }

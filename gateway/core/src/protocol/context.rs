@@ -1,0 +1,300 @@
+//! What a session can read and do during a call.
+//!
+//! Bytes go into the outbox at once. [`Action`]s are performed after the call, in order, so the
+//! worker never calls a session from within a session.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use proto::channel::{ChannelKey, ChannelName};
+use proto::content::Content;
+use proto::namespace::Namespaces;
+use proto::outcome::Outcome;
+use proto::position::Position;
+use proto::presence::User;
+use proto::rules::ChannelRules;
+use proto::time::Timestamp;
+
+use super::{Close, Encoding, Opaque, RequestId};
+use crate::connection::{Connection, Limits};
+use crate::limits::Limiter;
+use crate::output::{Output, Sent, Write};
+
+/// The connection, as its session sees it.
+pub struct Context<'a> {
+    /// The current time.
+    pub now: Timestamp,
+    /// The id, the app and the rates of the client.
+    pub connection: &'a mut Connection,
+    /// The limits of each connection.
+    pub limits: &'a Limits,
+    /// The subscriptions of the client. Those of this call are not among them yet.
+    pub subscriptions: &'a dyn Subscriptions,
+    pub(crate) activity_timeout: Duration,
+    pub(crate) namespaces: &'a Namespaces,
+    pub(crate) output: &'a mut Output,
+    pub(crate) socket: &'a mut dyn io::Write,
+    pub(crate) actions: &'a mut Vec<Action>,
+    pub(crate) writes: Writes,
+}
+
+/// How a call writes, and what it has written.
+#[derive(Debug, Default)]
+pub(crate) struct Writes {
+    /// Whether deliveries are written at once instead of queued.
+    pub(crate) is_direct: bool,
+    /// Whether the outbox must be flushed.
+    pub(crate) has_queued: bool,
+    /// Whether a write has found the connection lost.
+    pub(crate) is_gone: bool,
+    pub(crate) delivered: Sent,
+}
+
+/// The subscriptions of one client, including those that are not acknowledged yet.
+pub trait Subscriptions {
+    /// Their number.
+    fn count(&self) -> usize;
+
+    /// Whether a channel is among them.
+    fn contains(&self, key: &ChannelKey) -> bool;
+
+    /// Whether one of them waits for its acknowledgement.
+    fn is_pending(&self) -> bool;
+}
+
+/// The times on which the timers of a session depend.
+#[derive(Debug, Clone, Copy)]
+pub struct Activity {
+    /// The current time.
+    pub now: Timestamp,
+    /// When the connection began.
+    pub opened_at: Timestamp,
+    /// When the client last sent a byte.
+    pub heard_at: Timestamp,
+    /// When the server last sent or queued something.
+    pub written_at: Timestamp,
+    /// The silence after which the gateway is configured to ping a client.
+    pub timeout: Duration,
+    /// Whether the head of a stream is held back.
+    pub is_held: bool,
+}
+
+/// What the worker does for a session.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Action {
+    /// Subscribe to a channel. [`Notice::Subscribed`](super::Notice::Subscribed) follows as soon as
+    /// the gateway follows the channel.
+    Subscribe(Subscription),
+    /// Subscribe as a member. [`Notice::Joined`](super::Notice::Joined) or
+    /// [`Notice::NotJoined`](super::Notice::NotJoined) follows.
+    Join(Subscription, User),
+    /// End a subscription, if there is one.
+    Unsubscribe(ChannelName),
+    /// Report when users go online or offline.
+    Watch {
+        /// The channel of the client's own user, who is online.
+        own: ChannelName,
+        /// The ids of the users.
+        users: Vec<Arc<str>>,
+        /// The form of the changes after the first states.
+        encoding: Encoding,
+    },
+    /// Publish a message. A notice follows only if that fails.
+    Publish {
+        /// The channel.
+        channel: ChannelName,
+        /// The message.
+        content: Content,
+        /// Returns with the failure.
+        request: Option<RequestId>,
+    },
+    /// Ask the shell of the protocol. [`Notice::Answer`](super::Notice::Answer) follows.
+    Lookup {
+        /// What the shell should find.
+        question: Opaque,
+        /// Returns with the answer.
+        request: Option<RequestId>,
+    },
+    /// Tell the shell of the protocol something that needs no answer.
+    Report(Opaque),
+    /// Update a metric.
+    Count(Metric),
+    /// End the connection.
+    Close(Close),
+    /// End the connection when its turn has come. A gateway ends only a few such connections in
+    /// each second, because their return is expensive. Until then the client goes on receiving.
+    CloseInTurn(Close),
+}
+
+/// A channel, and how a client receives it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscription {
+    /// The channel.
+    pub channel: ChannelName,
+    /// The form of its broadcasts.
+    pub encoding: Encoding,
+    /// Whether each broadcast passes [`Session::filter`](super::Session::filter). If not, the
+    /// worker writes the shared bytes.
+    pub is_filtered: bool,
+    /// Whether the client resumes.
+    pub recover: Recover,
+    /// Returns with the acknowledgement.
+    pub request: Option<RequestId>,
+}
+
+/// Whether a subscriber can resume after a lost connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Recover {
+    /// It cannot.
+    #[default]
+    No,
+    /// It can resume later, so it receives the position of each publication.
+    OptIn,
+    /// It resumes from this position now, and can resume again later.
+    From(Position),
+}
+
+/// What only a session can count. The texts are labels of metrics.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Metric {
+    /// The client sent this command.
+    Received(&'static str),
+    /// The client sent something that is no command.
+    Malformed,
+    /// A signature or a token was refused, for this reason.
+    AuthFailed(&'static str),
+    /// The client exceeded a limit.
+    Limited(Limiter),
+    /// The session refused a subscription.
+    SubscriptionRefused(Outcome),
+}
+
+impl Context<'_> {
+    /// Queues bytes for the client. They must have the framing of its transport.
+    pub fn send(&mut self, bytes: Bytes) {
+        self.output.push(bytes, self.now);
+        self.writes.has_queued = true;
+    }
+
+    /// Sends a publication from a filter, and counts it.
+    pub fn deliver(&mut self, frame: &Bytes) {
+        match self
+            .output
+            .offer(self.socket, frame, self.writes.is_direct, self.now)
+        {
+            Write::Gone => self.writes.is_gone = true,
+            written => {
+                self.writes.has_queued |= written == Write::Blocked;
+                self.writes.delivered.add(frame);
+            }
+        }
+    }
+
+    /// Sends a publication from a filter as shared bytes and a trailer for this client, in one
+    /// write. Only the shared bytes are counted.
+    pub fn deliver_with(&mut self, shared: &Bytes, trailer: Bytes) {
+        self.writes.delivered.add(shared);
+        self.send(shared.clone());
+        self.send(trailer);
+    }
+
+    /// Lets the response of a stream begin, with all that was queued so far.
+    pub fn release_head(&mut self) {
+        self.output.release_head();
+        self.writes.has_queued = true;
+    }
+
+    /// Asks the worker for an action.
+    pub fn act(&mut self, action: Action) {
+        self.actions.push(action);
+    }
+
+    /// Updates a metric.
+    pub fn count(&mut self, metric: Metric) {
+        self.act(Action::Count(metric));
+    }
+
+    /// The rules of a channel in the client's app.
+    pub fn rules(&self, channel: &ChannelName) -> ChannelRules<'_> {
+        self.namespaces.rules(&self.connection.key(channel.clone()))
+    }
+
+    /// Whether the client has subscribed to a channel.
+    pub fn is_subscribed(&self, channel: &ChannelName) -> bool {
+        self.subscriptions
+            .contains(&self.connection.key(channel.clone()))
+    }
+
+    /// The times of the connection.
+    pub fn activity(&self) -> Activity {
+        Activity::of(
+            self.connection,
+            self.output,
+            self.activity_timeout,
+            self.now,
+        )
+    }
+}
+
+impl fmt::Debug for Context<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context")
+            .field("connection", &self.connection)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Activity {
+    pub(crate) fn of(
+        connection: &Connection,
+        output: &Output,
+        timeout: Duration,
+        now: Timestamp,
+    ) -> Self {
+        Self {
+            now,
+            opened_at: connection.opened_at(),
+            heard_at: connection.heard_at(),
+            written_at: output.written_at(),
+            timeout,
+            is_held: output.is_held(),
+        }
+    }
+
+    /// The time until `duration` has passed since `begin`.
+    pub fn until(&self, begin: Timestamp, duration: Duration) -> Duration {
+        duration.saturating_sub(self.now.since(begin))
+    }
+
+    /// The time until a stream must release its head, even without its channels: proxies and
+    /// browsers give up on a response that does not begin. `None`: the head is not held.
+    pub fn until_head(&self) -> Option<Duration> {
+        const PATIENCE: Duration = Duration::from_secs(5);
+        self.is_held.then(|| self.until(self.opened_at, PATIENCE))
+    }
+}
+
+impl Subscription {
+    /// A subscription without filter, position and request.
+    pub fn new(channel: ChannelName, encoding: Encoding) -> Self {
+        Self {
+            channel,
+            encoding,
+            is_filtered: false,
+            recover: Recover::No,
+            request: None,
+        }
+    }
+}
+
+impl Recover {
+    /// The position from which the client resumes now.
+    pub fn cursor(self) -> Option<Position> {
+        match self {
+            Self::From(cursor) => Some(cursor),
+            Self::No | Self::OptIn => None,
+        }
+    }
+}

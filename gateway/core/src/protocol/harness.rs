@@ -1,0 +1,112 @@
+//! Calls a session without a worker.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::app::App;
+use proto::channel::ChannelKey;
+use proto::namespace::Namespaces;
+use proto::time::Timestamp;
+
+use super::{Action, Context, Frame, Session, Subscriptions};
+use crate::connection::{Connection, Limits};
+use crate::output::Output;
+
+pub(super) struct Harness {
+    pub(super) session: Box<dyn Session>,
+    pub(super) connection: Connection,
+    pub(super) output: Output,
+    pub(super) subscriptions: Channels,
+    pub(super) now: Timestamp,
+}
+
+/// This number of channels. If there are any, `x` is among them.
+pub(super) struct Channels(pub(super) usize);
+
+/// What a session has done in one call.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Response {
+    pub(super) actions: Vec<Action>,
+    pub(super) written: Vec<u8>,
+}
+
+impl Subscriptions for Channels {
+    fn count(&self) -> usize {
+        self.0
+    }
+
+    fn contains(&self, key: &ChannelKey) -> bool {
+        self.0 > 0 && key.channel.as_str() == "x"
+    }
+
+    fn is_pending(&self) -> bool {
+        false
+    }
+}
+
+impl Harness {
+    /// Opens a session at time 0, as connection `1.2`.
+    pub(super) fn open(session: Box<dyn Session>, app: App) -> (Self, Response) {
+        let (id, now) = ("1.2".parse().unwrap(), Timestamp(0));
+        let mut harness = Self {
+            session,
+            connection: Connection::new(id, Arc::new(app), &Limits::default(), now),
+            output: Output::new(now),
+            subscriptions: Channels(0),
+            now,
+        };
+        let response = harness.call(|session, context| session.open(context));
+        (harness, response)
+    }
+
+    pub(super) fn call(
+        &mut self,
+        act: impl FnOnce(&mut dyn Session, &mut Context<'_>),
+    ) -> Response {
+        let mut response = Response::default();
+        let mut context = Context {
+            now: self.now,
+            connection: &mut self.connection,
+            limits: &Limits::default(),
+            subscriptions: &self.subscriptions,
+            activity_timeout: Duration::from_secs(120),
+            namespaces: &Namespaces::default(),
+            output: &mut self.output,
+            socket: &mut io::sink(),
+            actions: &mut response.actions,
+            writes: Default::default(),
+        };
+        act(&mut *self.session, &mut context);
+        self.output.flush(&mut response.written);
+        response
+    }
+
+    pub(super) fn receive(&mut self, text: &str) -> Response {
+        self.call(|session, context| assert_eq!(session.receive(Frame::Text(text), context), None))
+    }
+
+    /// Sends the client something, as a publication would.
+    pub(super) fn write_at(&mut self, now_ms: u64) {
+        self.output.push(Bytes::new(), Timestamp(now_ms));
+    }
+
+    pub(super) fn tick(&mut self, now_ms: u64) -> Response {
+        self.now = Timestamp(now_ms);
+        self.call(|session, context| session.tick(context))
+    }
+
+    pub(super) fn due(&mut self, now_ms: u64) -> Duration {
+        self.now = Timestamp(now_ms);
+        let mut due = Duration::MAX;
+        self.call(|session, context| due = session.due(&context.activity()));
+        due
+    }
+}
+
+impl Response {
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.written).into_owned()
+    }
+}

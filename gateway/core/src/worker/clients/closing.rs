@@ -1,0 +1,167 @@
+//! The end of a connection. Its session ends first; its socket stays until the client has read the
+//! reason.
+
+use std::io;
+use std::sync::Arc;
+
+use super::{Clients, Departure, Task, Turns};
+use crate::hub::Hub;
+use crate::protocol::{Close, CloseReason, Farewell};
+use crate::worker::client::{OpenClient, Stage};
+use crate::worker::{Count, Effect};
+use crate::workers::ConnectionIndex;
+
+/// Labels of metrics for ends that have no [`CloseReason`].
+pub(in crate::worker) const CLIENT_CLOSED: &str = "client_closed";
+const CLIENT_GONE: &str = "client_gone";
+const SHUTDOWN: &str = "shutdown";
+
+/// Most channels of a slow client that the log names.
+const LOGGED_CHANNELS: usize = 8;
+
+impl<S: io::Write> Clients<S> {
+    /// Sends the reason for the end to a client, and nothing after it.
+    pub(in crate::worker) fn close(&mut self, index: ConnectionIndex, close: &Close) {
+        self.close_as(index, close, close.reason.label());
+    }
+
+    /// Disconnects a client that reads too slowly, and drops what waits for it.
+    pub(in crate::worker) fn cut_off(
+        &mut self,
+        hub: &Hub,
+        index: ConnectionIndex,
+        message: String,
+    ) {
+        let Some(client) = self.get_mut(index) else {
+            return;
+        };
+        client.output.outbox.drop_unsent();
+        self.count(Count::CutOff);
+        let channels = hub.channels_of(index).take(LOGGED_CHANNELS);
+        let channels = channels.map(|(key, _)| key.clone()).collect();
+        self.effects.push(Effect::TooSlow(index, channels));
+        self.close(index, &Close::new(CloseReason::OverCapacity, message));
+        self.count_waiting(index);
+    }
+
+    /// The server is shutting down: disconnects this many clients, which should reconnect.
+    pub(in crate::worker) fn send_away(&mut self, count: usize, reason: CloseReason) {
+        let close = Close::new(reason, "the server is shutting down; connect again");
+        for index in self.staying().take(count).collect::<Vec<_>>() {
+            self.close_as(index, &close, SHUTDOWN);
+        }
+    }
+
+    /// Sets the number of workers that share the turns.
+    pub(in crate::worker) fn share_turns(&mut self, workers: usize) {
+        self.turns = Turns::among(workers);
+    }
+
+    /// Disconnects the clients whose turn has come.
+    pub(in crate::worker) fn close_turns(&mut self) {
+        while let Some((index, close)) = self.turns.next(self.now, |index, id| {
+            let open = self
+                .table
+                .get(index.0 as usize)
+                .and_then(|client| client.open());
+            open.is_some_and(|open| open.connection.id() == id)
+        }) {
+            self.close(index, &close);
+        }
+    }
+
+    /// The client has answered the server's close frame, or has sent its own.
+    pub(in crate::worker) fn finish_handshake(&mut self, index: ConnectionIndex) {
+        if self.end_session(index, CLIENT_CLOSED) {
+            // The answer is in the outbox. The connection ends when it is written.
+            self.mark_dirty(index);
+        } else {
+            self.remove(index, CLIENT_CLOSED);
+        }
+    }
+
+    /// The connection is lost.
+    pub(in crate::worker) fn lose(&mut self, index: ConnectionIndex) {
+        self.remove(index, CLIENT_GONE);
+    }
+
+    /// Removes a client and drops its socket.
+    pub(in crate::worker) fn remove(&mut self, index: ConnectionIndex, label: &'static str) {
+        self.end_session(index, label);
+        if let Some(mut client) = self.table.try_remove(index.0 as usize) {
+            self.budget.recount(&mut client.counted, 0);
+        }
+        assert!(
+            !self.table.is_empty() || self.budget.waiting() == 0,
+            "no bytes wait without a client"
+        );
+    }
+
+    pub(super) fn send_farewell(&mut self, index: ConnectionIndex, farewell: Farewell) {
+        let last = match farewell {
+            Farewell::Stream(last) => last,
+            Farewell::WebSocket { last, close } => {
+                let mut output = last.to_vec();
+                if let Some(websocket) = self
+                    .get_mut(index)
+                    .and_then(|client| client.websocket.as_mut())
+                {
+                    let close = close
+                        .as_ref()
+                        .map(|(code, reason)| (*code, reason.as_str()));
+                    websocket.close(close, &mut output);
+                }
+                output.into()
+            }
+        };
+        self.send(index, last);
+        self.mark_dirty(index);
+    }
+
+    fn close_as(&mut self, index: ConnectionIndex, close: &Close, label: &'static str) {
+        if let Some(open) = self.open_mut(index) {
+            let farewell = open.session.farewell(close);
+            self.end_session(index, label);
+            self.send_farewell(index, farewell);
+        }
+    }
+
+    /// The only way from open to closing. Returns whether the client was open.
+    fn end_session(&mut self, index: ConnectionIndex, label: &'static str) -> bool {
+        let since = self.now;
+        let Some(client) = self.get_mut(index).filter(|client| client.open().is_some()) else {
+            return false;
+        };
+        let transport = client.transport();
+        let Stage::Open(OpenClient {
+            connection,
+            session,
+            is_plain,
+            ..
+        }) = std::mem::replace(&mut client.stage, Stage::Closing { since })
+        else {
+            unreachable!("the client is open");
+        };
+        self.effects
+            .extend(session.end().into_iter().map(Effect::Report));
+        let app = Arc::clone(connection.app());
+        self.count(Count::Disconnected {
+            app: app.id.clone(),
+            transport,
+            reason: label,
+            lasted: since.since(connection.opened_at()),
+            is_plain,
+        });
+        let is_moved = label == CloseReason::Rebalanced.label();
+        self.queue(
+            index,
+            Task::Depart(Departure {
+                connection: connection.id(),
+                app,
+                is_moved,
+            }),
+        );
+        self.queue(index, Task::Schedule);
+        true
+    }
+}

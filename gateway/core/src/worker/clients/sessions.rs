@@ -1,0 +1,154 @@
+//! Calls of sessions, and the actions that they ask for.
+
+use std::io;
+
+use proto::channel::ChannelKey;
+use proto::time::UnixTime;
+
+use super::{Clients, Task, Watchlist};
+use crate::hub::Hub;
+use crate::protocol::{Action, Context, Metric, Notice, Session, Subscriptions};
+use crate::uplink::{self, Order};
+use crate::worker::client::Stage;
+use crate::worker::{Count, Effect, Lookup, Publisher};
+use crate::workers::ConnectionIndex;
+
+/// The subscriptions of one client in the hub.
+struct HubEntry<'a> {
+    hub: &'a Hub,
+    index: ConnectionIndex,
+}
+
+impl Subscriptions for HubEntry<'_> {
+    fn count(&self) -> usize {
+        self.hub.subscriptions_of(self.index)
+    }
+
+    fn contains(&self, key: &ChannelKey) -> bool {
+        self.hub.has(self.index, key)
+    }
+
+    fn is_pending(&self) -> bool {
+        self.hub.is_pending(self.index)
+    }
+}
+
+impl<S: io::Write> Clients<S> {
+    pub(in crate::worker) fn notify(
+        &mut self,
+        hub: &Hub,
+        index: ConnectionIndex,
+        notice: Notice<'_>,
+    ) {
+        self.call(hub, index, |session, context| {
+            session.notify(notice, context)
+        });
+    }
+
+    /// Calls the session of a client, and performs its actions. `None`: the session has ended.
+    pub(in crate::worker) fn call<R>(
+        &mut self,
+        hub: &Hub,
+        index: ConnectionIndex,
+        act: impl FnOnce(&mut dyn Session, &mut Context<'_>) -> R,
+    ) -> Option<R> {
+        let client = self.table.get_mut(index.0 as usize)?;
+        let Stage::Open(open) = &mut client.stage else {
+            return None;
+        };
+        // Taken, so that a panic in the session leaves no action for the next client.
+        let mut actions = std::mem::take(&mut self.actions);
+        let mut context = Context {
+            now: self.now,
+            connection: &mut open.connection,
+            limits: &self.config.limits,
+            subscriptions: &HubEntry { hub, index },
+            activity_timeout: self.config.activity_timeout,
+            namespaces: &self.config.namespaces,
+            output: &mut client.output,
+            socket: &mut client.socket,
+            actions: &mut actions,
+            writes: Default::default(),
+        };
+        let result = act(&mut *open.session, &mut context);
+        let writes = context.writes;
+        if writes.has_queued {
+            self.mark_dirty(index);
+        }
+        for action in actions.drain(..) {
+            self.perform(index, action);
+        }
+        self.actions = actions;
+        if writes.is_gone {
+            self.lose(index);
+        }
+        Some(result)
+    }
+
+    /// What a session asks for after its close is ignored.
+    fn perform(&mut self, index: ConnectionIndex, action: Action) {
+        let Some(connection) = self.connection(index) else {
+            return;
+        };
+        let id = connection.id();
+        match action {
+            Action::Subscribe(subscription) => self.queue(index, Task::Subscribe(subscription)),
+            Action::Join(subscription, user) => self.queue(index, Task::Join(subscription, user)),
+            Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel)),
+            Action::Watch {
+                own,
+                users,
+                encoding,
+            } => self.queue(
+                index,
+                Task::Watch(Watchlist {
+                    own,
+                    users,
+                    encoding,
+                }),
+            ),
+            Action::Publish {
+                channel,
+                content,
+                request,
+            } => {
+                let event = Some(content.event.clone());
+                let publisher = Publisher {
+                    worker: self.worker,
+                    index,
+                    connection: id,
+                    event,
+                    request,
+                };
+                let order = Order {
+                    key: connection.key(channel),
+                    action: uplink::Action::Publish(content),
+                    // The driver sets it.
+                    accepted_at: UnixTime(0),
+                    idempotency: None,
+                };
+                self.effects.push(Effect::Publish(publisher, order));
+            }
+            Action::Lookup { question, request } => {
+                self.effects.push(Effect::Lookup(Lookup {
+                    question,
+                    index,
+                    connection: id,
+                    request,
+                }));
+            }
+            Action::Report(report) => self.effects.push(Effect::Report(report)),
+            Action::Count(metric) => self.count(match metric {
+                Metric::Received(command) => Count::Received(command),
+                Metric::Malformed => Count::Invalid("malformed"),
+                Metric::AuthFailed(reason) => Count::AuthFailed(reason),
+                Metric::Limited(limiter) => Count::Limited(limiter),
+                Metric::SubscriptionRefused(outcome) => {
+                    Count::SubscriptionRefused(connection.app().id.clone(), outcome)
+                }
+            }),
+            Action::Close(close) => self.close(index, &close),
+            Action::CloseInTurn(close) => self.turns.push(index, id, close),
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! What a worker and its driver exchange.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::app::App;
+use proto::channel::ChannelKey;
+use proto::error::ErrorCode;
+use proto::id::{AppId, ConnectionId, GatewayRef};
+use proto::namespace::Namespaces;
+use proto::outcome::Outcome;
+use proto::shard::{Fence, ShardId};
+use proto::time::{Timestamp, UnixTime};
+
+use super::MoveOrder;
+use crate::broadcast::{Broadcast, Content, Keeps};
+use crate::connection;
+use crate::limits::Limiter;
+use crate::output::Sent;
+use crate::protocol::{Farewell, Opaque, RequestId, Session, Transport};
+use crate::step::Step;
+use crate::uplink::Order;
+use crate::workers::{ConnectionIndex, WorkerId};
+
+/// The configuration of a worker.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// The gateway, for connection ids.
+    pub gateway: GatewayRef,
+    /// Silence after which a client is pinged.
+    pub activity_timeout: Duration,
+    /// Limits of one connection.
+    pub limits: connection::Limits,
+    /// Bytes that may wait for one client.
+    pub outbox_bytes_max: usize,
+    /// How long data may wait for one client.
+    pub outbox_age_max: Duration,
+    /// Bytes that may wait for all clients of this worker.
+    pub budget_bytes: usize,
+    /// The rules of channels.
+    pub namespaces: Namespaces,
+}
+
+/// A connection that begins.
+#[derive(Debug)]
+pub struct Opening<S> {
+    /// Its socket.
+    pub socket: S,
+    /// The head of the HTTP response, written before everything else. Empty if the HTTP
+    /// server has written it.
+    pub head: Bytes,
+    /// What becomes of the client.
+    pub client: NewClient,
+}
+
+/// What a route has decided about a client.
+#[derive(Debug)]
+pub enum NewClient {
+    /// The client belongs to this app, and speaks the protocol of this session.
+    Admitted(Arc<App>, Box<dyn Session>),
+    /// The client only receives the reason for its end.
+    Refused(Farewell),
+}
+
+/// What a worker receives from the edge and from shells. The order matters within one channel.
+#[derive(Debug, Clone)]
+pub enum Input {
+    /// A step that concerns all subscribers of a channel. All workers share its encodings.
+    Broadcast(Arc<Broadcast>),
+    /// A step that answers some clients of a channel.
+    Step(ChannelKey, Step),
+    /// The message of a client was not published, or the outcome is unknown.
+    NotPublished(Publisher, ErrorCode),
+    /// The answer to a lookup. It is dropped if the connection has ended.
+    Answer(Lookup, Opaque),
+    /// Something that the shell of a protocol tells all its sessions.
+    Announcement(Opaque),
+    /// Move this many clients to other gateways, if there are so many that can be moved.
+    Move(usize, Arc<MoveOrder>),
+}
+
+/// What the driver does for a worker.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Effect {
+    /// Call [`Worker::writable`](super::Worker::writable) as soon as the socket of this client
+    /// takes data again.
+    AwaitRoom(ConnectionIndex),
+    /// Send an order for a client. The driver sets `accepted_at`. If the edge has no
+    /// room, it returns [`Input::NotPublished`].
+    Publish(Publisher, Order),
+    /// Ask the shell of the client's protocol, and return [`Input::Answer`].
+    Lookup(Lookup),
+    /// Pass this to the shell of the client's protocol.
+    Report(Opaque),
+    /// Log that this client was disconnected for reading too slowly, with some of its channels.
+    TooSlow(ConnectionIndex, Vec<ChannelKey>),
+    /// Update metrics.
+    Count(Count),
+}
+
+/// A question of a session, and the client that waits for the answer.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Lookup {
+    /// What the shell should find.
+    pub question: Opaque,
+    pub(super) index: ConnectionIndex,
+    pub(super) connection: ConnectionId,
+    pub(super) request: Option<RequestId>,
+}
+
+/// The client that has caused an order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Publisher {
+    /// Its worker.
+    pub worker: WorkerId,
+    /// Its place there. Another connection may have that place when the answer arrives.
+    pub index: ConnectionIndex,
+    /// Its connection.
+    pub connection: ConnectionId,
+    /// The event of its message. `None`: the worker has made the order, and the client does not
+    /// learn of a failure.
+    pub event: Option<Arc<str>>,
+    /// The request of its message.
+    pub request: Option<RequestId>,
+}
+
+/// What metrics count.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Count {
+    /// A client was connected.
+    Connected(AppId, Transport),
+    /// A client was disconnected.
+    Disconnected {
+        /// Its app.
+        app: AppId,
+        /// Its transport.
+        transport: Transport,
+        /// The label of the metric.
+        reason: &'static str,
+        /// How long it was connected.
+        lasted: Duration,
+        /// Whether it had a subscription that it cannot resume.
+        is_plain: bool,
+    },
+    /// A client has its first subscription that it cannot resume.
+    Plain,
+    /// A client of this app subscribed to a channel.
+    Subscribed(AppId),
+    /// A subscription of a client of this app was refused.
+    SubscriptionRefused(AppId, Outcome),
+    /// Clients ended this many subscriptions.
+    Unsubscribed(usize),
+    /// This many subscriptions ended with their connection.
+    LostSubscriptions(usize),
+    /// A WebSocket client sent a command. Contains the label of the metric.
+    Received(&'static str),
+    /// A WebSocket client sent invalid input. Contains the label of the metric.
+    Invalid(&'static str),
+    /// A signature was refused. Contains the label of the metric.
+    AuthFailed(&'static str),
+    /// A client exceeded a limit.
+    Limited(Limiter),
+    /// A client was disconnected because it reads too slowly.
+    CutOff,
+    /// A client was disconnected so that it connects to another gateway.
+    Moved {
+        /// Whether it can resume all its channels. If not, it may miss publications.
+        resumes: bool,
+    },
+    /// A client resumed a channel without a gap.
+    Resumed {
+        /// Whether it had missed publications.
+        missed: bool,
+    },
+    /// A client resumed a channel with a gap. Contains the label of the metric.
+    ResumedWithGap(&'static str),
+    /// Deliveries in a channel of this app.
+    Delivered(AppId, Counts),
+    /// A publication has reached all its recipients.
+    Swept {
+        /// Connections that it was sent to.
+        recipients: usize,
+        /// Their share of all connections of the worker.
+        share: f64,
+        /// When the publication was accepted.
+        accepted_at: UnixTime,
+    },
+}
+
+/// Deliveries of one slice.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Publications that were written or queued.
+    pub delivered: u64,
+    /// Clients that were left out because they are being disconnected.
+    pub closing: u64,
+    /// Clients whose connection was lost.
+    pub gone: u64,
+    /// Clients that fell behind.
+    pub fell_behind: u64,
+    /// Publications that were left out for them.
+    pub left_out: u64,
+    /// By [`Transport`], in the order of its variants.
+    pub sent: [Sent; 2],
+}
+
+/// Gauges of a worker.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Gauges {
+    /// Subscriptions of all clients.
+    pub subscriptions: usize,
+    /// Channels with subscribers.
+    pub channels: usize,
+    /// Bytes that wait for clients.
+    pub waiting_bytes: usize,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, transport: Transport, sent: Sent) {
+        self.delivered += sent.messages;
+        self.sent[transport as usize].messages += sent.messages;
+        self.sent[transport as usize].bytes += sent.bytes;
+    }
+}
+
+impl Input {
+    /// The input for one step. `origin` returns the channel's shard, and the fence under
+    /// which its publications arrive.
+    pub fn from_step(
+        now: Timestamp,
+        namespaces: &Namespaces,
+        key: ChannelKey,
+        step: Step,
+        origin: impl FnOnce(&ChannelKey) -> (ShardId, Fence),
+    ) -> Self {
+        let rules = namespaces.rules(&key);
+        let broadcast = match step {
+            Step::Deliver {
+                epoch, publication, ..
+            } => {
+                let (shard, fence) = origin(&key);
+                let keeps = if rules.is_cache && publication.is_cached() {
+                    Keeps::Itself(now)
+                } else {
+                    Keeps::AsBefore
+                };
+                let broadcast = Broadcast::publication(key, epoch, publication);
+                broadcast.from(shard, fence).keeping(keeps)
+            }
+            Step::Gap { gap, kept, .. } => {
+                let kept = kept.map(|kept| Broadcast::kept(key.clone(), kept));
+                Broadcast::gap(key, gap).keeping(Keeps::Other(kept))
+            }
+            Step::Members {
+                position,
+                came,
+                went,
+                ..
+            } => Broadcast::new(key, position, Content::Members { came, went }),
+            Step::Count {
+                position, count, ..
+            } => Broadcast::new(key, position, Content::Count(count)),
+            answer => return Self::Step(key, answer),
+        };
+        Self::Broadcast(Arc::new(broadcast.under(&rules)))
+    }
+}
