@@ -9,9 +9,9 @@ use divan::counter::ItemsCount;
 use divan::{AllocProfiler, Bencher};
 use gateway::core::broadcast::Broadcast;
 use gateway::core::fanout::Fanout;
-use gateway::core::hub::{ConnectionIndex, Hub, Subscribed, Wish};
+use gateway::core::hub::{ConnectionIndex, Hub, SubscribeOptions, Subscribed};
 use gateway::core::workers::WorkerId;
-use gateway::core::{attachment, edge};
+use gateway::core::{edge, step};
 use gateway::protocol::pusher;
 use node::Metrics;
 use node::core::busiest::{CHANNELS_MAX, Sketch};
@@ -26,7 +26,8 @@ use proto::codec;
 use proto::content::Content;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{
-    Batch, Entry, Join, Joined, Message, Missed, Publish, Replies, Reply, Request, Sequenced, Since,
+    Batch, Entry, Join, Joined, Message, MissedPublications, Publish, Replies, Reply, Request,
+    SequenceNumber, Since,
 };
 use proto::namespace::Namespaces;
 use proto::position::{Epoch, Offset, Position};
@@ -63,9 +64,11 @@ fn publication(offset: u64) -> Arc<Publication> {
 fn sweep(bencher: Bencher<'_, '_>, subscribers: u32) {
     let mut hub = Hub::default();
     for connection in 0..subscribers {
-        if let Subscribed::First(follow) =
-            hub.subscribe(ConnectionIndex(connection), &key(), Wish::default())
-        {
+        if let Subscribed::First(follow) = hub.subscribe(
+            ConnectionIndex(connection),
+            &key(),
+            SubscribeOptions::default(),
+        ) {
             hub.attached(
                 &key(),
                 follow,
@@ -141,7 +144,7 @@ fn publish_at_owner(bencher: Bencher<'_, '_>) {
     let mut sequence = 0;
     bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
         sequence += 1;
-        let place = Sequenced {
+        let place = SequenceNumber {
             shard: ShardId(0),
             fence: Fence(1),
             sequence,
@@ -265,7 +268,7 @@ fn take_from_link(bencher: Bencher<'_, '_>) {
     let mut effects = Vec::new();
     let follow = edge::Input::Follow {
         worker: WorkerId(0),
-        follow: attachment::FollowId(1),
+        follow: step::FollowId(1),
         key: key(),
         cursor: None,
     };
@@ -276,7 +279,7 @@ fn take_from_link(bencher: Bencher<'_, '_>) {
             epoch: Epoch(1),
             offset: Offset(0),
         },
-        missed: Missed::Publications(Vec::new()),
+        missed: MissedPublications::Publications(Vec::new()),
         cached: None,
     };
     let replies = Replies {

@@ -121,25 +121,25 @@ const SCENARIOS: [Scenario; 7] = [
 const WORSE_MOST: f64 = 1.05;
 
 /// The server to measure. Without one, `dunlin bench` starts its own.
-struct Measured {
+struct Target {
     _cluster: Option<Cluster>,
     _dev: Option<Dev>,
     arguments: Vec<String>,
 }
 
-async fn start_dev(binary: &Path) -> Result<Measured> {
+async fn start_dev(binary: &Path) -> Result<Target> {
     let arguments = ["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
     let dev = Dev::start_command(command_of(binary, arguments)).await?;
     let arguments = ["--url", &dev.url(), "--pid", &dev.pid().to_string()];
     let arguments = arguments.map(str::to_owned).to_vec();
-    Ok(Measured {
+    Ok(Target {
         _cluster: None,
         _dev: Some(dev),
         arguments,
     })
 }
 
-async fn start_cluster() -> Result<Measured> {
+async fn start_cluster() -> Result<Target> {
     let cluster = Cluster::start().await?;
     cluster.protected().await;
     let (from, to) = (cluster.gateway("g1"), cluster.gateway("g2"));
@@ -156,14 +156,14 @@ async fn start_cluster() -> Result<Measured> {
         &pids.join(","),
     ];
     let arguments = arguments.map(str::to_owned).to_vec();
-    Ok(Measured {
+    Ok(Target {
         _cluster: Some(cluster),
         _dev: None,
         arguments,
     })
 }
 
-fn run(scenario: &Scenario, measured: Option<&Measured>, more: &[&str]) -> Result<Value> {
+fn run(scenario: &Scenario, measured: Option<&Target>, more: &[&str]) -> Result<Value> {
     let mut command = Command::new(binary());
     command
         .args(["bench", scenario.name])
@@ -317,7 +317,7 @@ async fn main() -> Result<ExitCode> {
         None => None,
     };
     let named = arguments.iter().enumerate();
-    let named = named.filter(|(at, it)| Some(*at) != count_at && !it.starts_with("--"));
+    let named = named.filter(|(at, argument)| Some(*at) != count_at && !argument.starts_with("--"));
     let named: Vec<&String> = named.map(|(_, name)| name).collect();
     let known = |name: &&String| SCENARIOS.iter().any(|scenario| scenario.name == **name);
     ensure!(

@@ -37,20 +37,20 @@ const PATH: &str = "/app/app-key";
 
 /// How a client is connected.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Transport {
     WebSocket,
     EventStream,
 }
 
-struct Carried {
+struct Variant {
     name: &'static str,
-    way: Way,
+    way: Transport,
     tls: bool,
     http2: bool,
 }
 
-const fn carried(name: &'static str, way: Way, tls: bool, http2: bool) -> Carried {
-    Carried {
+const fn carried(name: &'static str, way: Transport, tls: bool, http2: bool) -> Variant {
+    Variant {
         name,
         way,
         tls,
@@ -59,22 +59,27 @@ const fn carried(name: &'static str, way: Way, tls: bool, http2: bool) -> Carrie
 }
 
 /// The others are compared with the first of their kind.
-const ALL: [Carried; 8] = [
-    carried("WebSocket", Way::WebSocket, false, false),
-    carried("WebSocket, HTTP/2", Way::WebSocket, false, true),
-    carried("WebSocket, TLS", Way::WebSocket, true, false),
-    carried("WebSocket, HTTP/2, TLS", Way::WebSocket, true, true),
-    carried("event stream", Way::EventStream, false, false),
-    carried("event stream, HTTP/2", Way::EventStream, false, true),
-    carried("event stream, TLS", Way::EventStream, true, false),
-    carried("event stream, HTTP/2, TLS", Way::EventStream, true, true),
+const ALL: [Variant; 8] = [
+    carried("WebSocket", Transport::WebSocket, false, false),
+    carried("WebSocket, HTTP/2", Transport::WebSocket, false, true),
+    carried("WebSocket, TLS", Transport::WebSocket, true, false),
+    carried("WebSocket, HTTP/2, TLS", Transport::WebSocket, true, true),
+    carried("event stream", Transport::EventStream, false, false),
+    carried("event stream, HTTP/2", Transport::EventStream, false, true),
+    carried("event stream, TLS", Transport::EventStream, true, false),
+    carried(
+        "event stream, HTTP/2, TLS",
+        Transport::EventStream,
+        true,
+        true,
+    ),
 ];
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
 /// Connects a client that follows the channel and reads everything it receives.
-async fn connect(carried: &Carried, server: &Dev, certificate: &Certificate) -> Result<()> {
+async fn connect(carried: &Variant, server: &Dev, certificate: &Certificate) -> Result<()> {
     if carried.tls {
         let protocol = if carried.http2 { "h2" } else { "http/1.1" };
         follow(carried, certificate.connect(server, protocol).await?).await
@@ -83,14 +88,14 @@ async fn connect(carried: &Carried, server: &Dev, certificate: &Certificate) -> 
     }
 }
 
-async fn follow(carried: &Carried, mut stream: impl Stream) -> Result<()> {
+async fn follow(carried: &Variant, mut stream: impl Stream) -> Result<()> {
     match (carried.way, carried.http2) {
-        (Way::WebSocket, false) => {
+        (Transport::WebSocket, false) => {
             let url = format!("ws://localhost{PATH}?protocol=7");
             let (socket, _) = tokio_tungstenite::client_async(url, stream).await?;
             subscribe(socket).await
         }
-        (Way::WebSocket, true) => {
+        (Transport::WebSocket, true) => {
             let mut request = Request::builder()
                 .method(Method::CONNECT)
                 .uri(format!("http://localhost{PATH}?protocol=7"))
@@ -102,7 +107,7 @@ async fn follow(carried: &Carried, mut stream: impl Stream) -> Result<()> {
             let stream = TokioIo::new(upgraded);
             subscribe(WebSocketStream::from_raw_socket(stream, Role::Client, None).await).await
         }
-        (Way::EventStream, false) => {
+        (Transport::EventStream, false) => {
             let request =
                 format!("GET {PATH}/sse?channel=news HTTP/1.1\r\nhost: localhost\r\n\r\n");
             stream.write_all(request.as_bytes()).await?;
@@ -111,7 +116,7 @@ async fn follow(carried: &Carried, mut stream: impl Stream) -> Result<()> {
             tokio::spawn(async move { while let Ok(1..) = stream.read(&mut buffer).await {} });
             Ok(())
         }
-        (Way::EventStream, true) => {
+        (Transport::EventStream, true) => {
             let uri = format!("http://localhost{PATH}/sse?channel=news");
             let answer = ask(stream, Request::get(uri).body(Empty::new())?).await?;
             ensure!(answer.status() == 200, "{answer:?}");
@@ -154,7 +159,7 @@ struct Cost {
     kib_per_client: f64,
 }
 
-async fn measure(carried: &Carried) -> Result<Cost> {
+async fn measure(carried: &Variant) -> Result<Cost> {
     let certificate = Certificate::new()?;
     let server = if carried.tls {
         certificate.serve(&[]).await?
@@ -167,8 +172,8 @@ async fn measure(carried: &Carried) -> Result<Cost> {
     }
     let kib_per_client = (memory(&server)? - before) / CLIENTS as f64;
     let kind = match carried.way {
-        Way::WebSocket => "websocket",
-        Way::EventStream => "eventsource",
+        Transport::WebSocket => "websocket",
+        Transport::EventStream => "eventsource",
     };
     let sent = async || metric(&server, "dunlin_messages_sent_total", &[kind]).await;
     let cpu = cpu_us(&server)?;

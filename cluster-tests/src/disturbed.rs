@@ -1,7 +1,7 @@
 //! A bus in memory that misbehaves: it loses messages, counts them, or answers in the
 //! name of a node that never received them.
 //!
-//! A test implements [`Disturb`] to decide what happens to each message. Everything else
+//! A test implements [`Disturbance`] to decide what happens to each message. Everything else
 //! works as in a [`MemoryBus`].
 //! [`MemoryBus`].
 
@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use proto::codec;
 use proto::format::Format;
 use proto::id::{Incarnation, NodeRef};
-use proto::message::{Joined, Message, Missed, Replies, Reply, Request};
+use proto::message::{Joined, Message, MissedPublications, Replies, Reply, Request};
 use proto::position::{Epoch, Offset, Position};
 use proto::subject::{Address, Subject};
 use proto_bus::{Bus, BusHandle, Error, MemoryBus, Stats, Subscription};
@@ -21,27 +21,27 @@ use proto_bus::{Bus, BusHandle, Error, MemoryBus, Stats, Subscription};
 use crate::in_process::NODE;
 
 /// Decides what happens to a published message.
-pub trait Disturb: Debug + Send + Sync + 'static {
+pub trait Disturbance: Debug + Send + Sync + 'static {
     /// Publishes the message on `bus`, or does something else with it.
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error>;
 }
 
-/// A bus whose publishes go through a [`Disturb`].
+/// A bus whose publishes go through a [`Disturbance`].
 #[derive(Debug)]
-struct Disturbed<D> {
+struct DisturbedBus<D> {
     inner: MemoryBus,
     by: Arc<D>,
 }
 
 /// Creates a bus that is disturbed by `by`.
-pub fn disturbed<D: Disturb>(by: &Arc<D>) -> BusHandle {
-    Arc::new(Disturbed {
+pub fn disturbed<D: Disturbance>(by: &Arc<D>) -> BusHandle {
+    Arc::new(DisturbedBus {
         inner: MemoryBus::default(),
         by: Arc::clone(by),
     })
 }
 
-impl<D: Disturb> Bus for Disturbed<D> {
+impl<D: Disturbance> Bus for DisturbedBus<D> {
     fn publish(&self, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         self.by.publish(&self.inner, subject, payload)
     }
@@ -111,7 +111,7 @@ pub fn obedient(request: &Request) -> Option<Reply> {
                     epoch: Epoch(1),
                     offset: Offset::ZERO,
                 },
-                missed: Missed::Publications(Vec::new()),
+                missed: MissedPublications::Publications(Vec::new()),
                 cached: None,
             }),
         }),

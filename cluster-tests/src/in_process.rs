@@ -164,6 +164,6 @@ pub async fn start_node(bus: &BusHandle, shutdown: watch::Receiver<bool>) -> Res
         version: String::new(),
     };
     let view = node::View::fixed(ShardMap::standalone(ClusterUuid(1), 7, me), member);
-    let kept = node::Saved::default();
+    let kept = node::SavedShards::default();
     Ok(node::start(config, view, kept, Arc::clone(bus), metrics, shutdown).await?)
 }

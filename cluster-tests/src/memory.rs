@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 
-use crate::process::{Running, command_of};
+use crate::process::{ServerProcess, command_of};
 
 /// A child of the test's own memory cgroup. It is removed when it is dropped.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Drop for Cgroup {
 
 /// Checks that a process lives, and that its resident memory has never exceeded a limit. The
 /// kernel records the peak, so no short one is missed.
-pub fn check_peak(process: &Running, limit_mib: usize) -> Result<()> {
+pub fn check_peak(process: &ServerProcess, limit_mib: usize) -> Result<()> {
     let status = fs::read_to_string(format!("/proc/{}/status", process.pid()))?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let peak = peak.with_context(|| format!("the process has died:\n{}", process.log()))?;

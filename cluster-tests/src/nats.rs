@@ -221,8 +221,10 @@ impl NatsServer {
     /// Needs monitoring as well.
     pub async fn kept_for(&self, process: &str) -> Result<u64> {
         let connections = self.connections().await?;
-        let connection = connections.iter().find(|it| it["name"] == process);
-        let kept = connection.and_then(|it| it["pending_bytes"].as_u64());
+        let connection = connections
+            .iter()
+            .find(|connection| connection["name"] == process);
+        let kept = connection.and_then(|connection| connection["pending_bytes"].as_u64());
         kept.with_context(|| format!("{process} is not among {connections:?}"))
     }
 

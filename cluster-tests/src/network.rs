@@ -54,7 +54,7 @@ impl Network {
     }
 
     /// Drops everything that the server sends from now on.
-    pub async fn lose_what_the_server_sends(&self) -> Result<()> {
+    pub async fn drop_server_traffic(&self) -> Result<()> {
         let mut misled = Command::new("ip");
         misled.args(["neigh", "replace", CLIENT, "lladdr", NOBODY]);
         misled.args(["dev", "dunlin0", "nud", "permanent"]);

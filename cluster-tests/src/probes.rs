@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Times of one publication.
 #[derive(Debug, Clone)]
-pub struct Took {
+pub struct PublicationTimes {
     /// Until the subscriber received it.
     pub received: Duration,
     /// Until it was acknowledged.
@@ -32,7 +32,7 @@ pub struct Took {
 /// starts again.
 #[derive(Debug)]
 pub struct Probes {
-    tasks: Vec<JoinHandle<Result<Vec<Took>>>>,
+    tasks: Vec<JoinHandle<Result<Vec<PublicationTimes>>>>,
     stop: watch::Sender<bool>,
 }
 
@@ -57,13 +57,13 @@ impl Probes {
 
     /// Stops. Returns the times of all publications, the slowest last. Fails if a publish
     /// failed or a publication did not arrive.
-    pub async fn end(self) -> Result<Vec<Took>> {
+    pub async fn end(self) -> Result<Vec<PublicationTimes>> {
         self.stop.send_replace(true);
         let mut all = Vec::new();
         for task in self.tasks {
             all.extend(task.await??);
         }
-        all.sort_unstable_by_key(|took: &Took| took.received);
+        all.sort_unstable_by_key(|took: &PublicationTimes| took.received);
         Ok(all)
     }
 }
@@ -73,7 +73,7 @@ async fn probe(
     mut stream: EventStream,
     channel: String,
     stopped: watch::Receiver<bool>,
-) -> Result<Vec<Took>> {
+) -> Result<Vec<PublicationTimes>> {
     let mut took = Vec::new();
     while !*stopped.borrow() {
         let data = format!("probe {}.", took.len());
@@ -86,7 +86,7 @@ async fn probe(
         };
         let received = timeout(PATIENCE, received).await;
         received.with_context(|| format!("{data} into {channel} does not come"))??;
-        took.push(Took {
+        took.push(PublicationTimes {
             received: began.elapsed(),
             acknowledged,
             at,

@@ -90,19 +90,19 @@ pub fn command_of<S: AsRef<OsStr>>(
 
 /// Result of a command that has ended.
 #[derive(Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     pub status: ExitStatus,
     pub stdout: String,
     pub stderr: String,
 }
 
 /// Runs a command until it ends.
-pub async fn run<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Result<Ended> {
+pub async fn run<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Result<CommandOutput> {
     run_command(command(arguments), "").await
 }
 
 /// Runs a command with this input until it ends.
-pub async fn run_command(mut command: Command, input: impl AsRef<[u8]>) -> Result<Ended> {
+pub async fn run_command(mut command: Command, input: impl AsRef<[u8]>) -> Result<CommandOutput> {
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -120,7 +120,7 @@ pub async fn run_command(mut command: Command, input: impl AsRef<[u8]>) -> Resul
         .await
         .context("the command did not end")??;
     writing.abort();
-    Ok(Ended {
+    Ok(CommandOutput {
         status: output.status,
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -129,12 +129,12 @@ pub async fn run_command(mut command: Command, input: impl AsRef<[u8]>) -> Resul
 
 /// A running server process.
 #[derive(Debug)]
-pub struct Running {
+pub struct ServerProcess {
     child: Child,
     log: PathBuf,
 }
 
-impl Running {
+impl ServerProcess {
     /// Starts a server and reads the addresses that it prints first. `admin` is the last
     /// one.
     async fn start(mut command: Command) -> Result<(Self, HashMap<String, String>)> {
@@ -200,7 +200,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         // The log is kept if the test has failed.
         if !std::thread::panicking() {
@@ -214,7 +214,7 @@ impl Drop for Running {
 /// A running `dunlin dev` or `dunlin gateway`.
 #[derive(Debug)]
 pub struct Dev {
-    process: Running,
+    process: ServerProcess,
     /// A configuration file that disappears is a condition.
     _config: Option<Folder>,
     /// Address for clients: `127.0.0.1:PORT`.
@@ -265,7 +265,7 @@ impl Dev {
 
     /// Starts a server with the given command.
     pub async fn start_command(command: Command) -> Result<Self> {
-        let (process, mut addresses) = Running::start(command).await?;
+        let (process, mut addresses) = ServerProcess::start(command).await?;
         let clients = addresses.remove("clients").context("a client address")?;
         let admin = addresses.remove("admin").context("an admin address")?;
         crate::referee::add_gateway(&clients, &admin);
@@ -283,15 +283,15 @@ impl Dev {
 }
 
 impl Deref for Dev {
-    type Target = Running;
+    type Target = ServerProcess;
 
-    fn deref(&self) -> &Running {
+    fn deref(&self) -> &ServerProcess {
         &self.process
     }
 }
 
 impl DerefMut for Dev {
-    fn deref_mut(&mut self) -> &mut Running {
+    fn deref_mut(&mut self) -> &mut ServerProcess {
         &mut self.process
     }
 }
@@ -299,7 +299,7 @@ impl DerefMut for Dev {
 /// A running `dunlin node`.
 #[derive(Debug)]
 pub struct NodeProcess {
-    process: Running,
+    process: ServerProcess,
     /// Address for other nodes.
     pub quic: String,
     /// Admin address, for health and metrics.
@@ -309,7 +309,7 @@ pub struct NodeProcess {
 impl NodeProcess {
     /// Starts a node with the given command.
     pub async fn start(command: Command) -> Result<Self> {
-        let (process, mut addresses) = Running::start(command).await?;
+        let (process, mut addresses) = ServerProcess::start(command).await?;
         let quic = addresses.remove("quic").context("a quic address")?;
         let admin = addresses.remove("admin").context("an admin address")?;
         crate::referee::add_node(&admin);
@@ -343,15 +343,15 @@ impl NodeProcess {
 }
 
 impl Deref for NodeProcess {
-    type Target = Running;
+    type Target = ServerProcess;
 
-    fn deref(&self) -> &Running {
+    fn deref(&self) -> &ServerProcess {
         &self.process
     }
 }
 
 impl DerefMut for NodeProcess {
-    fn deref_mut(&mut self) -> &mut Running {
+    fn deref_mut(&mut self) -> &mut ServerProcess {
         &mut self.process
     }
 }
@@ -465,13 +465,13 @@ impl Tool {
     }
 
     /// Kills the tool. Returns the rest of its output.
-    pub async fn kill(mut self) -> Result<Ended> {
+    pub async fn kill(mut self) -> Result<CommandOutput> {
         self.child.start_kill()?;
         self.end().await
     }
 
     /// Waits until the tool ends. Returns the rest of its output.
-    pub async fn end(mut self) -> Result<Ended> {
+    pub async fn end(mut self) -> Result<CommandOutput> {
         drop(self.input.take());
         let status = timeout(PATIENCE, self.child.wait())
             .await
@@ -479,7 +479,7 @@ impl Tool {
         let (mut stdout, mut stderr) = (String::new(), String::new());
         self.output.into_inner().read_to_string(&mut stdout).await?;
         self.notes.into_inner().read_to_string(&mut stderr).await?;
-        Ok(Ended {
+        Ok(CommandOutput {
             status,
             stdout,
             stderr,

@@ -35,7 +35,7 @@ const DATAGRAM: usize = 65_536;
 
 /// A direction through a proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     /// From clients to the server.
     ToServer,
     /// From the server to clients.
@@ -45,17 +45,17 @@ pub enum Way {
 
 /// A setting for each direction.
 #[derive(Debug, Clone, Copy, Default)]
-struct Ways<T> {
+struct PerDirection<T> {
     to_server: T,
     to_client: T,
 }
 
-impl<T> Ways<T> {
-    fn set(&mut self, way: Way, change: impl Fn(&mut T)) {
-        if way != Way::ToClient {
+impl<T> PerDirection<T> {
+    fn set(&mut self, way: Direction, change: impl Fn(&mut T)) {
+        if way != Direction::ToClient {
             change(&mut self.to_server);
         }
-        if way != Way::ToServer {
+        if way != Direction::ToServer {
             change(&mut self.to_client);
         }
     }
@@ -79,16 +79,16 @@ struct Flow {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct TcpFaults {
-    ways: Ways<Flow>,
+    ways: PerDirection<Flow>,
     /// How often all connections have been cut.
     cuts: u64,
     refuses: bool,
 }
 
 impl TcpFaults {
-    fn flow(&self, way: Way) -> Flow {
+    fn flow(&self, way: Direction) -> Flow {
         match way {
-            Way::ToClient => self.ways.to_client,
+            Direction::ToClient => self.ways.to_client,
             _ => self.ways.to_server,
         }
     }
@@ -134,12 +134,12 @@ impl TcpProxy {
 
     /// Stops all data in this direction, in present and new connections, until
     /// [`heal`](Self::heal).
-    pub fn stall(&self, way: Way) {
+    pub fn stall(&self, way: Direction) {
         self.change(|faults| faults.ways.set(way, |flow| flow.stalled = true));
     }
 
     /// Delays all data in this direction.
-    pub fn delay(&self, way: Way, delay: Duration) {
+    pub fn delay(&self, way: Direction, delay: Duration) {
         self.change(|faults| faults.ways.set(way, |flow| flow.delay = delay));
     }
 
@@ -159,7 +159,7 @@ impl TcpProxy {
     /// Removes all faults.
     pub fn heal(&self) {
         self.change(|faults| {
-            faults.ways = Ways::default();
+            faults.ways = PerDirection::default();
             faults.refuses = false;
         });
     }
@@ -192,8 +192,8 @@ async fn carry(
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
     tokio::select! {
-        ended = pump(from_client, to_server, Way::ToServer, faults.clone()) => ended,
-        ended = pump(from_server, to_client, Way::ToClient, faults) => ended,
+        ended = pump(from_client, to_server, Direction::ToServer, faults.clone()) => ended,
+        ended = pump(from_server, to_client, Direction::ToClient, faults) => ended,
     }
 }
 
@@ -201,7 +201,7 @@ async fn carry(
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    way: Way,
+    way: Direction,
     mut faults: watch::Receiver<TcpFaults>,
 ) -> Result<()> {
     let (pieces, mut late) = mpsc::channel::<(Instant, Vec<u8>)>(LATE_PIECES);
@@ -239,18 +239,18 @@ struct Loss {
 struct Losses {
     /// The time that each byte to the server takes.
     byte_time: Duration,
-    ways: Ways<Loss>,
+    ways: PerDirection<Loss>,
     /// If set, the faults concern only this client.
     only: Option<SocketAddr>,
 }
 
 impl Losses {
-    fn of(&self, client: SocketAddr, way: Way) -> Loss {
+    fn of(&self, client: SocketAddr, way: Direction) -> Loss {
         if self.only.is_some_and(|only| only != client) {
             return Loss::default();
         }
         match way {
-            Way::ToClient => self.ways.to_client,
+            Direction::ToClient => self.ways.to_client,
             _ => self.ways.to_server,
         }
     }
@@ -288,13 +288,13 @@ impl UdpProxy {
     }
 
     /// Drops this percentage of the datagrams in this direction.
-    pub fn lose(&self, way: Way, percent: u8) {
+    pub fn lose(&self, way: Direction, percent: u8) {
         self.faults
             .send_modify(|losses| losses.ways.set(way, |loss| loss.percent = percent));
     }
 
     /// Delays all datagrams in this direction.
-    pub fn delay(&self, way: Way, delay: Duration) {
+    pub fn delay(&self, way: Direction, delay: Duration) {
         self.faults
             .send_modify(|losses| losses.ways.set(way, |loss| loss.delay = delay));
     }
@@ -319,9 +319,9 @@ impl UdpProxy {
 
 /// Decides which datagrams are lost. The same traffic always loses the same ones.
 #[derive(Debug)]
-struct Dice(u64);
+struct Random(u64);
 
-impl Dice {
+impl Random {
     fn lost(&mut self, percent: u8) -> bool {
         // SplitMix64: a hashed counter.
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -381,7 +381,7 @@ async fn forward(
 ) -> Result<()> {
     let mut senders: HashMap<SocketAddr, Sender> = HashMap::new();
     let mut answering = JoinSet::new();
-    let mut dice = Dice(1);
+    let mut dice = Random(1);
     let mut free_at = Instant::now();
     let mut datagram = vec![0; DATAGRAM];
     loop {
@@ -399,7 +399,7 @@ async fn forward(
             let back = Sender::new(Arc::clone(&socket), Some(from));
             answering.spawn(answer(own, from, back, faults.clone()));
         }
-        let loss = faults.borrow().of(from, Way::ToServer);
+        let loss = faults.borrow().of(from, Direction::ToServer);
         if let Some(sender) = senders.get(&from)
             && !dice.lost(loss.percent)
         {
@@ -418,12 +418,12 @@ async fn answer(
     back: Sender,
     faults: watch::Receiver<Losses>,
 ) {
-    let mut dice = Dice(2);
+    let mut dice = Random(2);
     let mut datagram = vec![0; DATAGRAM];
     loop {
         match own.recv(&mut datagram).await {
             Ok(length) => {
-                let loss = faults.borrow().of(client, Way::ToClient);
+                let loss = faults.borrow().of(client, Direction::ToClient);
                 if !dice.lost(loss.percent) {
                     back.send(&datagram[..length], loss.delay).await;
                 }
@@ -470,7 +470,7 @@ mod tests {
 
     #[tokio::test]
     async fn stalled_data_arrives_after_the_fault() -> Result<()> {
-        for way in [Way::ToServer, Way::ToClient, Way::Both] {
+        for way in [Direction::ToServer, Direction::ToClient, Direction::Both] {
             let (_echo, proxy, mut client) = tcp().await?;
             client.write_all(b"one").await?;
             comes(&mut client, b"one").await?;
@@ -490,9 +490,9 @@ mod tests {
         let (_echo, proxy, mut client) = tcp().await?;
         let late = Duration::from_millis(150);
         for (way, least) in [
-            (Way::ToServer, late),
-            (Way::ToClient, late),
-            (Way::Both, 2 * late),
+            (Direction::ToServer, late),
+            (Direction::ToClient, late),
+            (Direction::Both, 2 * late),
         ] {
             proxy.heal();
             proxy.delay(way, late);
@@ -571,13 +571,13 @@ mod tests {
     async fn the_set_share_of_datagrams_is_lost() -> Result<()> {
         let (_echo, proxy, client) = udp().await?;
         assert_eq!(back(&client, 20).await?, 20);
-        for way in [Way::ToServer, Way::ToClient, Way::Both] {
+        for way in [Direction::ToServer, Direction::ToClient, Direction::Both] {
             proxy.lose(way, 100);
             assert_eq!(back(&client, 5).await?, 0, "{way:?}");
             proxy.heal();
             assert_eq!(back(&client, 20).await?, 20, "{way:?}");
         }
-        proxy.lose(Way::ToServer, 50);
+        proxy.lose(Direction::ToServer, 50);
         let came = back(&client, 100).await?;
         assert!((20..80).contains(&came), "{came}");
         Ok(())
@@ -587,7 +587,7 @@ mod tests {
     async fn datagrams_are_delayed() -> Result<()> {
         let (_echo, proxy, client) = udp().await?;
         let late = Duration::from_millis(100);
-        proxy.delay(Way::Both, late);
+        proxy.delay(Direction::Both, late);
         let began = Instant::now();
         client.send(b"hello").await?;
         timeout(PATIENCE, client.recv(&mut [0; 64])).await??;

@@ -29,7 +29,7 @@ pub enum Behaviour {
 
 /// What a receiver has seen.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct RequestLog {
     pub behaviour: Behaviour,
     pub requests: usize,
     /// The accepted events by channel, such as `occupied` or `added a`, with their arrival.
@@ -40,7 +40,7 @@ pub struct Seen {
 #[derive(Debug, Clone)]
 pub struct Receiver {
     pub url: String,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<RequestLog>>,
 }
 
 impl Receiver {
@@ -67,7 +67,7 @@ impl Receiver {
         Ok(receiver)
     }
 
-    pub fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub fn seen(&self) -> MutexGuard<'_, RequestLog> {
         self.seen.lock().expect("no holder panics")
     }
 

@@ -37,12 +37,12 @@ struct State {
     /// The admin address for each address of clients.
     gateways: BTreeMap<String, String>,
     /// By address of clients.
-    spells: BTreeMap<String, Spell>,
+    spells: BTreeMap<String, FailureRun>,
     breach: Option<String>,
 }
 
 /// Requests that fail one after another.
-struct Spell {
+struct FailureRun {
     first: Instant,
     last: Instant,
     is_asking: bool,
@@ -78,7 +78,7 @@ pub(crate) fn verify_fails() {
 
 fn failed(address: &str, began: Instant, first: Instant) {
     let (now, state) = (Instant::now(), &mut *state());
-    let new = || Spell {
+    let new = || FailureRun {
         first,
         last: now,
         is_asking: false,

@@ -43,8 +43,8 @@ impl Service {
             .flatten()
             .flatten();
         let debians = versions
-            .map(|it| it.path().join("bin/"))
-            .filter(|it| it.join("initdb").exists())
+            .map(|version| version.path().join("bin/"))
+            .filter(|folder| folder.join("initdb").exists())
             .max();
         let bin = debians.unwrap_or_default().display().to_string();
         let mut it = Self::new(Signal::QUIT)?;
@@ -147,7 +147,7 @@ impl Service {
 
     /// Runs SQL or a command of Redis, and returns the result as text.
     pub fn ask(&self, request: &[&str]) -> Result<String> {
-        let request = request.iter().map(|it| (*it).to_owned());
+        let request = request.iter().map(|word| (*word).to_owned());
         self.run(
             &self
                 .client

@@ -54,12 +54,12 @@ impl Single {
 
 /// A client that has missed one publication.
 #[derive(Debug)]
-pub struct Absent {
+pub struct AbsentClient {
     channel: String,
     cursor: String,
 }
 
-impl Absent {
+impl AbsentClient {
     /// Subscribes, leaves, and publishes to the channel.
     pub async fn from(address: &str, channel: &str) -> Result<Self> {
         let mut stream = EventStream::open_at(address, &format!("channel={channel}"), "").await?;

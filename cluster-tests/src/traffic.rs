@@ -124,11 +124,11 @@ impl Publisher {
 }
 
 /// What a follower has received, by channel.
-pub type Received = BTreeMap<String, Vec<String>>;
+pub type Deliveries = BTreeMap<String, Vec<String>>;
 
 /// A client that follows channels in its own task.
 #[derive(Debug)]
-pub struct Follower(JoinHandle<Result<Received>>);
+pub struct Follower(JoinHandle<Result<Deliveries>>);
 
 impl Follower {
     /// Follows channels over a WebSocket. Returns when all subscriptions are
@@ -195,7 +195,7 @@ impl Follower {
     }
 
     async fn attached(
-        task: JoinHandle<Result<Received>>,
+        task: JoinHandle<Result<Deliveries>>,
         attached: oneshot::Receiver<()>,
     ) -> Result<Self> {
         match timeout(PATIENCE, attached).await {
@@ -207,14 +207,14 @@ impl Follower {
 
     /// Waits for the end of every channel, and returns what was received. Fails if a gap
     /// was announced.
-    pub async fn received(self) -> Result<Received> {
+    pub async fn received(self) -> Result<Deliveries> {
         self.0.await?
     }
 }
 
 struct Notes {
     channels: usize,
-    received: Received,
+    received: Deliveries,
     ended: BTreeSet<String>,
 }
 
@@ -222,7 +222,7 @@ impl Notes {
     fn new(channels: usize) -> Self {
         Self {
             channels,
-            received: Received::new(),
+            received: Deliveries::new(),
             ended: BTreeSet::new(),
         }
     }

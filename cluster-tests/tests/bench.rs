@@ -22,7 +22,7 @@ fn number(report: &Value, pointer: &str) -> Result<f64> {
 }
 
 #[tokio::test]
-async fn many_channels_with_few_followers() -> Result<()> {
+async fn many_small_channels_are_measured() -> Result<()> {
     let server = Dev::start().await?;
     let small = [
         "--channels",
@@ -63,7 +63,7 @@ async fn a_flood_arrives_whole() -> Result<()> {
 }
 
 #[tokio::test]
-async fn small_channels_beside_a_large_one() -> Result<()> {
+async fn small_channels_beside_a_large_one_are_measured() -> Result<()> {
     let server = Dev::start().await?;
     let small = [
         "--crowd",
@@ -86,7 +86,7 @@ async fn small_channels_beside_a_large_one() -> Result<()> {
 }
 
 #[tokio::test]
-async fn connections_that_do_nothing() -> Result<()> {
+async fn idle_connections_are_measured() -> Result<()> {
     let server = Dev::start().await?;
     let small = ["--connections", "200", "--channels", "20", "--wait", "1"];
     let report = bench(&server, "idle", &small).await?;
@@ -98,7 +98,7 @@ async fn connections_that_do_nothing() -> Result<()> {
 }
 
 #[tokio::test]
-async fn connections_that_are_dropped_and_opened_again() -> Result<()> {
+async fn reconnecting_clients_are_measured() -> Result<()> {
     let server = Dev::start().await?;
     let small = ["--connections", "200", "--channels", "20", "--times", "2"];
     let report = bench(&server, "storm", &small).await?;
@@ -123,7 +123,7 @@ async fn connections_that_are_dropped_and_opened_again() -> Result<()> {
 }
 
 #[tokio::test]
-async fn followers_that_do_not_read() -> Result<()> {
+async fn slow_followers_are_measured() -> Result<()> {
     let impatient = ["--outbox-age-max-s", "1", "--send-buffer-bytes", "8192"];
     let server = Dev::start_with(impatient).await?;
     let small = [

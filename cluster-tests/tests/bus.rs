@@ -228,7 +228,7 @@ async fn subscriptions_work_again_after_the_server_was_killed() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_server_that_hangs_is_given_up_and_holds_up_nobody() -> Result<()> {
+async fn hung_server_is_given_up_without_blocking_publishers() -> Result<()> {
     let server = NatsServer::start().await?;
     let bus = reach(options(&server.url())).await?;
     let to = subject("node.a");
@@ -265,7 +265,7 @@ async fn a_server_that_hangs_is_given_up_and_holds_up_nobody() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_dead_server_in_the_list_is_passed_over() -> Result<()> {
+async fn dead_server_in_the_list_is_skipped() -> Result<()> {
     let dead = NatsServer::stopped(&nats::binary()?, "")?;
     let server = NatsServer::start().await?;
     let options = options(&format!("{},{}", dead.url(), server.url()));
@@ -889,7 +889,7 @@ async fn roles_are_kept_apart_by(binary: &Path) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_documented_users_can_do_what_their_role_must_and_no_more() -> Result<()> {
+async fn documented_users_have_only_the_permissions_of_their_role() -> Result<()> {
     roles_are_kept_apart_by(&nats::binary()?).await
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use cluster_tests::client::{Pusher, metric_at, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{self, NatsServer};
-use cluster_tests::traffic::{END, Follower, Publisher, Received};
+use cluster_tests::traffic::{Deliveries, END, Follower, Publisher};
 use cluster_tests::{bus_messages, eventually};
 use futures_util::future::try_join_all;
 use serde_json::json;
@@ -26,7 +26,7 @@ async fn followers(cluster: &Cluster, channels: &[String]) -> Result<Vec<Followe
     Ok(followers)
 }
 
-async fn received(followers: Vec<Follower>) -> Result<Vec<Received>> {
+async fn received(followers: Vec<Follower>) -> Result<Vec<Deliveries>> {
     try_join_all(followers.into_iter().map(Follower::received)).await
 }
 
@@ -74,7 +74,7 @@ async fn ten_thousand_publications_arrive_everywhere_once_and_in_order() -> Resu
     let channels = names("line", 7);
     let followers = followers(&cluster, &channels).await?;
     let mut publishers = publishers(&cluster, 1).await?;
-    let mut expected = Received::new();
+    let mut expected = Deliveries::new();
     let count = publishers.len();
     for number in 0..ONE_BY_ONE {
         // Both gateways publish into every channel.
@@ -128,7 +128,7 @@ async fn concurrent_publications_have_one_order_at_all_gateways() -> Result<()> 
 }
 
 /// Describes the first difference between two records.
-fn difference(got: &Received, expected: &Received) -> String {
+fn difference(got: &Deliveries, expected: &Deliveries) -> String {
     for (channel, wanted) in expected {
         let got = got.get(channel).map_or(&[][..], Vec::as_slice);
         let same = got.iter().zip(wanted).take_while(|(a, b)| a == b).count();

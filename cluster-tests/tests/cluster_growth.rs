@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Result;
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::Cluster;
-use cluster_tests::traffic::{END, Follower, Publisher, Received};
+use cluster_tests::traffic::{Deliveries, END, Follower, Publisher};
 use cluster_tests::{SETTLES, eventually, eventually_within};
 
 /// Publishes through all gateways in turn until `stop`. Returns what was published, in
@@ -19,12 +19,12 @@ async fn publish_until(
     gateways: Vec<String>,
     channels: Vec<String>,
     stop: Arc<AtomicBool>,
-) -> Result<Received> {
+) -> Result<Deliveries> {
     let mut publishers = Vec::new();
     for gateway in &gateways {
         publishers.push(Publisher::connect(gateway).await?);
     }
-    let mut published = Received::new();
+    let mut published = Deliveries::new();
     let (count, mut number) = (publishers.len(), 0);
     while !stop.load(Ordering::Relaxed) {
         let channel = &channels[number % channels.len()];

@@ -2,13 +2,13 @@
 
 use anyhow::{Context, Result};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::process::{Ended, run};
+use cluster_tests::process::{CommandOutput, run};
 use cluster_tests::traffic::{END, Follower, Publisher};
 use cluster_tests::{SETTLES, eventually_within};
 use serde_json::Value;
 
 /// Runs `dunlin shards` at a node.
-async fn shards(cluster: &Cluster, node: &str, arguments: &[&str]) -> Result<Ended> {
+async fn shards(cluster: &Cluster, node: &str, arguments: &[&str]) -> Result<CommandOutput> {
     let at = ["--admin", &cluster.node(node).admin];
     run(["shards"].iter().chain(arguments).chain(&at)).await
 }

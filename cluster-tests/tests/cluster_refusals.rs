@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use cluster_tests::client::{get, publish};
 use cluster_tests::cluster::{Cluster, free_udp_address, is_ready};
 use cluster_tests::nats::{Folder, NatsServer};
-use cluster_tests::process::{Dev, Ended, NodeProcess, command, run, run_command};
+use cluster_tests::process::{CommandOutput, Dev, NodeProcess, command, run, run_command};
 use cluster_tests::{eventually, repository};
 use futures_util::future::try_join_all;
 use rcgen::{CertificateParams, Issuer, KeyPair};
@@ -95,7 +95,7 @@ impl Place {
     }
 
     /// Runs a node that is expected to exit by itself.
-    async fn refused(&self, name: &str, options: &[(&str, &str)]) -> Result<Ended> {
+    async fn refused(&self, name: &str, options: &[(&str, &str)]) -> Result<CommandOutput> {
         let mut command = self.node(name, options).await?;
         command.env("RUST_BACKTRACE", "1");
         run_command(command, "").await
@@ -119,7 +119,7 @@ async fn logs(node: &NodeProcess, text: &str) {
     eventually(&format!("the log has {text:?}"), has).await;
 }
 
-fn assert_refused(ended: &Ended, code: i32, texts: &[&str]) {
+fn assert_refused(ended: &CommandOutput, code: i32, texts: &[&str]) {
     assert_eq!(ended.status.code(), Some(code), "{ended:?}");
     for text in texts {
         assert!(ended.stderr.contains(text), "{text:?} in {}", ended.stderr);

@@ -125,7 +125,7 @@ fn a_batch_that_one_gateway_loses_is_repaired_for_it_alone() {
 }
 
 #[test]
-fn what_all_gateways_lose_is_sent_again_a_few_times() {
+fn loss_at_all_gateways_is_repaired_with_few_messages() {
     let mut fleet = Fleet::new(3, 65);
     follow(&mut fleet, "c", 64);
     for _ in 0..10 {

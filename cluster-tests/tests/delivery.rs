@@ -65,7 +65,7 @@ async fn the_shortcut_around_a_worker_keeps_the_order() -> Result<()> {
     let mut client = Pusher::connect(&server).await?;
     client.subscribe("mixed").await?;
     let mut publisher = Publisher::connect(&server.clients).await?;
-    let all: Vec<String> = (0..11 * ROUNDS).map(|it| it.to_string()).collect();
+    let all: Vec<String> = (0..11 * ROUNDS).map(|number| number.to_string()).collect();
     for round in all.chunks(11) {
         publisher.publish("mixed", &round[0]).await?;
         publisher.publish_batch("mixed", &round[1..]).await?;

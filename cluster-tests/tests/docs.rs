@@ -204,9 +204,10 @@ fn commands(page: &str) -> Vec<Vec<&str>> {
         .filter_map(|line| line.split(" #").next())
         .flat_map(|line| line.split(['|', '&', ';', '(', ')']));
     simple
-        .filter_map(|it| {
+        .filter_map(|command| {
             Some(
-                it.trim()
+                command
+                    .trim()
                     .trim_start_matches("$ ")
                     .trim_start_matches("./")
                     .strip_prefix("dunlin ")?
@@ -222,7 +223,7 @@ async fn every_command_of_the_manual_exists_with_its_flags() -> Result<()> {
     let (mut helps, mut wrong) = (std::collections::BTreeMap::new(), Vec::new());
     for path in crate::tidy::files("", ".md")
         .iter()
-        .filter(|it| !it.to_string_lossy().contains("docs/adr"))
+        .filter(|page| !page.to_string_lossy().contains("docs/adr"))
     {
         let page = std::fs::read_to_string(path)?;
         for words in commands(page.split("## Not built").next().unwrap_or_default()) {
@@ -240,7 +241,7 @@ async fn every_command_of_the_manual_exists_with_its_flags() -> Result<()> {
                     command.push((*word).into());
                 } else if is_command
                     || (flag.starts_with("--")
-                        && !help.split([' ', '\n', '[', '=']).any(|it| it == flag))
+                        && !help.split([' ', '\n', '[', '=']).any(|word| word == flag))
                 {
                     wrong.push(format!(
                         "{}: {word} in `dunlin {}`",

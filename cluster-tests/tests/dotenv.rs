@@ -64,7 +64,13 @@ fn env_files_mean_what_they_mean_to_dotenv() {
     let output = node.wait_with_output().unwrap();
     let expected: Vec<BTreeMap<String, String>> =
         serde_json::from_slice(&output.stdout).expect("scripts/prerequisites has installed dotenv");
-    assert!(expected.iter().filter(|it| !it.is_empty()).count() > FILES / 2);
+    assert!(
+        expected
+            .iter()
+            .filter(|variables| !variables.is_empty())
+            .count()
+            > FILES / 2
+    );
     for (file, expected) in files.iter().zip(expected) {
         assert_eq!(dotenv::read(file), expected, "{file:?}");
     }

@@ -7,7 +7,7 @@ use cluster_tests::bad_disk::BadDisk;
 use cluster_tests::client::{get, metric};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, run};
-use cluster_tests::proxy::{TcpProxy, Way};
+use cluster_tests::proxy::{Direction, TcpProxy};
 use cluster_tests::single::Single;
 use cluster_tests::{bus_messages, eventually, eventually_within};
 use rustix::process::Signal;
@@ -66,7 +66,7 @@ async fn an_idle_node_that_loses_nats_or_is_frozen_is_noticed() -> Result<()> {
     is_served().await?;
     assert!(!gateway.log().contains(FAILING), "{}", gateway.log());
 
-    proxy.stall(Way::Both);
+    proxy.stall(Direction::Both);
     is_noticed(gateway, 1).await;
     proxy.heal();
     is_served().await?;

@@ -8,7 +8,7 @@ use cluster_tests::client::post_event;
 use cluster_tests::cluster::{is_ready, with_wrong_clock};
 use cluster_tests::eventually;
 use cluster_tests::process::Dev;
-use cluster_tests::single::{Absent, Single};
+use cluster_tests::single::{AbsentClient, Single};
 use serde_json::json;
 
 const CONFIG: &str = "durable = true\n[[namespaces]]\nmatch = 'short-*'\nhistory_age_s = 30";
@@ -27,7 +27,7 @@ async fn a_start_does_not_load_expired_history() -> Result<()> {
     let place = Single::new()?;
     let mut server = place.start(CONFIG).await?;
     let empty_kib = peak_kib(&server).await?;
-    let client = Absent::from(&server.clients, "long").await?;
+    let client = AbsentClient::from(&server.clients, "long").await?;
     // 36 MB, which fit into the histories of these channels.
     for round in 0..80 {
         let channels: Vec<String> = (0..50)

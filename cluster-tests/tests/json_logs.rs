@@ -3,11 +3,11 @@
 use anyhow::Result;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::Folder;
-use cluster_tests::process::{Ended, Tool, command, run_command};
+use cluster_tests::process::{CommandOutput, Tool, command, run_command};
 use serde_json::Value;
 
 /// The messages of all lines.
-fn messages(ended: &Ended) -> String {
+fn messages(ended: &CommandOutput) -> String {
     let message = |line: &str| {
         let line: Value = serde_json::from_str(line).unwrap_or_else(|_| panic!("{ended:?}"));
         assert!(

@@ -237,7 +237,7 @@ async fn clients_behind_a_proxy_have_separate_limits() -> Result<()> {
 }
 
 #[tokio::test]
-async fn backends_are_told_to_slow_down() -> Result<()> {
+async fn backends_are_rate_limited() -> Result<()> {
     let app = "id = \"app-id\"\nkey = \"app-key\"\nsecret = \"app-secret\"\n";
     for (limit, limiter) in [
         ("api_requests_per_s", "api"),

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use cluster_tests::nats::Folder;
-use cluster_tests::process::{Ended, run_command};
+use cluster_tests::process::{CommandOutput, run_command};
 use cluster_tests::repository;
 use tokio::process::Command;
 
 /// Compiles a library with one file, as Cargo does.
-async fn compile(source: &str, kind: &str) -> Result<Ended> {
+async fn compile(source: &str, kind: &str) -> Result<CommandOutput> {
     let folder = Folder::new()?;
     for name in ["src", "deps"] {
         std::fs::create_dir(folder.path(name))?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use cluster_tests::client::{EventStream, Pusher, get, post_event_to, post_event_with};
-use cluster_tests::disturbed::{Disturb, answer_instead, disturbed, obedient};
+use cluster_tests::disturbed::{Disturbance, answer_instead, disturbed, obedient};
 use cluster_tests::eventually;
 use cluster_tests::in_process::{Pair, begin_gateway, start_node};
 use futures_util::future::try_join_all;
@@ -38,7 +38,7 @@ struct LossyBus {
     percent: u64,
 }
 
-impl Disturb for LossyBus {
+impl Disturbance for LossyBus {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         // SplitMix64: a hashed counter.
         let mut x = self
@@ -132,7 +132,7 @@ async fn loss_between_gateway_and_node_is_invisible_to_clients() -> Result<()> {
 /// lost as well. No gateway needs to request missed publications by position.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_link_entries_are_repaired_without_requests_by_position() -> Result<()> {
-    let bus = Arc::new(Holey::default());
+    let bus = Arc::new(LostBatches::default());
     let pair = Pair::start(&disturbed(&bus)).await?;
     let address = pair.address.clone();
     let mut clients = Vec::new();
@@ -168,7 +168,7 @@ async fn lost_link_entries_are_repaired_without_requests_by_position() -> Result
 /// position, and nothing is missed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_that_left_the_ring_are_fetched_by_position() -> Result<()> {
-    let bus = Arc::new(Holey::default());
+    let bus = Arc::new(LostBatches::default());
     let pair = Pair::start(&disturbed(&bus)).await?;
     let address = pair.address.clone();
     let mut client = Pusher::connect_to(&address).await?;
@@ -218,7 +218,7 @@ async fn received(client: &mut Pusher, count: usize) -> Result<BTreeMap<String, 
 
 /// Loses batches and repairs in a fixed order, but never all attempts.
 #[derive(Debug, Default)]
-struct Holey {
+struct LostBatches {
     holes: AtomicBool,
     /// Whether to lose all batches.
     deaf: AtomicBool,
@@ -229,7 +229,7 @@ struct Holey {
     joins_by_position: AtomicU64,
 }
 
-impl Holey {
+impl LostBatches {
     /// Whether to lose this message: every `nth` of its kind.
     fn loses(&self, counter: &AtomicU64, nth: u64) -> bool {
         let count = counter.fetch_add(1, Ordering::Relaxed);
@@ -237,7 +237,7 @@ impl Holey {
     }
 }
 
-impl Disturb for Holey {
+impl Disturbance for LostBatches {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         let lost = match codec::decode(&payload) {
             Ok(Message::Batch(_)) => {
@@ -245,11 +245,11 @@ impl Disturb for Holey {
             }
             Ok(Message::Repair(_)) => self.loses(&self.repairs, 3),
             Ok(Message::Requests(requests)) => {
-                let asks = |it: &&Request| matches!(it, Request::Join(j) if j.since != Since::Now);
+                let asks = |request: &&Request| matches!(request, Request::Join(j) if j.since != Since::Now);
                 let joins_by_position = requests.requests.iter().filter(asks).count();
                 self.joins_by_position
                     .fetch_add(joins_by_position as u64, Ordering::Relaxed);
-                let repairs = |it: &Request| matches!(it, Request::Repair(_));
+                let repairs = |request: &Request| matches!(request, Request::Repair(_));
                 requests.requests.iter().any(repairs) && self.loses(&self.requests, 3)
             }
             _ => false,
@@ -344,7 +344,7 @@ async fn an_unreachable_node_causes_a_clear_error() -> Result<()> {
 /// Retries cannot repair this; the digests in beats do.
 #[tokio::test]
 async fn interest_heals_by_itself() -> Result<()> {
-    let bus = Arc::new(Liar {
+    let bus = Arc::new(ForgedReplies {
         lies: AtomicU64::new(0),
     });
     let pair = Pair::start(&disturbed(&bus)).await?;
@@ -406,12 +406,12 @@ async fn interest_heals_by_itself() -> Result<()> {
 /// Once activated, it does not pass on the next join and the next leave, and answers in
 /// the node's name.
 #[derive(Debug)]
-struct Liar {
+struct ForgedReplies {
     /// 0: inactive; 1: waits for both; 2: has one; 3: has both.
     lies: AtomicU64,
 }
 
-impl Liar {
+impl ForgedReplies {
     /// The false reply to this request, if it is one to answer.
     fn lie(&self, request: &Request) -> Option<Reply> {
         let reply = match request {
@@ -426,7 +426,7 @@ impl Liar {
     }
 }
 
-impl Disturb for Liar {
+impl Disturbance for ForgedReplies {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         answer_instead(bus, subject, payload, |request| self.lie(request))
     }
@@ -434,14 +434,14 @@ impl Disturb for Liar {
 
 /// Loses selected messages.
 #[derive(Debug)]
-struct Thief {
+struct LostMessages {
     /// Number of publishes into the channel `away` to lose.
     publishes: AtomicU64,
     /// Loses replies to publishes while this is not zero.
     answers: AtomicU64,
 }
 
-impl Thief {
+impl LostMessages {
     fn new() -> Arc<Self> {
         Arc::new(Self {
             publishes: AtomicU64::new(0),
@@ -462,7 +462,7 @@ impl Thief {
     }
 }
 
-impl Disturb for Thief {
+impl Disturbance for LostMessages {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         let rest = match codec::decode(&payload) {
             Ok(Message::Requests(mut requests)) => {
@@ -498,7 +498,7 @@ async fn until_the_end(client: &mut Pusher, channels: usize) -> Result<Vec<(Stri
 
 #[tokio::test]
 async fn a_publish_into_several_channels_is_resent_only_where_it_was_lost() -> Result<()> {
-    let bus = Thief::new();
+    let bus = LostMessages::new();
     let pair = Pair::start(&disturbed(&bus)).await?;
     let address = pair.address.clone();
     let mut client = Pusher::connect_to(&address).await?;
@@ -525,7 +525,7 @@ async fn a_publish_into_several_channels_is_resent_only_where_it_was_lost() -> R
 /// its key publishes only what is missing.
 #[tokio::test]
 async fn a_request_that_failed_in_part_is_completed_by_repeating_it_with_its_key() -> Result<()> {
-    let bus = Thief::new();
+    let bus = LostMessages::new();
     let pair = Pair::start(&disturbed(&bus)).await?;
     let address = pair.address.clone();
     let mut client = Pusher::connect_to(&address).await?;
@@ -577,7 +577,7 @@ struct Switch {
     off: AtomicU64,
 }
 
-impl Disturb for Switch {
+impl Disturbance for Switch {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         if self.off.load(Ordering::Relaxed) > 0 {
             return Ok(());

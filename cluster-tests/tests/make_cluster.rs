@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail};
 use cluster_tests::cluster::is_ready;
-use cluster_tests::process::{Ended, Tool, binary, command, run_command};
+use cluster_tests::process::{CommandOutput, Tool, binary, command, run_command};
 use cluster_tests::{PATIENCE, eventually, nats, repository};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -71,7 +71,9 @@ impl Script {
     fn process(&self, name: &str) -> Result<Pid> {
         let all = self.value_of("by name")?;
         let mut all = all.split(", ").filter_map(|one| one.split_once(' '));
-        let (_, pid) = all.find(|(it, _)| *it == name).context("a process")?;
+        let (_, pid) = all
+            .find(|(process, _)| *process == name)
+            .context("a process")?;
         Pid::from_raw(pid.parse()?).context("a pid")
     }
 
@@ -133,7 +135,7 @@ fn free_bases() -> impl Iterator<Item = u16> {
 }
 
 /// Runs a tool with this input.
-async fn tool(arguments: &[&str], input: &str) -> Result<Ended> {
+async fn tool(arguments: &[&str], input: &str) -> Result<CommandOutput> {
     let ended = run_command(command(arguments), input).await?;
     assert!(ended.status.success(), "{ended:?}");
     Ok(ended)

@@ -7,7 +7,7 @@ use cluster_tests::eventually;
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::memory::{Cgroup, check_peak};
 use cluster_tests::process::Dev;
-use cluster_tests::single::{Absent, Single};
+use cluster_tests::single::{AbsentClient, Single};
 
 const BUDGET: [&str; 2] = ["--memory-budget", "32MiB"];
 const BUDGET_MIB: usize = 32;
@@ -43,7 +43,7 @@ async fn a_server_with_its_defaults_survives_a_flood_in_256_mib() -> Result<()> 
     };
     eventually("a budget of a third", is_third).await;
 
-    let absent = Absent::from(&place.clients, "quiet").await?;
+    let absent = AbsentClient::from(&place.clients, "quiet").await?;
     let mut flood = Flood::new(&place.clients);
     let _readers = flood.slow_readers(200).await?;
     flood.large(400).await?;
@@ -59,7 +59,7 @@ async fn a_server_with_its_defaults_survives_a_flood_in_256_mib() -> Result<()> 
 async fn floods_of_all_kinds_stay_within_the_budget_and_spare_a_small_app() -> Result<()> {
     let place = Single::new()?;
     let server = start(&place, "").await?;
-    let absent = Absent::from(&place.clients, "quiet").await?;
+    let absent = AbsentClient::from(&place.clients, "quiet").await?;
     let mut flood = Flood::new(&place.clients);
     let _members = flood.members(2_000).await?;
     flood.large(10 * BUDGET_MIB).await?;
@@ -82,7 +82,7 @@ async fn floods_of_all_kinds_stay_within_the_budget_and_spare_a_small_app() -> R
 async fn a_full_durable_server_starts_again_within_its_budget() -> Result<()> {
     let place = Single::new()?;
     let mut server = start(&place, "durable = true\n").await?;
-    let absent = Absent::from(&place.clients, "quiet").await?;
+    let absent = AbsentClient::from(&place.clients, "quiet").await?;
     let mut flood = Flood::new(&place.clients);
     flood.large(5 * BUDGET_MIB).await?;
     check_peak(&server, PEAK_MIB)?;
@@ -108,7 +108,7 @@ async fn full_nodes_stay_within_their_budgets_through_a_failover() -> Result<()>
     cluster.protected().await;
     let address = cluster.gateway("g1").clients.clone();
     let channel = cluster.channels_of("n1", 1).await?.remove(0);
-    let absent = Absent::from(&address, &channel).await?;
+    let absent = AbsentClient::from(&address, &channel).await?;
     let mut flood = Flood::new(&address);
     flood.large(5 * BUDGET_MIB).await?;
     check_peak(cluster.node("n1"), PEAK_MIB)?;

@@ -19,10 +19,10 @@ fn server(folder: &Folder, prefix: &str) -> tokio::process::Command {
         "127.0.0.1:0",
     ]);
     server.arg("--data").arg(folder.path(prefix));
-    server.envs(["ID", "KEY", "SECRET"].map(|it| {
+    server.envs(["ID", "KEY", "SECRET"].map(|suffix| {
         (
-            format!("{prefix}_{it}"),
-            format!("app-{}", it.to_lowercase()),
+            format!("{prefix}_{suffix}"),
+            format!("app-{}", suffix.to_lowercase()),
         )
     }));
     server
@@ -117,7 +117,7 @@ async fn an_imported_configuration_serves_the_app_and_its_webhooks() -> Result<(
             ended
                 .stderr
                 .lines()
-                .any(|it| it.contains(setting) && it.contains(result)),
+                .any(|line| line.contains(setting) && line.contains(result)),
             "{}",
             ended.stderr
         );

@@ -9,7 +9,7 @@ use cluster_tests::client::{Pusher, metric, metric_at, post_event, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::flood::{self, Flood};
 use cluster_tests::member::ask_to_enter;
-use cluster_tests::process::{Dev, Ended, run};
+use cluster_tests::process::{CommandOutput, Dev, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
 use cluster_tests::single::Single;
 use cluster_tests::{PATIENCE, eventually, pace};
@@ -17,7 +17,11 @@ use serde_json::json;
 use tokio::time::Instant;
 
 /// Repeats `dunlin status` until its result is the expected one.
-async fn status_until(admin: &str, expected: &str, is_expected: impl Fn(&Ended) -> bool) -> Ended {
+async fn status_until(
+    admin: &str,
+    expected: &str,
+    is_expected: impl Fn(&CommandOutput) -> bool,
+) -> CommandOutput {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let status = run(["status", "--admin", admin])
@@ -37,14 +41,14 @@ async fn status_until(admin: &str, expected: &str, is_expected: impl Fn(&Ended) 
 }
 
 /// Waits until `dunlin status` contains all texts.
-pub(crate) async fn status_says(admin: &str, texts: &[&str]) -> Ended {
-    let has_all = |status: &Ended| texts.iter().all(|text| status.stdout.contains(text));
+pub(crate) async fn status_says(admin: &str, texts: &[&str]) -> CommandOutput {
+    let has_all = |status: &CommandOutput| texts.iter().all(|text| status.stdout.contains(text));
     status_until(admin, &format!("status says {texts:?}"), has_all).await
 }
 
 /// Waits until everything is served, and `dunlin status` does not contain the text.
 pub(crate) async fn status_drops(admin: &str, text: &str) {
-    let lacks = |status: &Ended| status.status.success() && !status.stdout.contains(text);
+    let lacks = |status: &CommandOutput| status.status.success() && !status.stdout.contains(text);
     status_until(admin, &format!("status drops {text:?}"), lacks).await;
 }
 

@@ -7,7 +7,7 @@ use cluster_tests::client::{Pusher, metric, post_event, publish};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::disk::SmallDisk;
 use cluster_tests::process::{Dev, run_command};
-use cluster_tests::single::{Absent, Single};
+use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::{eventually, skipped};
 use serde_json::json;
 
@@ -23,8 +23,8 @@ async fn a_clean_stop_keeps_all_channels_and_a_crash_the_durable_ones() -> Resul
     let at = &place.clients;
     let mut server = place.start("").await?;
     let (order, chat) = (
-        Absent::from(at, "order-1").await?,
-        Absent::from(at, "chat").await?,
+        AbsentClient::from(at, "order-1").await?,
+        AbsentClient::from(at, "chat").await?,
     );
     let kept = async || anyhow::Ok([order.resumes(at).await?, chat.resumes(at).await?]);
     assert!(server.terminate().await?.success());
@@ -48,7 +48,7 @@ async fn a_clean_stop_keeps_all_channels_and_a_crash_the_durable_ones() -> Resul
 async fn a_torn_end_is_cut_off_and_damage_stops_the_start() -> Result<()> {
     let place = Single::new()?;
     let mut server = place.start(DURABLE).await?;
-    let first = Absent::from(&place.clients, "a").await?;
+    let first = AbsentClient::from(&place.clients, "a").await?;
     // After a torn write, the mark is still before it.
     let mark = fs::read(place.data.join("log-end"))?;
     publish(&server, "a", "e", &"torn".repeat(500)).await?;
@@ -73,7 +73,7 @@ async fn a_torn_end_is_cut_off_and_damage_stops_the_start() -> Result<()> {
     fs::write(place.data.join("log-end"), mark)?;
     let mut server = place.start(DURABLE).await?;
     assert!(server.log().contains("cutting it off"));
-    let second = Absent::from(&place.clients, "a").await?;
+    let second = AbsentClient::from(&place.clients, "a").await?;
     server.kill().await?;
     let _server = place.start(DURABLE).await?;
     assert!(first.resumes(&place.clients).await? && second.resumes(&place.clients).await?);
@@ -89,7 +89,7 @@ async fn a_full_disk_refuses_durable_publications_and_recovers() -> Result<()> {
     };
     let start = async || Dev::start_command(disk.within(&place.command(ORDERS)?)?).await;
     let mut server = start().await?;
-    let before = Absent::from(&place.clients, "order-a").await?;
+    let before = AbsentClient::from(&place.clients, "order-a").await?;
     let large =
         |channel: String| json!({ "name": "e", "channel": channel, "data": "x".repeat(100_000) });
     disk.fill()?;
@@ -125,7 +125,7 @@ async fn a_full_disk_refuses_durable_publications_and_recovers() -> Result<()> {
         .await;
     }
     status_drops(&server.admin, texts[0]).await;
-    let after = Absent::from(&place.clients, "order-b").await?;
+    let after = AbsentClient::from(&place.clients, "order-b").await?;
     server.kill().await?;
     let _server = start().await?;
     assert!(before.resumes(&place.clients).await? && after.resumes(&place.clients).await?);
@@ -141,7 +141,7 @@ async fn the_data_directory_becomes_the_first_node_of_a_cluster() -> Result<()> 
         let mut server = place.start(config).await?;
         let mut clients = Vec::new();
         for number in 0..20 {
-            clients.push(Absent::from(&place.clients, &format!("room-{number}")).await?);
+            clients.push(AbsentClient::from(&place.clients, &format!("room-{number}")).await?);
         }
         assert!(server.terminate().await?.success());
         let refused = run_command(cluster.node_command("n1", &["--witness"]).await?, "").await?;

@@ -476,7 +476,7 @@ async fn the_benchmark_accounts_for_every_delivery() -> Result<()> {
 
 /// `dunlin sub | head -1` ends when `head` does.
 #[tokio::test]
-async fn sub_ends_when_nobody_reads() -> Result<()> {
+async fn sub_ends_when_its_output_is_closed() -> Result<()> {
     let server = Dev::start().await?;
     let mut shell = tokio::process::Command::new("sh");
     let line = format!(

@@ -65,7 +65,7 @@ enum Message {
 
 /// A publication of an owner.
 #[derive(Debug, Clone, PartialEq)]
-struct Done {
+struct OwnerPublication {
     fence: Fence,
     position: Position,
     gateway: usize,
@@ -86,7 +86,7 @@ struct World {
     wishes: u64,
     wish_of: BTreeMap<Ticket, u64>,
     answers: BTreeMap<Ticket, Result<Position, ErrorCode>>,
-    done: Vec<Done>,
+    done: Vec<OwnerPublication>,
 }
 
 fn owner(fence: Fence) -> Shard {
@@ -227,7 +227,7 @@ impl World {
             .event
             .split_once('-')
             .unwrap();
-        let done = Done {
+        let done = OwnerPublication {
             fence: self.fence,
             position: Position {
                 epoch: entry.epoch,
@@ -266,7 +266,7 @@ impl World {
         let result = result.map(|accepted| accepted.position);
         if let Ok(position) = result {
             let wish = self.wish_of[&ticket];
-            let is_it = |done: &Done| {
+            let is_it = |done: &OwnerPublication| {
                 done.position == position
                     && done.wish == wish
                     && (self.keys || done.ticket == ticket)

@@ -14,12 +14,12 @@ use serde_json::json;
 
 /// Files as Kubernetes mounts a Secret: links into `..data`, which is a link to the directory
 /// of the present version.
-struct Mounted {
+struct MountedSecret {
     folder: Folder,
     versions: u32,
 }
 
-impl Mounted {
+impl MountedSecret {
     const CONFIG: &str = "dunlin.toml";
     const TOKENS: &str = "admin-tokens";
 
@@ -81,8 +81,11 @@ async fn apps_and_tokens_change_while_clients_are_connected() -> Result<()> {
     let (old_token, old_line) = token(&scratch, "old").await?;
     let (new_token, new_line) = token(&scratch, "new").await?;
     let before = app("app-id", KEY, "first") + &app("gone", "gone", "s");
-    let mut files = Mounted::new(&before, &old_line)?;
-    let (config, tokens) = (files.path(Mounted::CONFIG)?, files.path(Mounted::TOKENS)?);
+    let mut files = MountedSecret::new(&before, &old_line)?;
+    let (config, tokens) = (
+        files.path(MountedSecret::CONFIG)?,
+        files.path(MountedSecret::TOKENS)?,
+    );
     let arguments = ["--config", &config, "--admin-token-file", &tokens];
     let server = Dev::start_with(arguments).await?;
     let metrics = async |token: &str| -> Result<u16> {

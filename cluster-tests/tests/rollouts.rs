@@ -5,7 +5,9 @@ use std::ffi::OsStr;
 use anyhow::{Context, Result};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{Folder, free_address};
-use cluster_tests::process::{Dev, Ended, command, command_of, older_binary, run, run_command};
+use cluster_tests::process::{
+    CommandOutput, Dev, command, command_of, older_binary, run, run_command,
+};
 use cluster_tests::{SETTLES, eventually_within, pace, skipped};
 
 /// Nodes whose admin addresses differ only in their ordinal.
@@ -42,7 +44,7 @@ impl Pods {
         self.cluster.add_node_by(&name, command).await
     }
 
-    async fn check(&self, change: &str) -> Result<Ended> {
+    async fn check(&self, change: &str) -> Result<CommandOutput> {
         let line = format!(
             "nodes check --statefulset=pod --pod-admin={} {change}",
             self.pattern
@@ -69,7 +71,7 @@ impl Pods {
         .await;
     }
 
-    async fn remove_beyond_three(&self, wait_s: u32) -> Result<Ended> {
+    async fn remove_beyond_three(&self, wait_s: u32) -> Result<CommandOutput> {
         let admin = self.admin(1);
         let line = format!(
             "nodes remove --statefulset=pod --replicas=3 --wait-s={wait_s} --admin={admin}"

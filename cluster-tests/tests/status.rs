@@ -77,7 +77,7 @@ async fn tells(admin: &str, text: &str) {
 }
 
 #[tokio::test]
-async fn a_node_keeps_its_events_and_learns_those_of_its_absence() -> Result<()> {
+async fn node_keeps_its_events_and_fetches_those_it_missed() -> Result<()> {
     const DRAINED: &str = "A local operator drained gateway g2.";
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;

@@ -65,7 +65,7 @@ async fn clients(gateway: &Dev, plain: usize) -> Result<Vec<Pusher>> {
 }
 
 #[tokio::test]
-async fn a_start_a_stop_and_a_crash_of_gateways_are_told_apart_with_their_losses() -> Result<()> {
+async fn starts_stops_and_crashes_of_gateways_are_reported_with_their_losses() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.protected().await;
     let admin = cluster.node("n1").admin.clone();

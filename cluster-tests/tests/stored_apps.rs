@@ -89,7 +89,7 @@ async fn an_app_is_added_rotated_limited_and_removed_at_all_gateways() -> Result
     })
     .await;
     let again = admin(&n2, &["apps", "add", "other", "key=app-key"]).await;
-    assert!(again.is_err_and(|it| it.to_string().contains("has this key")));
+    assert!(again.is_err_and(|error| error.to_string().contains("has this key")));
 
     admin(&n2, &["apps", "rotate", "shop", "secret=new"]).await?;
     signed(g2, "new", 200).await;

@@ -11,13 +11,13 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{get, publish};
-use cluster_tests::process::{Dev, Ended, Tool, command, run, run_command};
+use cluster_tests::process::{CommandOutput, Dev, Tool, command, run, run_command};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Runs `dunlin inspect`, with a token unless it is empty.
-async fn inspect(arguments: &[&str], admin: &str, token: &str) -> Result<Ended> {
+async fn inspect(arguments: &[&str], admin: &str, token: &str) -> Result<CommandOutput> {
     let mut asking = command(arguments);
     asking.env("DUNLIN_ADMIN_URL", admin);
     if !token.is_empty() {
@@ -317,7 +317,7 @@ async fn a_test_can_set_a_wrong_wall_clock() -> Result<()> {
 
 /// What happens to a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Fate {
+enum RequestOutcome {
     Passes,
     /// The connection breaks before the request reaches the server.
     RequestLost,
@@ -331,7 +331,7 @@ enum Fate {
 
 /// Starts a proxy in front of a server, and returns its address. Each request meets the
 /// next of these fates; later requests all pass.
-async fn unreliable_way(server: &str, fates: Vec<Fate>) -> Result<String> {
+async fn unreliable_way(server: &str, fates: Vec<RequestOutcome>) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
     let server = server.to_owned();
@@ -352,15 +352,15 @@ async fn unreliable_way(server: &str, fates: Vec<Fate>) -> Result<String> {
 async fn serve(
     mut client: TcpStream,
     server: &str,
-    fates: &mut impl Iterator<Item = Fate>,
+    fates: &mut impl Iterator<Item = RequestOutcome>,
 ) -> Result<()> {
     let mut server = TcpStream::connect(server).await?;
     while let Some(request) = message(&mut client).await? {
-        let fate = fates.next().unwrap_or(Fate::Passes);
-        if fate == Fate::RequestLost {
+        let fate = fates.next().unwrap_or(RequestOutcome::Passes);
+        if fate == RequestOutcome::RequestLost {
             return Ok(());
         }
-        if fate == Fate::KeysFull {
+        if fate == RequestOutcome::KeysFull {
             let body = r#"{"error":"no room","code":"idempotency_full","status":503}"#;
             let length = body.len();
             let full = format!(
@@ -372,8 +372,8 @@ async fn serve(
         server.write_all(&request).await?;
         let answer = message(&mut server).await?.context("an answer")?;
         match fate {
-            Fate::AnswerLost => return Ok(()),
-            Fate::Answered504 => {
+            RequestOutcome::AnswerLost => return Ok(()),
+            RequestOutcome::Answered504 => {
                 let late = b"HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 0\r\n\r\n";
                 client.write_all(late).await?;
             }
@@ -405,7 +405,7 @@ async fn message(stream: &mut TcpStream) -> Result<Option<Vec<u8>>> {
 }
 
 /// Runs `dunlin pub lines` against a server.
-async fn publish_lines(server: &Dev, arguments: &[&str], input: &[u8]) -> Result<Ended> {
+async fn publish_lines(server: &Dev, arguments: &[&str], input: &[u8]) -> Result<CommandOutput> {
     let mut publishing = command(["pub", "lines", "--url", &server.url()]);
     publishing.args(arguments);
     run_command(publishing, input).await
@@ -606,7 +606,7 @@ async fn pub_cannot_send_events_of_the_server() -> Result<()> {
 
 #[tokio::test]
 async fn pub_repeats_unacknowledged_lines_and_publishes_each_line_once() -> Result<()> {
-    use Fate::{AnswerLost, Answered504, Passes, RequestLost};
+    use RequestOutcome::{AnswerLost, Answered504, Passes, RequestLost};
     let server = Dev::start().await?;
     let mut sub = Tool::subscribe(&server, &["lines"]).await?;
     let fates = vec![
@@ -646,17 +646,17 @@ async fn pub_repeats_unacknowledged_lines_and_publishes_each_line_once() -> Resu
 async fn pub_continues_without_keys_when_there_is_no_room_for_them() -> Result<()> {
     let server = Dev::start().await?;
     let mut sub = Tool::subscribe(&server, &["lines"]).await?;
-    let publishing = async |fates: Vec<Fate>| {
+    let publishing = async |fates: Vec<RequestOutcome>| {
         let way = unreliable_way(&server.clients, fates).await?;
         let url = format!("http://{way}");
         run_command(command(["pub", "lines", "--url", &url]), "a\nb\n").await
     };
-    let ended = publishing(vec![Fate::KeysFull]).await?;
+    let ended = publishing(vec![RequestOutcome::KeysFull]).await?;
     assert!(
         ended.status.success() && ended.stderr.is_empty(),
         "{ended:?}"
     );
-    let ended = publishing(vec![Fate::KeysFull, Fate::AnswerLost]).await?;
+    let ended = publishing(vec![RequestOutcome::KeysFull, RequestOutcome::AnswerLost]).await?;
     assert_eq!(ended.status.code(), Some(69), "{ended:?}");
     assert!(
         ended.stderr.contains("line 1") && ended.stderr.contains("may have been published"),

@@ -5,8 +5,10 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use cluster_tests::client::get;
 use cluster_tests::cluster::{Cluster, is_ready};
-use cluster_tests::process::{Dev, Ended, command, command_of, older_binary, run, run_command};
-use cluster_tests::single::{Absent, Single};
+use cluster_tests::process::{
+    CommandOutput, Dev, command, command_of, older_binary, run, run_command,
+};
+use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::verify::{Load, Verify};
 use cluster_tests::{SETTLES, eventually, eventually_within, skipped};
 use tokio::process::Command;
@@ -29,7 +31,7 @@ async fn all_have_format(cluster: &Cluster, format: u8) {
 }
 
 /// Runs `dunlin upgrade --finish`, and answers its question.
-async fn finish(admin: &str, answer: &str) -> Result<Ended> {
+async fn finish(admin: &str, answer: &str) -> Result<CommandOutput> {
     run_command(command(["upgrade", "--finish", "--admin", admin]), answer).await
 }
 
@@ -96,7 +98,7 @@ async fn a_data_directory_keeps_its_format_until_the_upgrade_is_finished() -> Re
         }
     }
     let mut server = Dev::start_command(first).await?;
-    let before = Absent::from(&place.clients, "before").await?;
+    let before = AbsentClient::from(&place.clients, "before").await?;
     server.kill().await?;
 
     let mut server = place.start(DURABLE).await?;
@@ -123,7 +125,7 @@ async fn a_data_directory_keeps_its_format_until_the_upgrade_is_finished() -> Re
     }
 
     finishes(&server.admin).await;
-    let after = Absent::from(&place.clients, "after").await?;
+    let after = AbsentClient::from(&place.clients, "after").await?;
     server.kill().await?;
     if let Some(older) = older_binary() {
         let refused = run_command(with_binary(&older, &place.command(DURABLE)?), "").await?;

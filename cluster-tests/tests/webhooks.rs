@@ -92,7 +92,7 @@ async fn no_event_is_lost_or_false_when_a_node_the_bus_and_a_gateway_die() -> Re
     let mut cluster = cluster_with(&[&receiver.url]).await?;
     let [g1, g2] = ["g1", "g2"].map(|name| cluster.gateway(name).clients.clone());
     let [stay, with_node, with_bus, with_gateway] =
-        ["stay", "node", "bus", "gateway"].map(|it| channels(&format!("presence-{it}")));
+        ["stay", "node", "bus", "gateway"].map(|role| channels(&format!("presence-{role}")));
     let moved = channels("moved");
     let _staying = join(&g1, &stay).await?;
     let _lost = (
@@ -178,12 +178,20 @@ async fn failing_endpoints_delay_no_other_and_catch_up() -> Result<()> {
     }
     let (single, away) = (Single::new()?, free_address()?);
     let url = format!("http://{away}/");
-    let urls: Vec<&str> = receivers.iter().map(|it| &*it.url).chain([&*url]).collect();
+    let urls: Vec<&str> = receivers
+        .iter()
+        .map(|receiver| &*receiver.url)
+        .chain([&*url])
+        .collect();
     let server = single.start(&config(&urls)).await?;
     let rooms = channels("presence-room");
     drop(join(&server.clients, &rooms).await?);
     receivers[0].expect(&rooms, &CAME_AND_WENT).await;
-    assert!(receivers.iter().all(|it| it.seen().requests > 0));
+    assert!(
+        receivers
+            .iter()
+            .all(|receiver| receiver.seen().requests > 0)
+    );
     let listed = admin(&server.admin, &["jobs", "--endpoint", "e1"]).await?;
     assert!(
         listed.contains("status 500") && listed.contains("96 of 96"),
@@ -205,7 +213,7 @@ async fn failing_endpoints_delay_no_other_and_catch_up() -> Result<()> {
     receivers.push(Receiver::start_at(&away, Behaviour::Accepts).await?);
     receivers
         .iter()
-        .for_each(|it| it.seen().behaviour = Behaviour::Accepts);
+        .for_each(|receiver| receiver.seen().behaviour = Behaviour::Accepts);
     for receiver in &receivers {
         receiver.expect(&rooms, &CAME_AND_WENT).await;
     }

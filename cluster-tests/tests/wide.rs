@@ -10,7 +10,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::eventually;
 use cluster_tests::nats::NatsServer;
 use cluster_tests::process::run;
-use cluster_tests::traffic::{END, Follower, Publisher, Received};
+use cluster_tests::traffic::{Deliveries, END, Follower, Publisher};
 use serde_json::{Value, json};
 
 /// Gateways of these tests. Four of them are half, and enough for the shared link.
@@ -188,7 +188,7 @@ async fn publications_that_change_between_the_links_stay_complete_and_in_order()
     let after = batches(&cluster).await?;
     assert!(after[0] > before[0], "some by the shared link");
     assert!(after[1] > before[1], "some by direct links");
-    let expected: Received = channels
+    let expected: Deliveries = channels
         .iter()
         .map(|channel| (channel.clone(), numbers(published)))
         .collect();

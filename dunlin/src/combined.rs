@@ -9,11 +9,11 @@ use dunlin_admin::reporter::Parts;
 use dunlin_admin::{Readiness, Role};
 use dunlin_apps::relay::Relay;
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::reload::{Source, WithApps};
+use dunlin_config::reload::{AppsConfig, Source};
 use dunlin_config::tokens::Tokens;
 use dunlin_config::{Dev, Memory, Server};
 use gateway::Mode;
-use node::{Saved, Single, Tenants};
+use node::{SavedShards, Single, Tenants};
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::NodeInfo;
 use proto::namespace::Namespaces;
@@ -52,7 +52,7 @@ pub(crate) struct CombinedServer<'a, C> {
     pub(crate) data: Option<Single>,
 }
 
-impl<C: WithApps> CombinedServer<'_, C> {
+impl<C: AppsConfig> CombinedServer<'_, C> {
     /// Serves until a signal. `greet` gets the addresses for clients and operators.
     pub(crate) async fn serve(
         self,
@@ -131,7 +131,7 @@ impl<C: WithApps> CombinedServer<'_, C> {
         // gateway receives the node's first beat.
         let saved = match &data {
             Some(data) => data.take_saved(&namespaces).map_err(roles::node::failed)?,
-            None => Saved::default(),
+            None => SavedShards::default(),
         };
         // The log of a durable server has everything already.
         let checkpoint = data.as_ref().filter(|_| !namespaces.has_only_durable());
@@ -191,7 +191,7 @@ fn readiness(serves: watch::Receiver<bool>) -> Readiness {
 async fn save(checkpoint: Option<&Single>, shards: &node::Workers) -> Result<(), String> {
     tokio::time::sleep(LAST_PUBLICATIONS).await;
     match checkpoint {
-        Some(data) => data.keep(shards.rest().await).await,
+        Some(data) => data.save_shards(shards.rest().await).await,
         None => Ok(()),
     }
 }

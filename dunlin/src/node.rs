@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dunlin_admin::reporter::Parts;
-use dunlin_admin::{Admin, Inspect, Nodes, Placed, Readiness, Role, journal};
+use dunlin_admin::{Admin, Inspect, Nodes, PlacementResult, Readiness, Role, journal};
 use dunlin_apps::relay::Relay;
 use dunlin_config::Node;
 use dunlin_config::environment::Variables;
@@ -14,10 +14,10 @@ use dunlin_config::flags::Flags;
 use dunlin_config::tokens::Tokens;
 use futures_util::future::BoxFuture;
 use node::core::cluster::gateways::connections::{Connections, Missing};
-use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
+use node::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest};
 use node::core::cluster::stopping::Stage;
 use node::core::serving::checkpoint::ShardCheckpoint;
-use node::{Membership, NotDecided, PlacedShard, membership};
+use node::{MemberError, Membership, PlacedShard, membership};
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
 use proto::shard::ShardId;
@@ -135,7 +135,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
                             _ = first_ended.recv() => {}
                         }
                         tokio::select! {
-                            () = async { member.keep(workers.rest().await).await } => {}
+                            () = async { member.save_shards(workers.rest().await).await } => {}
                             _ = signals.next() => tracing::error!(
                                 "second signal: ending without saving the shards that no other node has"
                             ),
@@ -211,8 +211,8 @@ impl Member {
     }
 
     /// Saves the shards that no other node has. The node loads them at its next start.
-    async fn keep(&self, shards: Vec<ShardCheckpoint>) {
-        if let Err(why) = self.membership.keep(shards).await {
+    async fn save_shards(&self, shards: Vec<ShardCheckpoint>) {
+        if let Err(why) = self.membership.save_shards(shards).await {
             tracing::error!(%why, "could not save the shards that no other node has: their channels lose their history, and subscribers receive a gap");
         }
     }
@@ -262,11 +262,11 @@ impl Member {
 }
 
 impl Nodes for Member {
-    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>> {
+    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, MemberError>> {
         Box::pin(async move { self.membership.drain_member(&name).await })
     }
 
-    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>> {
+    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, MemberError>> {
         Box::pin(async move { self.membership.remove_member(&name).await })
     }
 
@@ -288,11 +288,11 @@ impl Nodes for Member {
         &self,
         shard: ShardId,
         request: &PlacementRequest,
-    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable> {
+    ) -> Result<Vec<(ShardId, NodeId)>, PlacementRefusal> {
         self.membership.would_place(shard, request)
     }
 
-    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed> {
+    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, PlacementResult> {
         Box::pin(async move { self.membership.place(shard, request).await })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_admin::telemetry;
-use dunlin_config::environment::{Unknown, Variables};
+use dunlin_config::environment::{UnknownVariable, Variables};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::open_files;
 use dunlin_config::tokens::{TokenFile, Tokens};
@@ -48,7 +48,7 @@ where
             .as_ref()
             .map_or("info", |instance| instance.log_level),
     );
-    for Unknown { name, meant } in variables.unknown() {
+    for UnknownVariable { name, meant } in variables.unknown() {
         match meant {
             Some(meant) => {
                 tracing::warn!(%name, "ignoring an unknown environment variable; did you mean {meant}?");

@@ -34,7 +34,8 @@ impl SharedAdmission {
 
     /// Counts an attempt to connect, before its app is known.
     pub(crate) fn check_rate(&self, from: Option<IpAddr>) -> Result<(), Refusal> {
-        self.lock().knock(from.map(Origin::of), Timestamp::now())
+        self.lock()
+            .check_rate(from.map(Origin::of), Timestamp::now())
     }
 
     /// Counts a client, if the limits allow it.

@@ -81,7 +81,7 @@ mod worker;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-pub use admission::{SharedAdmission, SharedAdmission as Door};
+pub use admission::SharedAdmission;
 pub use config::{Config, Limits, Mode, OutboxLimits};
 pub use error::Error;
 pub use gateway_core as core;
@@ -92,7 +92,6 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::inspection::{Answer, Question};
-pub use protocol::mastodon;
 pub use publisher::Publisher;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -109,7 +108,7 @@ pub struct Gateway {
     /// StopSignals [`Config::drain_delay`] early when notified.
     pub hurry: Arc<Notify>,
     /// Counts the connections of apps.
-    pub door: SharedAdmission,
+    pub admission: SharedAdmission,
     /// The format of the cluster; format 1 until the first beat of a node arrives.
     pub format: watch::Receiver<Format>,
     task: JoinHandle<Result<(), Error>>,

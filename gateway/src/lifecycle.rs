@@ -75,7 +75,7 @@ pub async fn start(
         ready: is_ready,
         inspector,
         hurry,
-        door: admission,
+        admission,
         format,
         task,
     })

@@ -24,10 +24,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::admission::SharedAdmission;
 use crate::config::Config;
-use crate::core::attachment::Step;
 use crate::core::edge::{Edge, Effect, Input};
 use crate::core::requests::batches;
 use crate::core::shortcut::Shortcut;
+use crate::core::step::Step;
 use crate::core::worker;
 use crate::error::Error;
 use crate::protocol::{Frontends, Recipients};

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use proto::error::ErrorCode;
 use serde_json::{Map, Value};
 
-use crate::core::admission::{Refusal, Whose};
+use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
 
 /// The error response to a request.
@@ -84,23 +84,23 @@ pub(crate) fn shown_path(path: &str) -> String {
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         let (code, message) = match (refusal.of, refusal.limiter) {
-            (Whose::Address, Limiter::Connections) => (
+            (LimitOwner::Address, Limiter::Connections) => (
                 ErrorCode::RateLimited,
                 "this address has reached its maximum number of connections",
             ),
-            (Whose::Address, _) => (
+            (LimitOwner::Address, _) => (
                 ErrorCode::RateLimited,
                 "too many new connections from this address",
             ),
-            (Whose::App, Limiter::Connections) => (
+            (LimitOwner::App, Limiter::Connections) => (
                 ErrorCode::OverQuota,
                 "the app has reached its maximum number of connections",
             ),
-            (Whose::App, _) => (
+            (LimitOwner::App, _) => (
                 ErrorCode::RateLimited,
                 "too many new connections to this app",
             ),
-            (Whose::Gateway, _) => (
+            (LimitOwner::Gateway, _) => (
                 ErrorCode::OverCapacity,
                 "the server has reached its maximum number of connections",
             ),

@@ -10,8 +10,8 @@ use proto_bus::conditions::of_gateways::{
     CLIENT_PORT_CERTIFICATE_INVALID, CLIENT_PORT_CERTIFICATE_REJECTED,
 };
 use proto_bus::conditions::of_processes::CERTIFICATE_EXPIRES_SOON;
-use proto_bus::files::Watched;
-use proto_bus::pem::{Contents, Identity, expiry, renewal_due, untimely};
+use proto_bus::files::WatchedFiles;
+use proto_bus::pem::{Contents, Identity, expiry, renewal_due, validity_problem};
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -121,13 +121,13 @@ pub(crate) struct Tls {
     acceptor: TlsAcceptor,
     current: Arc<Current>,
     files: Files,
-    watched: Watched,
+    watched: WatchedFiles,
 }
 
 impl Tls {
     /// Loads the certificate.
     pub(crate) fn load(files: Files) -> Result<Self, Error> {
-        let watched = Watched::new([files.certificate.clone(), files.key.clone()]);
+        let watched = WatchedFiles::new([files.certificate.clone(), files.key.clone()]);
         let current = Arc::new(Current(RwLock::new(Arc::new(files.read()?))));
         let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
@@ -181,7 +181,10 @@ impl Tls {
             metrics.certificate_expires_at(expiry);
         }
         // Clients ignore an expired certificate in the chain if they have another path to an authority.
-        let invalid = current.cert.first().and_then(|own| untimely(own, now));
+        let invalid = current
+            .cert
+            .first()
+            .and_then(|own| validity_problem(own, now));
         let due = renewal_due(&current.cert, now).filter(|_| invalid.is_none());
         let file = self.files.certificate.to_string_lossy();
         conditions::set(CLIENT_PORT_CERTIFICATE_INVALID, &file, invalid);

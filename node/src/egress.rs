@@ -103,7 +103,7 @@ pub(crate) async fn run(
 
 /// Returns the time, after checking that the leases are still valid.
 fn read_clock(clock: &mut LeaseClock, outbound: &mut Outbound) -> Timestamp {
-    let (now, woke) = clock.look();
+    let (now, woke) = clock.read_clocks();
     if let Some((jump, leases)) = woke {
         outbound.lease(leases);
         tracing::warn!(

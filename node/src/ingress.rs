@@ -355,7 +355,7 @@ impl Ingress {
             switcher.tick(now, Some(ours), || {
                 agreement.expected_on_bus(&self.config.node)
             });
-            self.gateways.take_side(now, switcher.split());
+            self.gateways.set_side(now, switcher.split());
         }
         let silence = self.gateways.report(now);
         if let Some(agreement) = &self.view.agreement

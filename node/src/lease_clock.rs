@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proto::time::{Timestamp, UnixTime};
 
-use crate::core::serving::wake::Wakes;
+use crate::core::serving::wake::PauseDetector;
 use crate::core::shard::replication::Leases;
 
 /// Longest time to read two clocks. If it takes longer, the task was interrupted in
@@ -16,17 +16,17 @@ const READ: Duration = Duration::from_millis(1);
 /// The clock by which one task checks its leases.
 #[derive(Debug)]
 pub(crate) struct LeaseClock {
-    wakes: Wakes,
+    wakes: PauseDetector,
     known: Arc<Leases>,
 }
 
 impl LeaseClock {
     pub(crate) fn new(leases: Arc<Leases>) -> Self {
         let mut clock = Self {
-            wakes: Wakes::default(),
+            wakes: PauseDetector::default(),
             known: leases,
         };
-        clock.look();
+        clock.read_clocks();
         clock
     }
 
@@ -39,7 +39,7 @@ impl LeaseClock {
     /// Reads the clock. If the machine was paused and leases have become invalid, also
     /// returns the length of the pause and the leases that are left. The caller has to
     /// apply them before it does anything else.
-    pub(crate) fn look(&mut self) -> (Timestamp, Option<(Duration, Arc<Leases>)>) {
+    pub(crate) fn read_clocks(&mut self) -> (Timestamp, Option<(Duration, Arc<Leases>)>) {
         let (now, wall) = loop {
             let now = Timestamp::now();
             let wall = UnixTime::now();
@@ -47,7 +47,7 @@ impl LeaseClock {
                 break (now, wall);
             }
         };
-        let jump = self.wakes.look(now, wall);
+        let jump = self.wakes.read_clocks(now, wall);
         let woke = jump.map(|jump| (jump, self.wakes.valid(&self.known)));
         (now, woke.filter(|(_, left)| *left != self.known))
     }

@@ -86,7 +86,7 @@ pub use inspect::Inspector;
 pub use membership::recover::Recovery;
 pub use membership::single::Single;
 pub use membership::tenants::Tenants;
-pub use membership::{Membership, NotDecided, PlacedShard, PlacementError};
+pub use membership::{MemberError, Membership, PlacedShard, PlacementError};
 pub use metrics::{ClusterMetrics, MemoryMetrics, MemoryReading, Metrics};
 pub use node_core as core;
 pub use peers::tls;
@@ -95,7 +95,7 @@ use proto::namespace::Namespaces;
 use proto::subject::{Address, ClusterName, Subject};
 use proto_bus::BusHandle;
 pub use raft::store;
-pub use saved::Saved;
+pub use saved::SavedShards;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 pub use view::View;
@@ -253,7 +253,7 @@ async fn stop_task<T>(
 pub fn start(
     config: Config,
     view: View,
-    saved: Saved,
+    saved: SavedShards,
     bus: BusHandle,
     metrics: Arc<Metrics>,
     shutdown: watch::Receiver<bool>,
@@ -266,7 +266,7 @@ pub fn start(
 async fn start_tasks(
     config: Config,
     view: View,
-    mut saved: Saved,
+    mut saved: SavedShards,
     bus: BusHandle,
     metrics: Arc<Metrics>,
     shutdown: watch::Receiver<bool>,
@@ -456,7 +456,7 @@ async fn start_tasks(
 fn start_log(
     config: &Config,
     view: &View,
-    saved: &mut Saved,
+    saved: &mut SavedShards,
     metrics: &Metrics,
 ) -> std::io::Result<Option<Log>> {
     let Some(mut segments) = saved.log.take() else {

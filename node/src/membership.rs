@@ -50,10 +50,10 @@ use crate::peers::Peers;
 use crate::peers::tls;
 use crate::raft::Consensus;
 use crate::raft::store::{self, Store};
-use crate::saved::Saved;
+use crate::saved::SavedShards;
 use certificates::Certificates;
 pub use config::Config;
-pub use drain::NotDecided;
+pub use drain::MemberError;
 use host::Host;
 use identity::Identity;
 pub use place::{PlacedShard, PlacementError};
@@ -125,7 +125,7 @@ pub struct Membership {
     pub view: View,
     phase: watch::Receiver<Phase>,
     host: Arc<Host>,
-    saved: Mutex<Saved>,
+    saved: Mutex<SavedShards>,
     first_balance: Mutex<FirstBalance>,
     ended: watch::Receiver<bool>,
 }
@@ -511,7 +511,7 @@ impl Driver {
                 shown = Some(sight);
             }
             if let Phase::Registered(node) = &*self.shown.phase.borrow()
-                && let Err(why) = agreed.check_life(self.host.raft_id(), node)
+                && let Err(why) = agreed.check_incarnation(self.host.raft_id(), node)
             {
                 return Error::Refused(why);
             }

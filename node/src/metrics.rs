@@ -562,10 +562,10 @@ impl ClusterMetrics {
                 .set(count.count() as i64);
         }
         let rows = cluster.rows().iter().flatten();
-        let served = rows.filter(|row| cluster.is_living(&row.owner)).count();
+        let served = rows.filter(|row| cluster.is_current(&row.owner)).count();
         self.unassigned.set((cluster.rows().len() - served) as i64);
         let rows = cluster.rows().iter().flatten();
-        let is_protected = |row: &&Row| row.in_sync().any(|node| cluster.is_living(node));
+        let is_protected = |row: &&Row| row.in_sync().any(|node| cluster.is_current(node));
         let protected = rows.filter(is_protected).count();
         self.unprotected
             .set((cluster.rows().len() - protected) as i64);

@@ -45,7 +45,7 @@ use crate::disk::compactor::Visit;
 use crate::memory::Reporter;
 use crate::metrics::{Metrics, TakeoverReason};
 use crate::peers::streams::Stream;
-use crate::saved::Saved;
+use crate::saved::SavedShards;
 
 /// Most rounds of mail that wait for the replicator. Beyond it, workers wait.
 pub(crate) const MAILBOX: usize = 1_024;
@@ -152,7 +152,7 @@ impl Replicator {
         me: NodeRef,
         namespaces: Arc<Namespaces>,
         agreement: MapWatch,
-        (saved, log): (Saved, Option<Log>),
+        (saved, log): (SavedShards, Option<Log>),
         workers: Vec<mpsc::UnboundedSender<Input>>,
         (metrics, memory): (Arc<Metrics>, Reporter),
     ) -> (Self, watch::Receiver<ShardAssignment>) {

@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 
 use crate::checkpoint::{self, Checkpoint, Writer};
 use crate::core::cluster::agreed::Agreed;
-use crate::core::disk::recovery::Recovered;
+use crate::core::disk::recovery::RecoveredShard;
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::replicas::Succession;
 use crate::core::shard::{Shard, Tenure};
@@ -27,16 +27,16 @@ const USED: &str = "checkpoint-used";
 
 /// The shards in a data directory. The default is for a node without one.
 #[derive(Debug, Default)]
-pub struct Saved {
+pub struct SavedShards {
     pub(crate) checkpoint: Checkpoint,
     /// The shards of the log.
-    pub(crate) recovered: Vec<Recovered>,
+    pub(crate) recovered: Vec<RecoveredShard>,
     pub(crate) log: Option<Segments>,
     /// Whether the log was written while other channels were durable.
     pub(crate) has_other_rules: bool,
 }
 
-impl Saved {
+impl SavedShards {
     /// Reads the checkpoint and the log. A checkpoint that cannot be used is logged and ignored.
     pub(crate) fn read(
         data: &Path,
@@ -137,7 +137,7 @@ impl Saved {
 }
 
 /// Writes a checkpoint. The error is for the log.
-pub(crate) async fn keep(
+pub(crate) async fn save_shards(
     data: &Path,
     by: Writer,
     shards: Vec<ShardCheckpoint>,

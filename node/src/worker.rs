@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::beats::Progress;
 use crate::core::busiest::{self, Sketch};
 use crate::core::disk::{Entry, Receipt};
-use crate::core::feed::{self, Fed};
+use crate::core::feed::{self, FeedItem};
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::reports::Reports;
 use crate::core::serving::shards::{Input, Lease, Part, Shards};
@@ -64,7 +64,7 @@ pub(crate) enum Mail {
     /// Inputs for the shards, in order.
     Inputs(Vec<Input>),
     /// Publish messages from Redis. Return those whose shards are not served.
-    Feed(Vec<Fed>, oneshot::Sender<Vec<Fed>>),
+    Feed(Vec<FeedItem>, oneshot::Sender<Vec<FeedItem>>),
     /// A gateway reports how it has delivered publications.
     Counts(GatewayRef, Vec<ShardCounts>, Vec<DeliveryDetails>),
     /// Return the state of a channel.
@@ -364,7 +364,7 @@ impl Worker {
     /// Tells shards which standbys they should have, if they have others. Shards without
     /// a standby come first.
     fn recruit(&mut self) -> Vec<ToEgress> {
-        let differing = self.shards.differing(&self.known.snapshot.targets);
+        let differing = self.shards.wanted_standbys(&self.known.snapshot.targets);
         let wants = differing.map(|(shard, standbys)| Input::Want { shard, standbys });
         let wants: Vec<Input> = wants.take(RECRUITS_MAX).collect();
         if wants.is_empty() {
@@ -500,7 +500,7 @@ impl Worker {
 
     /// Applies inputs, and returns the effects for the egress.
     fn handle(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<ToEgress> {
-        let (now, woke) = self.clock.look();
+        let (now, woke) = self.clock.read_clocks();
         let mut effects = std::mem::take(&mut self.effects);
         if let Some((_, leases)) = woke {
             self.shards.handle(now, Input::Leases(leases), &mut effects);

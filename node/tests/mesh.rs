@@ -15,7 +15,7 @@ use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{Answer, NodeInfo, Question};
 use proto::message::{
     GatewayBeat, InterestDigest, Join, Message, NodeBeat, Publish, Published, Refusal, Reply,
-    Request, Requests, RestateEnd, Sequenced, ShardInterest, Since,
+    Request, Requests, RestateEnd, SequenceNumber, ShardInterest, Since,
 };
 use proto::namespace::Namespaces;
 use proto::position::Position;
@@ -76,7 +76,7 @@ fn map(version: u64, rest: NodeRef, owner: NodeRef) -> Arc<ShardMap> {
 }
 
 fn publish(fence: u64, sequence: u64) -> Request {
-    let place = Sequenced {
+    let place = SequenceNumber {
         shard: shard(),
         fence: Fence(fence),
         sequence,
@@ -155,7 +155,7 @@ impl Mesh {
         let node = node::start(
             config,
             view,
-            node::Saved::default(),
+            node::SavedShards::default(),
             Arc::clone(&bus),
             Arc::clone(&metrics),
             shutdown,
@@ -474,7 +474,7 @@ async fn a_view_that_never_changes_ends_nothing() {
     };
     let metrics = Arc::new(Metrics::register(&Registry::new(), "memory").expect("fresh"));
     let (stop, shutdown) = watch::channel(false);
-    let kept = node::Saved::default();
+    let kept = node::SavedShards::default();
     let node = node::start(config, view, kept, bus, metrics, shutdown).await;
     let node = node.expect("it starts");
     let answer = node.inspector.ask(Question::Nodes).await;

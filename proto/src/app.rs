@@ -14,7 +14,7 @@ use crate::channel::{CHANNEL_BYTES_MAX, ChannelKind, ChannelName, InvalidChannel
 use crate::content::EVENT_BYTES_MAX;
 use crate::id::AppId;
 use crate::presence::INFO_BYTES_MAX;
-use crate::webhook::Hidden;
+use crate::webhook::HiddenText;
 
 pub mod changes;
 pub mod origin;
@@ -67,13 +67,13 @@ pub struct App {
     #[serde(with = "plain_text")]
     pub secret: Secret,
     /// Valid as well, while the secret is being replaced.
-    pub previous_secret: Option<Hidden>,
+    pub previous_secret: Option<HiddenText>,
     /// Whether gateways report empty cache channels to their owners, for a webhook.
     pub reports_cache_misses: bool,
     /// Clients and backends of a disabled app get an error.
     pub enabled: bool,
     /// Origins whose pages may connect.
-    pub allowed_origins: Vec<origin::Allowed>,
+    pub allowed_origins: Vec<origin::AllowedOrigin>,
     /// Limits at each gateway.
     pub limits: AppLimits,
     /// Maximum size of an event's data.
@@ -184,7 +184,7 @@ impl App {
             previous_secret: None,
             reports_cache_misses: false,
             enabled: true,
-            allowed_origins: vec![origin::Allowed::Any],
+            allowed_origins: vec![origin::AllowedOrigin::Any],
             limits: AppLimits::default(),
             payload_bytes_max: PAYLOAD_BYTES_DEFAULT,
             bounds: Bounds::default(),
@@ -199,7 +199,7 @@ impl App {
     pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
         [&self.secret]
             .into_iter()
-            .chain(self.previous_secret.iter().map(|it| &it.0))
+            .chain(self.previous_secret.iter().map(|secret| &secret.0))
     }
 
     /// Whether a page of this origin may connect. Clients that are not web pages send no
@@ -214,13 +214,13 @@ impl App {
 
     /// Whether pages of all origins may connect.
     pub fn allows_any_origin(&self) -> bool {
-        self.allowed_origins.contains(&origin::Allowed::Any)
+        self.allowed_origins.contains(&origin::AllowedOrigin::Any)
     }
 }
 
 /// All apps of a gateway, indexed by key and by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Listed", into = "Listed")]
+#[serde(from = "AppList", into = "AppList")]
 pub struct Apps {
     /// Whether a source of apps has not answered yet.
     pub is_partial: bool,
@@ -234,12 +234,12 @@ pub struct Apps {
 
 /// [`Apps`] without indexes, as they are serialised.
 #[derive(Serialize, Deserialize)]
-struct Listed {
+struct AppList {
     apps: Vec<Arc<App>>,
     alias: Option<AppId>,
 }
 
-impl From<Apps> for Listed {
+impl From<Apps> for AppList {
     fn from(apps: Apps) -> Self {
         Self {
             apps: apps.all,
@@ -248,8 +248,8 @@ impl From<Apps> for Listed {
     }
 }
 
-impl From<Listed> for Apps {
-    fn from(Listed { apps, alias }: Listed) -> Self {
+impl From<AppList> for Apps {
+    fn from(AppList { apps, alias }: AppList) -> Self {
         let apps = Self::of(apps);
         match alias {
             Some(alias) => apps.with_alias(alias),
@@ -352,7 +352,7 @@ mod tests {
         let mut app = App::new("a".parse().unwrap(), "key", "secret");
         app.enabled = false;
         app.allowed_origins = vec![
-            origin::Allowed::Null,
+            origin::AllowedOrigin::Null,
             "https://*.example.com:8443".parse().unwrap(),
         ];
         app.limits = AppLimits {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::AppId;
-use crate::webhook::{Hidden, Webhooks};
+use crate::webhook::{HiddenText, Webhooks};
 
 /// Most bytes of one app.
 pub const ENTRY_BYTES_MAX: usize = 32 * 1_024;
@@ -28,7 +28,7 @@ pub struct Catalog {
 pub struct Entry {
     /// The keys of `[[apps]]` as JSON, so that nodes can store keys that they do not know.
     /// `None`: the app is not stored in the cluster.
-    pub settings: Option<Hidden>,
+    pub settings: Option<HiddenText>,
     /// The webhooks in these settings.
     pub webhooks: Option<Webhooks>,
     /// The webhooks in the configuration of a gateway. They take precedence.
@@ -62,7 +62,7 @@ impl Catalog {
         let mut entry = self.entries.get(id).cloned().unwrap_or_default();
         edit(&mut entry);
         let others = self.entries.iter().filter(|(other, _)| *other != id);
-        check_size(entry.bytes(), others.map(|(_, it)| it.bytes()).sum())?;
+        check_size(entry.bytes(), others.map(|(_, other)| other.bytes()).sum())?;
         Ok(Change {
             version: self.version,
             id: id.clone(),

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_tells_the_kind() {
+    fn longest_prefix_decides_the_kind() {
         assert_eq!(name("room").kind(), ChannelKind::Public);
         assert_eq!(name("privateroom").kind(), ChannelKind::Public);
         assert_eq!(name("private-room").kind(), ChannelKind::Private);
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_names_say_what_is_wrong() {
+    fn invalid_names_are_refused_with_the_reason() {
         assert_eq!("".parse::<ChannelName>(), Err(InvalidChannelName::Empty));
         assert_eq!(
             "a b".parse::<ChannelName>(),

@@ -170,10 +170,10 @@ pub struct Change {
 
 /// The conditions of one process.
 #[derive(Debug, Default)]
-pub struct Register(BTreeMap<&'static str, (&'static Kind, BTreeMap<String, Raised>)>);
+pub struct Register(BTreeMap<&'static str, (&'static Kind, BTreeMap<String, ActiveCondition>)>);
 
 #[derive(Debug)]
-struct Raised {
+struct ActiveCondition {
     cause: String,
     since: Timestamp,
     until: Option<Timestamp>,
@@ -204,7 +204,7 @@ impl Register {
         if subjects.len() >= SUBJECTS_MAX && !subjects.contains_key(&subject) {
             return None;
         }
-        let raised = subjects.entry(subject.clone()).or_insert(Raised {
+        let raised = subjects.entry(subject.clone()).or_insert(ActiveCondition {
             cause: String::new(),
             since: now,
             until: None,
@@ -278,7 +278,7 @@ impl Register {
 
     /// The conditions that are shown, the worst first.
     pub fn conditions(&self, now: Timestamp) -> Vec<Condition> {
-        let of_kind = |(kind, subjects): &(&Kind, BTreeMap<String, Raised>)| {
+        let of_kind = |(kind, subjects): &(&Kind, BTreeMap<String, ActiveCondition>)| {
             let shown = subjects.iter().filter(|(_, raised)| raised.is_shown);
             let since = shown.clone().map(|(_, raised)| raised.since).min()?;
             let named = shown.clone().take(NAMED_MAX);
@@ -302,7 +302,7 @@ impl Register {
     }
 }
 
-impl Raised {
+impl ActiveCondition {
     fn show(&mut self, now: Timestamp, kind: &'static Kind, subject: &str) -> Option<Change> {
         if self.is_shown || now.since(self.since) < kind.grace {
             return None;

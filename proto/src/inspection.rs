@@ -264,7 +264,8 @@ pub struct ChannelState {
     pub followers: Vec<(GatewayRef, u32)>,
     /// Whether the channel is not replicated, so that only the owner has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_alone: bool,
+    #[serde(rename = "is_alone")]
+    pub is_unreplicated: bool,
 }
 
 /// A publication, with the beginning of its data.
@@ -282,13 +283,13 @@ pub struct Excerpt {
     pub data: String,
     /// If the owner made it: how many milliseconds ago, and why. Since format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub made: Option<(u64, Made)>,
+    pub made: Option<(u64, OwnerEvent)>,
 }
 
 /// Why an owner has made a publication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Made {
+pub enum OwnerEvent {
     /// A connection of this user has joined.
     Joined(String),
     /// A connection of this user has left.

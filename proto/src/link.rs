@@ -26,10 +26,10 @@ mod ring;
 mod sender;
 mod wanted;
 
-pub use receiver::{Due, HOLES_MAX, Receipt, Receiver};
+pub use receiver::{DueRepairs, HOLES_MAX, Receipt, Receiver};
 pub use ring::{AGE_MAX, Limits};
 pub use sender::Sender;
-pub use wanted::Wanted;
+pub use wanted::RepairQueue;
 
 #[cfg(test)]
 mod tests;

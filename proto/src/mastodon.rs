@@ -63,14 +63,14 @@ pub fn redis_name(key: &ChannelKey) -> Option<String> {
 pub fn is_system(channel: &ChannelName) -> bool {
     ["system.", "access_token."]
         .iter()
-        .any(|it| channel.base().starts_with(it))
+        .any(|prefix| channel.base().starts_with(prefix))
 }
 
 /// Whether all users share a channel, so that Mastodon has not filtered its statuses.
 pub fn is_shared(channel: &ChannelName) -> bool {
     ["public", "hashtag."]
         .iter()
-        .any(|it| channel.base().starts_with(it))
+        .any(|prefix| channel.base().starts_with(prefix))
 }
 
 /// Whether Rails publishes to a channel only while its key `subscribed:…` exists.
@@ -84,7 +84,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn a_name_in_redis_survives(timeline in "[a:.=ßह-]{0,20}") {
+        fn redis_names_round_trip(timeline in "[a:.=ßह-]{0,20}") {
             let key = ChannelKey { app: app(), channel: channel(&timeline).unwrap() };
             assert_eq!(redis_name(&key), Some(format!("timeline:{timeline}")));
         }

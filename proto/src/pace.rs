@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_then_none_for_a_while() {
+    fn pace_allows_one_event_per_interval() {
         let mut pace = Pace::new(Duration::from_secs(10));
         let allowed = [5, 6, 15_004, 15_005, 15_006].map(|at| pace.allows(Timestamp(at)));
         assert_eq!(allowed, [true, false, true, false, false]);

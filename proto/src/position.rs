@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_round_trip_and_strangers_are_refused() {
+    fn positions_round_trip_and_invalid_ones_are_refused() {
         let position = Position {
             epoch: Epoch(0xab),
             offset: Offset(7),

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_is_there_from_its_first_connection_to_its_last() {
+    fn user_is_present_from_first_to_last_connection() {
         let mut users = Users::default();
         assert!(users.apply(&came(1, "a", "1")));
         assert!(!users.apply(&came(2, "a", "2")));

@@ -11,7 +11,7 @@ use crate::time::Timestamp;
 
 /// See the [module](self). `K` identifies a channel and is cheap to clone.
 #[derive(Debug)]
-pub struct Recent<K> {
+pub struct RecentPublications<K> {
     entries: VecDeque<Entry<K>>,
     bytes: usize,
     bytes_max: usize,
@@ -26,7 +26,7 @@ struct Entry<K> {
     bytes: usize,
 }
 
-impl<K> Recent<K> {
+impl<K> RecentPublications<K> {
     /// An empty order with its limits.
     pub fn new(bytes_max: usize, age_max: Duration) -> Self {
         Self {
@@ -100,15 +100,15 @@ impl<K> Recent<K> {
 mod tests {
     use super::*;
 
-    fn due(recent: &mut Recent<&'static str>, now: u64) -> Vec<(&'static str, u64)> {
+    fn due(recent: &mut RecentPublications<&'static str>, now: u64) -> Vec<(&'static str, u64)> {
         std::iter::from_fn(|| recent.pop_due(Timestamp(now)))
             .map(|(key, offset)| (key, offset.0))
             .collect()
     }
 
     #[test]
-    fn the_oldest_goes_by_age_and_by_bytes() {
-        let mut recent = Recent::new(100, Duration::from_secs(10));
+    fn oldest_entry_is_dropped_by_age_and_by_bytes() {
+        let mut recent = RecentPublications::new(100, Duration::from_secs(10));
         recent.push(Timestamp(0), "a", Offset(1), 40);
         recent.push(Timestamp(5_000), "b", Offset(7), 40);
         assert_eq!(due(&mut recent, 9_999), []);
@@ -122,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dropped_takes_nothing_else_along() {
-        let mut recent = Recent::new(100, Duration::from_secs(10));
+    fn dropping_a_channel_keeps_the_others() {
+        let mut recent = RecentPublications::new(100, Duration::from_secs(10));
         for (at, key) in [(0, "a"), (1, "b"), (2, "a"), (3, "b")] {
             recent.push(Timestamp(at), key, Offset(at), 10);
         }

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn app_and_channel_do_not_run_into_each_other() {
+    fn hash_separates_app_and_channel() {
         let sharding = Sharding {
             seed: 0,
             count: u16::MAX,

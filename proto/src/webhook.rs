@@ -68,9 +68,9 @@ impl std::str::FromStr for Kind {
 
 /// A text that is stored and sent to other processes, but never printed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hidden(#[serde(with = "plain_text")] pub Secret);
+pub struct HiddenText(#[serde(with = "plain_text")] pub Secret);
 
-impl From<&str> for Hidden {
+impl From<&str> for HiddenText {
     fn from(text: &str) -> Self {
         Self(Secret::new(text))
     }
@@ -82,7 +82,7 @@ pub struct Webhooks {
     /// The key of the app.
     pub key: Arc<str>,
     /// Its valid secrets, the oldest first.
-    pub secrets: Vec<Hidden>,
+    pub secrets: Vec<HiddenText>,
     /// The receivers.
     pub endpoints: Vec<Endpoint>,
 }
@@ -93,8 +93,8 @@ pub struct Webhooks {
 pub struct Endpoint {
     /// Unique in its app.
     pub name: String,
-    pub url: Hidden,
-    pub headers: BTreeMap<String, Hidden>,
+    pub url: HiddenText,
+    pub headers: BTreeMap<String, HiddenText>,
     pub events: Vec<Kind>,
     pub channel_prefix: String,
     pub channel_suffix: String,
@@ -233,7 +233,9 @@ impl Jobs {
         for more in other.endpoints {
             let place = self
                 .endpoints
-                .binary_search_by_key(&(&more.app, &more.name), |it| (&it.app, &it.name));
+                .binary_search_by_key(&(&more.app, &more.name), |endpoint| {
+                    (&endpoint.app, &endpoint.name)
+                });
             match place {
                 Err(place) => self.endpoints.insert(place, more),
                 Ok(place) => {

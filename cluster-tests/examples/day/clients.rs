@@ -53,7 +53,7 @@ impl Clients {
             gateways: cluster
                 .gateways
                 .values()
-                .map(|it| it.clients.clone())
+                .map(|gateway| gateway.clients.clone())
                 .collect(),
             views: Arc::new(Mutex::new(vec![None; 2 * MEMBERS])),
             faults: Arc::default(),
@@ -147,7 +147,7 @@ impl Clients {
         let expected = |client: usize| match client {
             ..MEMBERS => (client % ROOMS..MEMBERS)
                 .step_by(ROOMS)
-                .map(|it| format!("member-{it}"))
+                .map(|number| format!("member-{number}"))
                 .collect(),
             _ => BTreeSet::from([step.to_string()]),
         };

@@ -62,7 +62,9 @@ struct Day {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let minutes = std::env::args().nth(1).map_or(Ok(60), |it| it.parse())?;
+    let minutes = std::env::args()
+        .nth(1)
+        .map_or(Ok(60), |text| text.parse())?;
     let minute = Duration::from_secs(minutes);
     let installation = Installation::start().await?;
     let mut judges = Vec::new();
@@ -101,7 +103,7 @@ async fn main() -> Result<()> {
     for (number, (step, minutes)) in HOUR.into_iter().enumerate() {
         let length = minute * minutes;
         end += length;
-        day.live(number, step, length, end).await?;
+        day.run_day(number, step, length, end).await?;
         memory = day.installation.memory_mb().await?;
         if step == Step::Webhooks {
             settled = memory;
@@ -125,7 +127,7 @@ async fn main() -> Result<()> {
 }
 
 impl Day {
-    async fn live(
+    async fn run_day(
         &mut self,
         number: usize,
         step: Step,

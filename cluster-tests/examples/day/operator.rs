@@ -92,7 +92,7 @@ impl Prometheus {
         let fired = self.query(&query).await?;
         let fired: Vec<_> = fired
             .iter()
-            .filter_map(|it| it["metric"]["alertname"].as_str())
+            .filter_map(|alert| alert["metric"]["alertname"].as_str())
             .collect();
         let expected = Vec::from_iter(
             (step == Step::NodeKilled && lasted >= ALERTS_AFTER).then_some("DunlinProcessDown"),

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway_core::attachment::{FollowId, Step};
 use gateway_core::edge::{self, Edge};
+use gateway_core::step::{FollowId, Step};
 use gateway_core::uplink::Action;
 use gateway_core::uplink::{Order, Ticket};
 use gateway_core::workers::WorkerId;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_core::disk::format::{self, Stamp};
-use node_core::disk::recovery::{Recovered, Recovery};
+use node_core::disk::recovery::{RecoveredShard, Recovery};
 use node_core::disk::{Entry, Receipt};
 use proto::id::{Incarnation, NodeId};
 use proto::namespace::Namespaces;
@@ -140,7 +140,7 @@ impl Disk {
         node: NodeId,
         namespaces: Arc<Namespaces>,
         now: (Timestamp, Moment),
-    ) -> Vec<Recovered> {
+    ) -> Vec<RecoveredShard> {
         let mut recovery = Recovery::new(node, namespaces, (now.0, UnixTime(now.1.0)));
         let segment = format::decode(&self.segment).expect("only whole groups are written");
         for entry in &segment.entries {

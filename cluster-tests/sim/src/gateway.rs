@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::Bytes;
-use gateway_core::attachment::Step;
 use gateway_core::discovery::{self, Discovery};
 use gateway_core::edge::{Edge, Effect, Input};
 use gateway_core::requests::batches;
+use gateway_core::step::Step;
 use gateway_core::uplink::{self, Ticket};
 use gateway_core::workers::Workers;
 use proto::channel::ChannelKey;

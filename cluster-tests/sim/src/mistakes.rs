@@ -8,8 +8,8 @@ mod owning;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use gateway_core::attachment::{Resumption, Step};
 use gateway_core::edge;
+use gateway_core::step::{Resumption, Step};
 use gateway_core::worker::Input;
 use node_core::cluster::agreed::Agreed;
 use node_core::serving::outbound::{Kind, Parcel};

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use node_core::cluster::Cluster;
 use node_core::cluster::agreed::Agreed;
 use node_core::cluster::detection::Beats;
-use node_core::cluster::detection::bus::Buses;
-use node_core::cluster::detection::judge::Judge;
+use node_core::cluster::detection::bus::BusOutages;
+use node_core::cluster::detection::judge::GatewayJudge;
 use node_core::cluster::detection::stalls::Stalls;
 use node_core::cluster::gateways::Gateways;
 use node_core::cluster::gateways::LiveGateways;
@@ -26,13 +26,13 @@ use node_core::cluster::gossip::{self, Gossip, GossipStates, NodeReport};
 use node_core::cluster::lease::{LeaseTable, NodeLease};
 use node_core::cluster::neighbours::Neighbours;
 use node_core::cluster::placement::Outages;
-use node_core::disk::recovery::Recovered;
+use node_core::disk::recovery::RecoveredShard;
 use node_core::serving::checkpoint::{ShardCheckpoint, latest};
 use node_core::serving::outbound::{Outbound, Parcel};
 use node_core::serving::pairs::{Echo, Pairs};
 use node_core::serving::replicas::Replicas;
 use node_core::serving::shards::{Input, Part, Shards};
-use node_core::serving::wake::Wakes;
+use node_core::serving::wake::PauseDetector;
 use node_core::shard::effect::{Count, Effect, Proposal, ToEgress, ToWorker};
 use node_core::shard::replication::Leases;
 use proto::channel::ChannelKey;
@@ -81,14 +81,14 @@ pub struct Node {
     pairs: Pairs,
     /// The leases, as the owners know them.
     leases: Arc<Leases>,
-    wakes: Wakes,
+    wakes: PauseDetector,
     replicas: Replicas,
     /// The last beats of other nodes; used while this node leads.
     pub beats: Beats,
     /// Reports of nodes about silent gateways; used while this node leads.
-    pub judge: Judge,
+    pub judge: GatewayJudge,
     /// Reports of nodes about their own bus connection.
-    pub buses: Buses,
+    pub buses: BusOutages,
     lease: NodeLease,
     renewed_at: Option<Timestamp>,
     /// Leases that may still be valid; used while this node leads.
@@ -154,7 +154,7 @@ pub struct Start {
     /// The checkpoint of its earlier incarnation, and when it was made.
     pub checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
     /// The shards in its log.
-    pub recovered: Vec<Recovered>,
+    pub recovered: Vec<RecoveredShard>,
     /// Its memory budget.
     pub budget: Option<usize>,
 }
@@ -254,12 +254,12 @@ impl Node {
             neighbours: Neighbours::new(me.clone(), namespaces.digest()),
             workers: (0..WORKERS).map(worker).collect(),
             leases,
-            wakes: Wakes::default(),
+            wakes: PauseDetector::default(),
             outbound: Outbound::new(me.clone(), namespaces.digest(), Arc::clone(&map)),
             pairs: Pairs::new(me.clone()),
             beats: Beats::default(),
-            judge: Judge::default(),
-            buses: Buses::default(),
+            judge: GatewayJudge::default(),
+            buses: BusOutages::default(),
             lease: NodeLease::default(),
             renewed_at: None,
             table: LeaseTable::default(),

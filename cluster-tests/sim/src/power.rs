@@ -24,7 +24,8 @@ use proto::content::Content;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::message::{
-    Digest, Idempotency, Join, Missed, Publish, Published, Reply, Request, Sequenced, Since,
+    Digest, Idempotency, Join, MissedPublications, Publish, Published, Reply, Request,
+    SequenceNumber, Since,
 };
 use proto::namespace::Namespaces;
 use proto::position::{Epoch, Position};
@@ -240,7 +241,7 @@ impl World {
         self.unanswered.insert(number);
         let (key, shard) = server.channel(number % CLIENTS);
         let sent = server.sequences.entry(shard).or_default();
-        let place = Sequenced {
+        let place = SequenceNumber {
             shard,
             fence: FENCE,
             sequence: sent.len() as u64,
@@ -408,16 +409,16 @@ impl World {
                 let was_ahead = std::mem::take(&mut client.is_ahead);
                 client.is_joined = true;
                 match joined.missed {
-                    Missed::Gap(gap) if self.backup.is_none() => {
+                    MissedPublications::Gap(gap) if self.backup.is_none() => {
                         return Err(format!("client {version} has a gap: {gap:?}"));
                     }
-                    Missed::Gap(_) => client.cursor = Some(joined.position),
-                    Missed::Publications(_) if was_ahead => {
+                    MissedPublications::Gap(_) => client.cursor = Some(joined.position),
+                    MissedPublications::Publications(_) if was_ahead => {
                         return Err(format!(
                             "client {version} has what the log has lost, and gets no gap"
                         ));
                     }
-                    Missed::Publications(missed) => {
+                    MissedPublications::Publications(missed) => {
                         let cursor = *client.cursor.get_or_insert(joined.position);
                         for publication in missed
                             .iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tests::client::{metric, metric_at};
 use cluster_tests::cluster::Cluster;
-use cluster_tests::single::{Absent, Single};
+use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::verify::{Load, Verify, times};
 use cluster_tests::{eventually, lasts};
 use simulation::power::{self, Mistake};
@@ -75,8 +75,9 @@ async fn all_nodes_are_killed_and_one_returns_late() -> Result<()> {
     cluster.ready().await;
     let mut clients = Vec::new();
     for number in 0..30 {
-        clients
-            .push(Absent::from(&cluster.gateway("g1").clients, &format!("room-{number}")).await?);
+        clients.push(
+            AbsentClient::from(&cluster.gateway("g1").clients, &format!("room-{number}")).await?,
+        );
     }
     let load = Load {
         rate: 100,

@@ -12,7 +12,7 @@ use anyhow::Result;
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::{BUS_HEALS, Cluster};
 use cluster_tests::nats::NatsServer;
-use cluster_tests::proxy::{TcpProxy, Way};
+use cluster_tests::proxy::{Direction, TcpProxy};
 use cluster_tests::traffic::{END, Follower, Publisher};
 use cluster_tests::verify::{Load, Verdict, Verify, is_soak};
 use cluster_tests::{PATIENCE, eventually, lasts};
@@ -257,7 +257,7 @@ async fn connections_to_the_bus_fail_in_one_direction() -> Result<()> {
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for _ in 0..times(1) {
         for proxy in &proxies {
-            for way in [Way::ToServer, Way::ToClient, Way::Both] {
+            for way in [Direction::ToServer, Direction::ToClient, Direction::Both] {
                 proxy.stall(way);
                 lasts(FAULT).await;
                 proxy.heal();
@@ -291,7 +291,7 @@ async fn a_node_that_loses_the_bus_gives_away_its_shards() -> Result<()> {
         owned.await.ok()
     };
     for _ in 0..times(1) {
-        proxy.stall(Way::Both);
+        proxy.stall(Direction::Both);
         let stalled = Instant::now();
         eventually("the node has given away all its shards", async || {
             (owned().await? == 0.0).then_some(())
@@ -321,7 +321,7 @@ async fn messages_to_and_from_the_bus_are_delayed() -> Result<()> {
     cluster.add_all().await?;
     cluster.ready().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
-    proxy.delay(Way::Both, Duration::from_millis(100));
+    proxy.delay(Direction::Both, Duration::from_millis(100));
     lasts(FAULT).await;
     proxy.heal();
     let verdict = verify.judge().await?;
@@ -344,13 +344,13 @@ async fn datagrams_between_nodes_are_lost() -> Result<()> {
     cluster.ready().await;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for proxy in &proxies {
-        proxy.lose(Way::Both, 30);
-        proxy.delay(Way::Both, Duration::from_millis(20));
+        proxy.lose(Direction::Both, 30);
+        proxy.delay(Direction::Both, Duration::from_millis(20));
     }
     lasts(2 * FAULT).await;
     // Now all are lost: each node is alone.
     for proxy in &proxies {
-        proxy.lose(Way::Both, 100);
+        proxy.lose(Direction::Both, 100);
     }
     lasts(FAULT).await;
     for proxy in &proxies {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use cluster_tests::client::Pusher;
-use cluster_tests::disturbed::{Disturb, answer_instead, disturbed, obedient};
+use cluster_tests::disturbed::{Disturbance, answer_instead, disturbed, obedient};
 use cluster_tests::eventually;
 use cluster_tests::in_process::Pair;
 use proto::channel::ChannelKey;
@@ -27,7 +27,7 @@ const HEALS_WITHIN: Duration = Duration::from_secs(10);
 /// wait for another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn torn_interest_heals_within_ten_seconds_every_time() -> Result<()> {
-    let bus = Arc::new(Tearing::default());
+    let bus = Arc::new(LostInterest::default());
     let pair = Pair::start(&disturbed(&bus)).await?;
     let mut client = Pusher::connect_to(&pair.address).await?;
 
@@ -88,11 +88,11 @@ async fn torn_interest_heals_within_ten_seconds_every_time() -> Result<()> {
 /// Does not pass on the first join of each channel `torn-join-*` and the first leave of
 /// each channel `torn-leave-*`, and answers in the node's name.
 #[derive(Debug, Default)]
-struct Tearing {
+struct LostInterest {
     torn: Mutex<BTreeMap<String, Instant>>,
 }
 
-impl Tearing {
+impl LostInterest {
     /// The reply that the node would have sent, if this is the first join or leave of its
     /// channel.
     fn tear(&self, request: &Request) -> Option<Reply> {
@@ -111,7 +111,7 @@ impl Tearing {
     }
 }
 
-impl Disturb for Tearing {
+impl Disturbance for LostInterest {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         answer_instead(bus, subject, payload, |request| self.tear(request))
     }

@@ -18,7 +18,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
 use cluster_tests::nats::NatsServer;
 use cluster_tests::probes::Probes;
-use cluster_tests::proxy::{UdpProxy, Way};
+use cluster_tests::proxy::{Direction, UdpProxy};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
 use cluster_tests::{SETTLES, bar, eventually, lasts};
@@ -210,7 +210,7 @@ async fn living_nodes_are_declared_dead() -> Result<()> {
         let other = proxies.keys().find(|node| **node != leader);
         proxy.only(cluster.sends_from(other.context("another")?)?);
         for late in [700, 2_000, 1_200] {
-            proxy.delay(Way::Both, Duration::from_millis(late));
+            proxy.delay(Direction::Both, Duration::from_millis(late));
             lasts(Duration::from_secs(1)).await;
         }
         proxy.heal();
@@ -234,9 +234,9 @@ async fn taken_over(cluster: &Cluster) -> Result<f64> {
 }
 
 /// Pseudo-random numbers, the same in each run.
-struct Dice(u64);
+struct Random(u64);
 
-impl Dice {
+impl Random {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -252,7 +252,7 @@ impl Dice {
 async fn beats_are_delayed_at_random() -> Result<()> {
     let (cluster, proxies) = behind_proxies().await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
-    let mut dice = Dice(0x5eed);
+    let mut dice = Random(0x5eed);
     let (began, seconds) = (Instant::now(), times(5, 60) as u64);
     let mut took_over = 0.0;
     while took_over == 0.0 || began.elapsed() < Duration::from_secs(seconds) {
@@ -264,7 +264,10 @@ async fn beats_are_delayed_at_random() -> Result<()> {
             let late = others[dice.below(2) as usize];
             let proxy = &proxies[leader.as_str()];
             proxy.only(cluster.sends_from(late)?);
-            proxy.delay(Way::ToServer, Duration::from_millis(dice.below(2_000)));
+            proxy.delay(
+                Direction::ToServer,
+                Duration::from_millis(dice.below(2_000)),
+            );
             lasts(Duration::from_millis(200 + dice.below(1_300))).await;
             // Sometimes the delay stays while another node leads.
             if dice.below(4) > 0 {
@@ -281,14 +284,14 @@ async fn beats_are_delayed_at_random() -> Result<()> {
 }
 
 /// Channels by the role of a node, found by trying names.
-struct Concerned {
+struct ChannelsByRole {
     /// The node is their standby.
     stood_by: Vec<String>,
     /// The node has no part of them.
     other_channels: Vec<String>,
 }
 
-impl Concerned {
+impl ChannelsByRole {
     async fn by(cluster: &Cluster, node: &str, count: usize) -> Result<Self> {
         let (mut stood_by, mut other_channels) = (Vec::new(), Vec::new());
         let admin = &cluster.node(node).admin;
@@ -350,7 +353,7 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
     let mut alone = Durations::default();
     for turn in 0..times(2, 20) {
         let node = cluster.victim(turn).await?;
-        let concerned = Concerned::by(&cluster, &node, count).await?;
+        let concerned = ChannelsByRole::by(&cluster, &node, count).await?;
         let (g1, g2) = (cluster.gateway("g1"), cluster.gateway("g2"));
         let (g1, g2) = (g1.clients.clone(), g2.clients.clone());
         let stood_by = Probes::start(&g1, &g2, concerned.stood_by.clone()).await?;
@@ -420,8 +423,8 @@ async fn cut_again_and_again(
 }
 
 /// One direction, the other, or both.
-fn direction(turn: usize) -> Way {
-    [Way::ToServer, Way::ToClient, Way::Both][(turn + turn / 3) % 3]
+fn direction(turn: usize) -> Direction {
+    [Direction::ToServer, Direction::ToClient, Direction::Both][(turn + turn / 3) % 3]
 }
 
 /// Everything that the others send to a node is lost, or all its answers. Its beats use
@@ -457,9 +460,9 @@ async fn two_nodes_cannot_reach_each_other() -> Result<()> {
             proxies[one.as_str()].lose(way, 100);
             // The answers on the connections of the other node take the same direction.
             let back = match way {
-                Way::ToServer => Way::ToClient,
-                Way::ToClient => Way::ToServer,
-                Way::Both => Way::Both,
+                Direction::ToServer => Direction::ToClient,
+                Direction::ToClient => Direction::ToServer,
+                Direction::Both => Direction::Both,
             };
             proxies[other].only(cluster.sends_from(&one)?);
             proxies[other].lose(back, 100);

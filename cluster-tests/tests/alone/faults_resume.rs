@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use cluster_tests::client::{EventStream, post_event_to};
-use cluster_tests::disturbed::{Disturb, disturbed};
+use cluster_tests::disturbed::{Disturbance, disturbed};
 use cluster_tests::in_process::{start_gateway, start_node};
 use futures_util::future::try_join_all;
 use proto::codec;
@@ -22,8 +22,8 @@ const CLIENTS: usize = 20;
 const PUBLICATIONS: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_come_at_once_cost_the_owner_one_request_a_channel() -> Result<()> {
-    let bus = Arc::new(Counting::default());
+async fn simultaneous_resumes_cost_one_request_per_channel() -> Result<()> {
+    let bus = Arc::new(JoinCounter::default());
     let handle = disturbed(&bus);
     let (stop, shutdown) = watch::channel(false);
     let (stop_first, first_shutdown) = watch::channel(false);
@@ -87,11 +87,11 @@ fn cursor(block: &str) -> Result<String> {
 
 /// Counts joins by gateway and channel.
 #[derive(Debug, Default)]
-struct Counting {
+struct JoinCounter {
     joins: Mutex<BTreeMap<(String, String), u32>>,
 }
 
-impl Disturb for Counting {
+impl Disturbance for JoinCounter {
     fn publish(&self, bus: &MemoryBus, subject: &Subject, payload: Bytes) -> Result<(), Error> {
         if let Ok(Message::Requests(requests)) = codec::decode(&payload) {
             for request in &requests.requests {

@@ -40,7 +40,7 @@ async fn rails(url: String, mut stop: oneshot::Receiver<()>) -> Result<(u64, usi
             .query_async::<Vec<u32>>(&mut redis)
             .await?
             .iter()
-            .filter(|it| **it == 0)
+            .filter(|count| **count == 0)
             .count();
         if is_last {
             return Ok((number as u64 - 1, unheard));
@@ -85,7 +85,12 @@ async fn during(
         stop.send(()).ok().context("Rails has ended")
     };
     let (one, other, ()) = tokio::try_join!(read(one), read(other), changing)?;
-    assert!(one == other && one.values().all(|it| it.is_sorted_by(|a, b| a < b)));
+    assert!(
+        one == other
+            && one
+                .values()
+                .all(|numbers| numbers.is_sorted_by(|a, b| a < b))
+    );
     let (last, unheard) = rails.await??;
     let sent = last as usize * TAGS;
     let lost = sent - one.values().map(Vec::len).sum::<usize>();

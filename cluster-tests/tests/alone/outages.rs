@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tests::client::post_event_to;
 use cluster_tests::cluster::Cluster;
-use cluster_tests::single::Absent;
+use cluster_tests::single::AbsentClient;
 use cluster_tests::{eventually, lasts};
 use rustix::process::Signal;
 use serde_json::json;
@@ -23,12 +23,12 @@ async fn start(arguments: &[&str]) -> Result<Cluster> {
 }
 
 /// Clients that have each missed one publication, with their channels.
-async fn absent_clients(cluster: &Cluster, prefix: &str) -> Result<Vec<(String, Absent)>> {
+async fn absent_clients(cluster: &Cluster, prefix: &str) -> Result<Vec<(String, AbsentClient)>> {
     cluster.protected().await;
     let mut clients = Vec::new();
     for number in 0..30 {
         let channel = format!("{prefix}-{number}");
-        let client = Absent::from(&cluster.gateway("g1").clients, &channel).await?;
+        let client = AbsentClient::from(&cluster.gateway("g1").clients, &channel).await?;
         clients.push((channel, client));
     }
     Ok(clients)
@@ -46,7 +46,7 @@ async fn end_all_nodes(cluster: &mut Cluster, signal: Signal) -> Result<()> {
 }
 
 /// Each channel accepts a publication, and then its client resumes without a gap.
-async fn expect_no_gap(cluster: &mut Cluster, clients: &[(String, Absent)]) -> Result<()> {
+async fn expect_no_gap(cluster: &mut Cluster, clients: &[(String, AbsentClient)]) -> Result<()> {
     // A new gateway remembers no publication.
     cluster.kill_gateway("g1").await?;
     cluster.add_gateway("g1", &[]).await?;

@@ -320,7 +320,7 @@ async fn a_client_whose_network_fails_silently_is_disconnected() -> Result<()> {
     let established =
         async |count: usize| network.established(port).ok().filter(|now| *now == count);
     eventually("it is connected", async || established(1).await).await;
-    network.lose_what_the_server_sends().await?;
+    network.drop_server_traffic().await?;
     publish_within(&network, &server).await?;
     // The kernel gives up after eleven seconds. Waiting for a pong would take half a
     // minute.

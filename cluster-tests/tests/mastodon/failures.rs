@@ -24,7 +24,7 @@ async fn headline(server: &Dev, expected: &str) {
 }
 
 #[tokio::test]
-async fn streams_outlive_postgresql_and_redis_and_a_stop_says_goodbye() -> Result<()> {
+async fn streams_outlive_postgresql_and_redis_and_close_cleanly_at_a_stop() -> Result<()> {
     let mut it = Instance::start().await?;
     let mut server = it.serve(&[]).await?;
     let (mut home, mut public) = (

@@ -88,7 +88,7 @@ async fn tls_users_and_unix_sockets() -> Result<()> {
             .next()
             .await
             .transpose()?
-            .is_some_and(|it| it.to_string().contains("delete"))
+            .is_some_and(|message| message.to_string().contains("delete"))
     );
     Ok(())
 }

@@ -16,11 +16,12 @@ use gateway_core::protocol::{Session, sse};
 use gateway_core::worker::{self, NewClient, Worker};
 use gateway_core::workers::WorkerId;
 use gateway_core::{connection, token};
-use node_core::feed::envelope::Message;
+
 use proto::app::App;
 use proto::codec;
 use proto::format::Format;
 use proto::id::{GatewayRef, Incarnation};
+use proto::mastodon::Envelope;
 use proto::time::{Timestamp, UnixTime};
 use serde_json::Value;
 
@@ -35,10 +36,13 @@ pub(crate) struct Parser {
 pub(crate) fn all() -> BTreeMap<&'static str, Parser> {
     let parser = |check, samples: &[&str]| Parser {
         check,
-        samples: samples.iter().map(|it| it.as_bytes().into()).collect(),
+        samples: samples
+            .iter()
+            .map(|sample| sample.as_bytes().into())
+            .collect(),
     };
     let golden = include_str!("../../../proto/src/codec/tests.rs").split('"');
-    let samples = golden.filter_map(|it| hex::decode(it).ok()).collect();
+    let samples = golden.filter_map(|text| hex::decode(text).ok()).collect();
     BTreeMap::from([
         (
             "codec",
@@ -92,7 +96,7 @@ fn frames(bytes: &[u8]) {
     let batch = event::parse_batch(bytes, &app).unwrap_or_default();
     for event in batch
         .into_iter()
-        .map(|it| it.event)
+        .map(|item| item.event)
         .chain(event::parse(bytes, &app))
     {
         assert!(!event.channels.is_empty() && !event.name.is_empty());
@@ -163,12 +167,12 @@ const ENVELOPES: &[&str] = &[
 ];
 
 fn envelopes(bytes: &[u8]) {
-    if let Ok(message) = Message::parse(bytes, NOW) {
+    if let Ok(message) = Envelope::parse(bytes) {
         let _ = Status::parse(&message.payload);
         assert!(!message.payload.contains(['\r', '\n']));
         let again = format!(r#"{{"event":"e","payload":{}}}"#, message.payload);
         assert_eq!(
-            Message::parse(again.as_bytes(), NOW).unwrap().payload,
+            Envelope::parse(again.as_bytes()).unwrap().payload,
             message.payload
         );
     }

@@ -33,8 +33,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use node::core::cluster::gateways::connections::{Connections, Missing};
-use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
-use node::{NotDecided, PlacedShard, PlacementError};
+use node::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest};
+use node::{MemberError, PlacedShard, PlacementError};
 use proto::format::Format;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
@@ -127,10 +127,10 @@ pub trait Inspect: Send + Sync {
 /// Administers the nodes of a cluster.
 pub trait Nodes: Send + Sync {
     /// Starts to move all shards away from a node. Returns its current incarnation.
-    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>>;
+    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, MemberError>>;
 
     /// Removes a node without shards from the cluster. Returns its last incarnation.
-    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>>;
+    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, MemberError>>;
 
     /// Whether each shard of the cluster has a standby, or the reason why not.
     fn protection(&self) -> Result<(), String>;
@@ -141,18 +141,18 @@ pub trait Nodes: Send + Sync {
     fn shards(&self) -> Vec<PlacedShard>;
 
     /// Moves, pins or unpins a shard. Returns the shards that move, with their next owners.
-    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed>;
+    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, PlacementResult>;
 
     /// The shards that `place` would move now.
     fn would_place(
         &self,
         shard: ShardId,
         request: &PlacementRequest,
-    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable>;
+    ) -> Result<Vec<(ShardId, NodeId)>, PlacementRefusal>;
 }
 
 /// The shards that move, with their next owners.
-pub type Placed = Result<Vec<(ShardId, NodeId)>, PlacementError>;
+pub type PlacementResult = Result<Vec<(ShardId, NodeId)>, PlacementError>;
 
 impl Inspect for gateway::Inspector {
     fn ask(&self, question: Question) -> BoxFuture<'_, Answer> {
@@ -211,7 +211,7 @@ impl Admin {
         &self,
         clients: &Clients,
         port: u16,
-        mastodon: Option<&gateway::mastodon::Mastodon>,
+        mastodon: Option<&gateway::protocol::mastodon::Mastodon>,
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), Failure> {
         let names = clients.metrics_names.iter().copied().collect();
@@ -408,7 +408,7 @@ fn nodes(admin: &Admin) -> Result<&dyn Nodes, Box<Response>> {
     admin.nodes.as_deref().ok_or_else(problem)
 }
 
-fn decided(decided: Result<NodeRef, NotDecided>, done: StatusCode) -> Response {
+fn decided(decided: Result<NodeRef, MemberError>, done: StatusCode) -> Response {
     let error = match decided {
         Ok(NodeRef { id, incarnation }) => {
             let body = json!({ "node": id.as_str(), "incarnation": incarnation.0 });
@@ -417,9 +417,9 @@ fn decided(decided: Result<NodeRef, NotDecided>, done: StatusCode) -> Response {
         Err(error) => error,
     };
     let status = match &error {
-        NotDecided::NoMember(_) => StatusCode::NOT_FOUND,
-        NotDecided::Refused(_) => StatusCode::CONFLICT,
-        NotDecided::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
+        MemberError::NoMember(_) => StatusCode::NOT_FOUND,
+        MemberError::Refused(_) => StatusCode::CONFLICT,
+        MemberError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
     };
     problem(status, error.to_string())
 }

@@ -63,14 +63,14 @@ pub struct NodePart {
 pub struct GatewayPart {
     pub name: GatewayId,
     pub incarnation: Incarnation,
-    pub door: gateway::Door,
+    pub admission: gateway::SharedAdmission,
     /// Turns true when the gateway is asked to stop.
     pub stops: watch::Receiver<bool>,
     pub metrics: Arc<gateway::Metrics>,
     pub inspector: gateway::Inspector,
     pub apps: watch::Receiver<Arc<Apps>>,
     pub follower: mpsc::Sender<Mail>,
-    pub mastodon: Option<Arc<gateway::mastodon::Mastodon>>,
+    pub mastodon: Option<Arc<gateway::protocol::mastodon::Mastodon>>,
 }
 
 struct Reporter {
@@ -137,7 +137,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                     }
                 }
                 WatchMessage::Load(announcement) => if let Some(part) = &reporter.parts.gateway {
-                    part.door.hear(&announcement.load);
+                    part.admission.receive_load(&announcement.load);
                 },
                 WatchMessage::Apps(envelope) => match envelope.open() {
                     FromGateway::Connections(from, counts) => {
@@ -273,7 +273,7 @@ impl Reporter {
             self.gateway.vitals.timings.clear();
             vitals.conditions = conditions::current();
             vitals.not_ready = (self.admin.ready)().err();
-            vitals.is_full = !part.door.has_room();
+            vitals.is_full = !part.admission.has_room();
             vitals.failed = self.outcomes.number(&[Verdict::Failed]);
             vitals.refused = self.outcomes.number(&[Verdict::Limited, Verdict::Refused]);
             vitals.requests = self.outcomes.rows();

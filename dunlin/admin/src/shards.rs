@@ -8,13 +8,13 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use node::core::cluster::placement::requests::{PlacementRequest, Unplaceable};
+use node::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest};
 use node::{PlacedShard, PlacementError};
 use proto::id::NodeId;
 use proto::shard::ShardId;
 
 use super::actions::Change;
-use super::{Admin, Placed, named, nodes, problem};
+use super::{Admin, PlacementResult, named, nodes, problem};
 
 pub(super) fn reading() -> Router<Admin> {
     Router::new().route("/admin/shards", get(list))
@@ -80,7 +80,7 @@ async fn place(change: &Change, number: &str, request: PlacementRequest) -> Resp
         .await
 }
 
-fn placed(placed: Placed) -> Response {
+fn placed(placed: PlacementResult) -> Response {
     let error = match placed {
         Ok(moves) => {
             let moves = moves.into_iter().map(|(shard, to)| Move {
@@ -93,7 +93,7 @@ fn placed(placed: Placed) -> Response {
         Err(error) => error,
     };
     let status = match &error {
-        PlacementError::Unplaceable(Unplaceable::Refused(_)) => StatusCode::CONFLICT,
+        PlacementError::Unplaceable(PlacementRefusal::Refused(_)) => StatusCode::CONFLICT,
         PlacementError::Unplaceable(_) => StatusCode::NOT_FOUND,
         PlacementError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
     };

@@ -107,7 +107,7 @@ impl Inspect for Cluster {
                             },
                             earliest: Offset(11),
                             kept: 10,
-                            is_alone: true,
+                            is_unreplicated: true,
                             followers: vec![(
                                 GatewayRef {
                                     id: "g".parse().unwrap(),
@@ -178,21 +178,21 @@ impl Nodes for Cluster {
         Err(Missing::All)
     }
 
-    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>> {
+    fn drain(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, MemberError>> {
         Box::pin(async move {
             match name.as_str() {
                 "n" => Ok(node()),
-                "late" => Err(NotDecided::Undecided(name, "no leader".into())),
-                _ => Err(NotDecided::NoMember(name)),
+                "late" => Err(MemberError::Undecided(name, "no leader".into())),
+                _ => Err(MemberError::NoMember(name)),
             }
         })
     }
 
-    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, NotDecided>> {
+    fn remove(&self, name: NodeId) -> BoxFuture<'_, Result<NodeRef, MemberError>> {
         Box::pin(async move {
             match name.as_str() {
                 "n" => Ok(node()),
-                _ => Err(NotDecided::Refused("it owns something".into())),
+                _ => Err(MemberError::Refused("it owns something".into())),
             }
         })
     }
@@ -215,22 +215,22 @@ impl Nodes for Cluster {
         &self,
         shard: ShardId,
         _: &PlacementRequest,
-    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable> {
-        Err(Unplaceable::NoShard(shard, 8))
+    ) -> Result<Vec<(ShardId, NodeId)>, PlacementRefusal> {
+        Err(PlacementRefusal::NoShard(shard, 8))
     }
 
-    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, Placed> {
+    fn place(&self, shard: ShardId, request: PlacementRequest) -> BoxFuture<'_, PlacementResult> {
         Box::pin(async move {
             match request {
                 PlacementRequest::Unpin if shard == ShardId(7) => Ok(Vec::new()),
                 PlacementRequest::Unpin => {
-                    let why = Unplaceable::Refused("it is not pinned".into());
+                    let why = PlacementRefusal::Refused("it is not pinned".into());
                     Err(why.into())
                 }
                 PlacementRequest::Pin(node) | PlacementRequest::Move(node) => match shard.0 {
                     7 => Ok(vec![(shard, node)]),
                     8 => Err(PlacementError::Undecided(shard, "no leader".into())),
-                    _ => Err(Unplaceable::NoShard(shard, 8).into()),
+                    _ => Err(PlacementRefusal::NoShard(shard, 8).into()),
                 },
             }
         })

@@ -21,7 +21,7 @@ use apps_core::{Envelope, FromGateway, Mirror, Page};
 use config_core::import::Verdict;
 use dunlin_config::Clients;
 use dunlin_config::app::AppConfig;
-use dunlin_config::reload::{Source, WithApps};
+use dunlin_config::reload::{AppsConfig, Source};
 use proto::app::Apps;
 use proto::app::changes::Changes;
 use proto::format::Format;
@@ -91,9 +91,9 @@ pub struct Follower {
 }
 
 /// The gateway of a follower.
-pub struct Served {
+pub struct LocalGateway {
     pub name: GatewayId,
-    pub door: gateway::Door,
+    pub admission: gateway::SharedAdmission,
     pub ready: watch::Receiver<bool>,
     pub format: watch::Receiver<Format>,
     pub metrics: Arc<gateway::Metrics>,
@@ -143,7 +143,7 @@ impl Follower {
     }
 
     /// Follows the configuration file and the other sources until the process ends.
-    pub fn start<C: WithApps>(self, source: Source<C>, relay: Relay, served: Served) {
+    pub fn start<C: AppsConfig>(self, source: Source<C>, relay: Relay, served: LocalGateway) {
         tokio::spawn(follow_file(
             source,
             self.mailbox.clone(),
@@ -152,7 +152,7 @@ impl Follower {
         tokio::spawn(self.run(relay, served));
     }
 
-    async fn run(mut self, relay: Relay, served: Served) {
+    async fn run(mut self, relay: Relay, served: LocalGateway) {
         let send = |message: FromGateway| {
             let envelope = Envelope::new(*served.format.borrow(), message);
             relay
@@ -183,7 +183,7 @@ impl Follower {
                     Mail::Connections(from, counts) => quota.receive(Timestamp::now(), from, counts),
                     mail => if self.take(mail) {
                         self.publish(&served);
-                        served.door.share(quota.elsewhere(Timestamp::now(), &self.counted));
+                        served.admission.share(quota.elsewhere(Timestamp::now(), &self.counted));
                         ask_at = Instant::now();
                     } else if !asks {
                         // The other pages are probably on their way.
@@ -203,7 +203,7 @@ impl Follower {
                 }
                 () = sleep_until(share_at), if !self.counted.is_empty() => {
                     share_at = Instant::now() + OFTEN;
-                    let mut here = served.door.share(quota.elsewhere(Timestamp::now(), &self.counted));
+                    let mut here = served.admission.share(quota.elsewhere(Timestamp::now(), &self.counted));
                     // The clients of a stopping gateway need room at the others.
                     here.retain(|_, _| *served.ready.borrow());
                     if quota.is_due(Timestamp::now(), &here) {
@@ -249,7 +249,7 @@ known.cloned()
         true
     }
 
-    fn publish(&mut self, served: &Served) {
+    fn publish(&mut self, served: &LocalGateway) {
         let (new, old) = (self.combine(), Arc::clone(&self.apps.borrow()));
         let changes = Changes::between(&old, &new);
         if changes != Changes::default() {
@@ -325,7 +325,7 @@ async fn declare(mirror: &Mirror, send: impl Fn(FromGateway) -> Option<()>) -> I
 }
 
 /// Sends the apps of the configuration file whenever it changes.
-async fn follow_file<C: WithApps>(
+async fn follow_file<C: AppsConfig>(
     mut source: Source<C>,
     mailbox: mpsc::Sender<Mail>,
     metrics: Arc<gateway::Metrics>,

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use proto::app::AppLimits;
 use proto::app::Rate;
-use proto::app::origin::Allowed;
+use proto::app::origin::AllowedOrigin;
 use proto::app::{
     App, Bounds, CLIENT_EVENTS_PER_S_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_LIMIT, Secret,
 };
 use proto::catalog::Catalog;
 use proto::id::AppId;
 use proto::presence::USERS_MAX;
-use proto::webhook::{Hidden, Kind, Webhooks};
+use proto::webhook::{HiddenText, Kind, Webhooks};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
@@ -50,7 +50,7 @@ pub struct AppConfig {
         default = "any_origin"
     )]
     #[schemars(with = "Vec<String>")]
-    pub(crate) allowed_origins: Vec<Allowed>,
+    pub(crate) allowed_origins: Vec<AllowedOrigin>,
     /// Maximum connections in `connections_scope`; 0 means no limit. Further connections are refused with code 4004 or status 503.
     #[serde(deserialize_with = "written::count", default)]
     pub connections_max: u32,
@@ -176,7 +176,7 @@ impl AppConfig {
 
     /// The apps that a cluster stores.
     pub fn stored(catalog: &Catalog) -> impl Iterator<Item = (&AppId, Result<Self, String>)> {
-        let read = |text: &Hidden| {
+        let read = |text: &HiddenText| {
             Self::from_json(serde_json::from_str(text.0.expose()).unwrap_or_default())
         };
         catalog
@@ -220,7 +220,7 @@ impl AppConfig {
         let secrets = self
             .previous_secret()
             .into_iter()
-            .chain([Hidden(self.secret.clone())])
+            .chain([HiddenText(self.secret.clone())])
             .collect();
         (!endpoints.is_empty()).then(|| Webhooks {
             key: self.key.as_str().into(),
@@ -235,11 +235,11 @@ impl AppConfig {
     }
 
     /// An empty value counts as not set: everybody could sign with it.
-    fn previous_secret(&self) -> Option<Hidden> {
+    fn previous_secret(&self) -> Option<HiddenText> {
         self.previous_secret
             .clone()
             .filter(|secret| !secret.0.expose().is_empty())
-            .map(|secret| Hidden(secret.0))
+            .map(|secret| HiddenText(secret.0))
     }
 
     /// The first key whose value is outside its range, with the minimum and maximum.
@@ -329,7 +329,7 @@ impl AppConfig {
     }
 }
 
-fn as_text<S: Serializer>(origins: &[Allowed], serializer: S) -> Result<S::Ok, S::Error> {
+fn as_text<S: Serializer>(origins: &[AllowedOrigin], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(origins.iter().map(ToString::to_string))
 }
 
@@ -341,8 +341,8 @@ fn yes() -> bool {
     true
 }
 
-fn any_origin() -> Vec<Allowed> {
-    vec![Allowed::Any]
+fn any_origin() -> Vec<AllowedOrigin> {
+    vec![AllowedOrigin::Any]
 }
 
 fn payload_default() -> usize {

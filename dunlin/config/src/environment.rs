@@ -66,7 +66,7 @@ pub(super) fn text(name: &str) -> Option<String> {
 
 /// An unknown variable that begins with `DUNLIN_`.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Unknown {
+pub struct UnknownVariable {
     pub name: String,
     /// A known variable with a similar name.
     pub meant: Option<String>,
@@ -96,7 +96,7 @@ impl Variables {
 
     /// Variables of the environment that begin with `DUNLIN_` but have no meaning:
     /// probably typing errors.
-    pub fn unknown(&self) -> Vec<Unknown> {
+    pub fn unknown(&self) -> Vec<UnknownVariable> {
         let all = std::env::vars_os().map(|(name, value)| {
             let text = |text: OsString| text.to_string_lossy().into_owned();
             (text(name), text(value))
@@ -106,7 +106,7 @@ impl Variables {
     }
 }
 
-fn unknown(name: String, value: &str, known: &BTreeSet<String>) -> Option<Unknown> {
+fn unknown(name: String, value: &str, known: &BTreeSet<String>) -> Option<UnknownVariable> {
     let own = name.strip_prefix("DUNLIN_")?;
     if known.contains(&name) || is_of_a_service(own, value) {
         return None;
@@ -121,7 +121,7 @@ fn unknown(name: String, value: &str, known: &BTreeSet<String>) -> Option<Unknow
     let meant = nearest
         .filter(|other| likeness(other) > 0.8 && *other != COMMIT)
         .cloned();
-    Some(Unknown { name, meant })
+    Some(UnknownVariable { name, meant })
 }
 
 /// Whether Kubernetes has set the variable for a service whose name starts with

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use proto_bus::files::Watched;
+use proto_bus::files::WatchedFiles;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -160,7 +160,7 @@ pub(crate) struct FileWatcher {
     /// Finds the references in the text of the file.
     list: fn(&str) -> Vec<PathBuf>,
     files: Vec<PathBuf>,
-    watched: Watched,
+    watched: WatchedFiles,
 }
 
 impl FileWatcher {
@@ -170,7 +170,7 @@ impl FileWatcher {
             path: path.to_owned(),
             list,
             files: Vec::new(),
-            watched: Watched::new([path.to_owned()]),
+            watched: WatchedFiles::new([path.to_owned()]),
         };
         followed.update();
         followed
@@ -187,7 +187,7 @@ impl FileWatcher {
         let text = self.path.is_file().then(|| read_text(&self.path).ok());
         let files = (self.list)(&text.flatten().unwrap_or_default());
         if files != self.files {
-            self.watched = Watched::new(files.iter().chain([&self.path]).cloned());
+            self.watched = WatchedFiles::new(files.iter().chain([&self.path]).cloned());
             self.files = files;
         }
     }

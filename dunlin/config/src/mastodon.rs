@@ -23,7 +23,7 @@ mod redis_url;
 /// The settings of a Mastodon instance.
 #[derive(Debug, Clone)]
 pub struct Instance {
-    pub gateway: gateway::mastodon::Config,
+    pub gateway: gateway::protocol::mastodon::Config,
     pub redis: Address,
     pub listen: SocketAddr,
     pub log_level: &'static str,
@@ -66,7 +66,7 @@ impl Variables {
                 .ok()
                 .and_then(Iterator::min)
                 .ok_or("BIND: expected an address of this machine")?,
-            gateway: gateway::mastodon::Config {
+            gateway: gateway::protocol::mastodon::Config {
                 database: self.database()?,
                 pool: self.number("DB_POOL")?.map_or(10, NonZeroU32::get),
                 socket: self.get("SOCKET").map(Into::into),

@@ -15,7 +15,7 @@ use super::{Clients, Dev, Gateway, Single};
 use crate::exit::{Exit, Failure};
 
 /// The configuration of a server with apps.
-pub trait WithApps: Config + Clone + Serialize + Send + Sync + 'static {
+pub trait AppsConfig: Config + Clone + Serialize + Send + Sync + 'static {
     /// Combines and checks the file, the environment and the flags.
     fn read(flags: &Flags<Self>) -> Result<Self, Failure>;
 
@@ -28,7 +28,7 @@ pub trait WithApps: Config + Clone + Serialize + Send + Sync + 'static {
     }
 }
 
-impl WithApps for Dev {
+impl AppsConfig for Dev {
     fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
         Self::resolve(flags)
     }
@@ -38,7 +38,7 @@ impl WithApps for Dev {
     }
 }
 
-impl WithApps for Single {
+impl AppsConfig for Single {
     fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
         Self::resolve(flags)
     }
@@ -48,7 +48,7 @@ impl WithApps for Single {
     }
 }
 
-impl WithApps for Gateway {
+impl AppsConfig for Gateway {
     fn read(flags: &Flags<Self>) -> Result<Self, Failure> {
         Self::resolve(flags)
     }
@@ -76,7 +76,7 @@ pub struct Source<C> {
 /// All settings except the apps, by name. They contain passwords, so only the names are logged.
 type Settings = BTreeMap<String, Value>;
 
-impl<C: WithApps> Source<C> {
+impl<C: AppsConfig> Source<C> {
     /// Reads the configuration for the first time.
     pub fn open(flags: &Flags<C>) -> Result<(C, Self), Failure> {
         let file = flags
@@ -125,7 +125,7 @@ impl<C: WithApps> Source<C> {
 }
 
 /// The settings of a configuration. Those in `[limits]` have names of their own.
-fn settings<C: WithApps>(config: &C) -> Result<Settings, Failure> {
+fn settings<C: AppsConfig>(config: &C) -> Result<Settings, Failure> {
     let all = serde_json::to_value(config).map_err(|error| Exit::Software.with(error))?;
     let mut settings = Settings::new();
     let Value::Object(all) = all else {

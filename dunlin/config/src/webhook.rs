@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::header::{HeaderName, HeaderValue};
 use node::core::webhooks::endpoints::pattern;
 use proto::app::Secret;
-use proto::webhook::{Endpoint, Hidden, Kind, masking};
+use proto::webhook::{Endpoint, HiddenText, Kind, masking};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use url::{Position, Url};
@@ -158,7 +158,7 @@ impl WebhookConfig {
         let mut headers: BTreeMap<_, _> = self
             .headers
             .iter()
-            .map(|(name, value)| (name.to_lowercase(), Hidden(value.0.clone())))
+            .map(|(name, value)| (name.to_lowercase(), HiddenText(value.0.clone())))
             .collect();
         if url.authority().contains('@') {
             let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
@@ -166,7 +166,7 @@ impl WebhookConfig {
             let basic = Secret::new(&format!("Basic {}", BASE64_STANDARD.encode(pair)));
             headers
                 .entry("authorization".into())
-                .or_insert(Hidden(basic));
+                .or_insert(HiddenText(basic));
         }
         Endpoint {
             name: names

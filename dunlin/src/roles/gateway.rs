@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use dunlin_admin::Admin;
 use dunlin_admin::reporter::GatewayPart;
-use dunlin_apps::{Follower, Listing, Served};
+use dunlin_apps::{Follower, Listing, LocalGateway};
 use dunlin_config::exit::{Exit, Failure};
-use dunlin_config::reload::{Source, WithApps};
+use dunlin_config::reload::{AppsConfig, Source};
 use dunlin_config::{Clients, Server, open_files};
 use gateway::core::leaving::Pace;
 use gateway::{Gateway, Limits, Mode, OutboxLimits};
@@ -57,7 +57,7 @@ pub(crate) struct RunningGateway {
 }
 
 /// Listens for clients. They are served as soon as a node has sent the shard map.
-pub(crate) async fn start<C: WithApps>(
+pub(crate) async fn start<C: AppsConfig>(
     host: &Host<'_>,
     clients: &Clients,
     source: Source<C>,
@@ -97,7 +97,7 @@ pub(crate) async fn start<C: WithApps>(
     let part = GatewayPart {
         name: name.clone(),
         incarnation,
-        door: gateway.door.clone(),
+        admission: gateway.admission.clone(),
         stops: shutdown,
         metrics: Arc::clone(&metrics),
         inspector: gateway.inspector.clone(),
@@ -105,9 +105,9 @@ pub(crate) async fn start<C: WithApps>(
         follower: follower.mailbox.clone(),
         mastodon,
     };
-    let served = Served {
+    let served = LocalGateway {
         name,
-        door: gateway.door.clone(),
+        admission: gateway.admission.clone(),
         ready: gateway.ready.clone(),
         format: gateway.format.clone(),
         metrics,

@@ -7,7 +7,7 @@ use dunlin_admin::reporter::NodePart;
 use dunlin_apps::relay::Relay;
 use dunlin_config::Memory;
 use dunlin_config::exit::{Exit, Failure};
-use node::{ClusterMetrics, Metrics, Node, Saved, Tenants, feed, membership};
+use node::{ClusterMetrics, Metrics, Node, SavedShards, Tenants, feed, membership};
 use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use tokio::sync::watch;
@@ -65,7 +65,7 @@ impl PreparedNode {
     pub(crate) async fn start(
         self,
         me: NodeRef,
-        saved: Saved,
+        saved: SavedShards,
         shutdown: watch::Receiver<bool>,
     ) -> Result<Node, Failure> {
         let config = node::Config {

@@ -37,7 +37,7 @@ pub struct AddressLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
     /// Whose limit was reached.
-    pub of: Whose,
+    pub of: LimitOwner,
     /// Which limit was reached.
     pub limiter: Limiter,
     /// How long the client should wait before it tries again.
@@ -46,7 +46,7 @@ pub struct Refusal {
 
 /// The owner of a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Whose {
+pub enum LimitOwner {
     /// The gateway is full.
     Gateway,
     /// The client's app.
@@ -140,7 +140,7 @@ fn take(
     if bucket.take_many(count, rate, now) {
         return Ok(());
     }
-    let (of, wait) = (Whose::App, bucket.wait(rate));
+    let (of, wait) = (LimitOwner::App, bucket.wait(rate));
     Err(Refusal { of, limiter, wait })
 }
 
@@ -200,7 +200,7 @@ impl Admission {
     pub fn open(&mut self, files: usize) -> Result<(), Refusal> {
         let all = self.connections + self.further_files + files;
         if all > self.limits.files_max {
-            return Err(self.too_many(Whose::Gateway));
+            return Err(self.too_many(LimitOwner::Gateway));
         }
         self.further_files += files;
         Ok(())
@@ -215,7 +215,7 @@ impl Admission {
     ///
     /// # Errors
     /// The address connects too often.
-    pub fn knock(&mut self, from: Option<Origin>, now: Timestamp) -> Result<(), Refusal> {
+    pub fn check_rate(&mut self, from: Option<Origin>, now: Timestamp) -> Result<(), Refusal> {
         let Some((origin, limits)) = from.zip(self.limits.of_address) else {
             return Ok(());
         };
@@ -224,14 +224,14 @@ impl Admission {
             return Ok(());
         }
         Err(Refusal {
-            of: Whose::Address,
+            of: LimitOwner::Address,
             limiter: Limiter::ConnectIp,
             wait: of_address.connects.wait(limits.connects),
         })
     }
 
     /// The gateway has asked a client to connect again, so its attempt does not count.
-    pub fn forget_knock(&mut self, from: Option<Origin>) {
+    pub fn refund_attempt(&mut self, from: Option<Origin>) {
         if let Some(of_address) = from.and_then(|origin| self.addresses.get_mut(&origin)) {
             of_address.connects.give_back();
         }
@@ -251,7 +251,7 @@ impl Admission {
         if let Some((origin, limits)) = from {
             let of_address = self.of_address(origin, limits.connects, now);
             if of_address.connections >= limits.connections_max {
-                return Err(self.too_many(Whose::Address));
+                return Err(self.too_many(LimitOwner::Address));
             }
         }
         let elsewhere = self.elsewhere.get(&app.id).copied().unwrap_or_default();
@@ -261,10 +261,10 @@ impl Admission {
         take(&mut of_app.connects, 1, rate, now, Limiter::ConnectApp)?;
         let most = app.limits.connections_max;
         if most.is_some_and(|most| of_app.connections.saturating_add(elsewhere) >= most) {
-            return Err(self.too_many(Whose::App));
+            return Err(self.too_many(LimitOwner::App));
         }
         if !has_room {
-            return Err(self.too_many(Whose::Gateway));
+            return Err(self.too_many(LimitOwner::Gateway));
         }
         of_app.connections += 1;
         self.connections += 1;
@@ -367,7 +367,7 @@ impl Admission {
 
     /// A refusal because of the number of connections. Clients that are refused together
     /// get different times to wait, so that they do not return together.
-    fn too_many(&mut self, of: Whose) -> Refusal {
+    fn too_many(&mut self, of: LimitOwner) -> Refusal {
         self.turned_away += 1;
         Refusal {
             of,

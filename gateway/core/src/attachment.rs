@@ -17,13 +17,15 @@
 use std::sync::Arc;
 
 use proto::id::ConnectionId;
-use proto::message::{Joined, Missed, Since};
+use proto::message::{Joined, MissedPublications, Since};
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 use proto::presence::User;
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
 use crate::branches::{self, Excerpt};
+use crate::retained::Retained;
+use crate::step::{FollowId, Place, Step};
 use crate::workers::{WorkerId, Workers};
 use cache::Cache;
 use counting::Counting;
@@ -42,8 +44,6 @@ mod resuming;
 mod stream;
 mod window;
 
-pub use crate::retained::Kept;
-pub use crate::step::{FollowId, Place, Resumption, Step};
 pub(crate) use join::Ask;
 pub(crate) use presence::{Presence, Turn};
 
@@ -211,12 +211,12 @@ impl Attachment {
         match (&missed, self.position()) {
             // The gateway had no position, so it has missed nothing.
             (missed, None) => self.stream.begin(head, kept, missed, steps),
-            (Missed::Gap(gap), Some(position)) => {
+            (MissedPublications::Gap(gap), Some(position)) => {
                 if is_gap_of_gateway(gap, since, head, position) {
                     self.skip(*gap, kept, steps);
                 }
             }
-            (Missed::Publications(publications), Some(position)) => {
+            (MissedPublications::Publications(publications), Some(position)) => {
                 let excerpt = Excerpt::new(since, head.epoch, publications);
                 let next = excerpt.after(position);
                 let positions = branches::positions(position.epoch, head.epoch, next);
@@ -399,7 +399,7 @@ impl Attachment {
     }
 
     /// Continues after a gap.
-    fn skip(&mut self, gap: Gap, kept: Option<Kept>, steps: &mut Vec<Step>) {
+    fn skip(&mut self, gap: Gap, kept: Option<Retained>, steps: &mut Vec<Step>) {
         if let Some(presence) = &mut self.presence {
             presence.lose_roster();
         }
@@ -428,7 +428,7 @@ impl Attachment {
         &mut self,
         since: Since,
         epoch: Epoch,
-        missed: &Missed,
+        missed: &MissedPublications,
         steps: &mut Vec<Step>,
     ) {
         let position = self.stream.attached_position();
@@ -437,13 +437,13 @@ impl Attachment {
             return;
         };
         match missed {
-            Missed::Gap(gap) => {
+            MissedPublications::Gap(gap) => {
                 self.resumers.answer_with_gap(asked, gap, steps);
                 if let Some(presence) = &mut self.presence {
                     presence.answer_with_gap(asked, gap, &self.stream, steps);
                 }
             }
-            Missed::Publications(publications) => {
+            MissedPublications::Publications(publications) => {
                 // Later ones arrive as for all other subscribers.
                 let end = publications.partition_point(|next| next.offset <= position.offset);
                 let excerpt = Excerpt::new(since, epoch, &publications[..end]);

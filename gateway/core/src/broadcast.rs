@@ -15,7 +15,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use crate::protocol::{Encoded, Encoding};
-use crate::retained::Kept;
+use crate::retained::Retained;
 
 /// A step of a channel, and its encodings.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl Broadcast {
     }
 
     /// The retained publication of a cache channel.
-    pub fn kept(key: ChannelKey, kept: Kept) -> Arc<Self> {
+    pub fn kept(key: ChannelKey, kept: Retained) -> Arc<Self> {
         let broadcast = Self::publication(key, kept.epoch, kept.publication);
         Arc::new(broadcast.keeping(Keeps::Itself(kept.since)))
     }

@@ -11,7 +11,7 @@ mod spellings;
 #[cfg(test)]
 mod tests;
 
-use spellings::{Wish, wishes};
+use spellings::{ParameterEffect, wishes};
 
 /// The kind of server, and the meaning of `sslmode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,16 +148,16 @@ impl Wanted {
     fn add(&mut self, meaning: Dialect, what: &str, name: &str, value: &str) -> Result<(), String> {
         for wish in wishes(meaning, name, value).map_err(|why| format!("{what}: {why}"))? {
             match wish {
-                Wish::Mode => self.has_mode = true,
-                Wish::Use(need) => self.need = self.need.max(Some(need)),
-                Wish::Stated(check) => self.stated = self.stated.max(Some(check)),
-                Wish::FullByDefault => self.is_full_by_default = true,
-                Wish::ByAuthority => self.is_by_authority = true,
-                Wish::Authority(file) => self.authority = Some(file),
-                Wish::Certificate(file) => self.certificate = Some(file),
-                Wish::Key(file) => self.key = Some(file),
-                Wish::ServerName(name) => self.server_name = Some(name),
-                Wish::Warn(text) => self.warnings.push(format!("{what} {text}")),
+                ParameterEffect::Mode => self.has_mode = true,
+                ParameterEffect::Use(need) => self.need = self.need.max(Some(need)),
+                ParameterEffect::Stated(check) => self.stated = self.stated.max(Some(check)),
+                ParameterEffect::FullByDefault => self.is_full_by_default = true,
+                ParameterEffect::ByAuthority => self.is_by_authority = true,
+                ParameterEffect::Authority(file) => self.authority = Some(file),
+                ParameterEffect::Certificate(file) => self.certificate = Some(file),
+                ParameterEffect::Key(file) => self.key = Some(file),
+                ParameterEffect::ServerName(name) => self.server_name = Some(name),
+                ParameterEffect::Warn(text) => self.warnings.push(format!("{what} {text}")),
             }
         }
         Ok(())

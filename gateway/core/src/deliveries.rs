@@ -16,13 +16,13 @@ pub struct Deliveries {
     /// its last write.
     pub latency_us: u64,
     /// The channel with most of the deliveries.
-    pub main: Option<Main>,
+    pub main: Option<BusiestChannel>,
 }
 
 /// The channel with most of a worker's deliveries in a shard. It is certain only if the
 /// channel has more deliveries than all others together.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Main {
+pub struct BusiestChannel {
     /// The channel.
     pub channel: ChannelKey,
     /// Its subscribers at this worker.
@@ -47,7 +47,7 @@ impl Deliveries {
             Some(main) if main.lead >= next.lead => main.lead -= next.lead,
             main => {
                 let lead = next.lead - main.as_ref().map_or(0, |main| main.lead);
-                *main = Some(Main { lead, ..next });
+                *main = Some(BusiestChannel { lead, ..next });
             }
         }
     }
@@ -110,7 +110,7 @@ mod tests {
     fn to(channel: &str, subscribers: u32) -> Deliveries {
         Deliveries {
             latency_us: 10,
-            main: Some(Main {
+            main: Some(BusiestChannel {
                 channel: key(channel),
                 subscribers,
                 lead: subscribers.into(),

@@ -200,7 +200,7 @@ fn places<'a>(broadcasts: impl IntoIterator<Item = &'a Arc<Broadcast>>) -> usize
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hub::{ConnectionIndex, Subscribed, Wish};
+    use crate::hub::{ConnectionIndex, SubscribeOptions, Subscribed};
     use proto::channel::ChannelKey;
     use proto::content::Content;
     use proto::position::{Epoch, Offset, Position};
@@ -233,9 +233,11 @@ mod tests {
         let mut hub = Hub::default();
         for (channel, subscribers) in channels {
             for connection in 0..*subscribers {
-                if let Subscribed::First(follow) =
-                    hub.subscribe(ConnectionIndex(connection), &key(channel), Wish::default())
-                {
+                if let Subscribed::First(follow) = hub.subscribe(
+                    ConnectionIndex(connection),
+                    &key(channel),
+                    SubscribeOptions::default(),
+                ) {
                     let position = Position {
                         epoch: Epoch(1),
                         offset: Offset(0),
@@ -377,7 +379,7 @@ mod tests {
             offset: Offset(1),
         };
         assert_eq!(
-            hub.subscribe(ConnectionIndex(40), &key("a"), Wish::default()),
+            hub.subscribe(ConnectionIndex(40), &key("a"), SubscribeOptions::default()),
             Subscribed::Live(position)
         );
         assert_eq!(step(&mut fanout, &mut hub).unwrap().2, 32..40);

@@ -29,7 +29,7 @@ use crate::step::FollowId;
 mod resuming;
 
 pub use crate::workers::ConnectionIndex;
-pub use resuming::{Given, Return, Welcomed};
+pub use resuming::{NewMember, ResumeBatch, ResumeOutcome};
 
 /// A channel of this worker. The index is reused after the last subscriber has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -138,7 +138,7 @@ pub enum Subscribed {
 
 /// How a connection subscribes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct SubscribeOptions {
     /// The position from which it resumes.
     pub cursor: Option<Position>,
     /// Whether it receives the position of each publication.
@@ -167,7 +167,7 @@ pub struct Recipient {
 
 /// A subscriber that has waited and can continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Returned {
+pub struct ResumedSubscriber {
     /// The subscriber.
     pub recipient: Recipient,
     /// The position from which it continues.
@@ -192,8 +192,8 @@ impl Resuming {
         self.stage == Stage::Asks
     }
 
-    fn returned(&self) -> Returned {
-        Returned {
+    fn returned(&self) -> ResumedSubscriber {
+        ResumedSubscriber {
             recipient: self.subscriber.recipient(),
             cursor: self.cursor,
             told: self.told,
@@ -207,7 +207,7 @@ impl Hub {
         &mut self,
         connection: ConnectionIndex,
         key: &ChannelKey,
-        wish: Wish,
+        wish: SubscribeOptions,
     ) -> Subscribed {
         if let Some(channel) = self.find(connection, key) {
             let already = self.is_subscriber(connection, channel);

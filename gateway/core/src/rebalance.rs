@@ -197,12 +197,12 @@ impl Rebalancer {
     }
 
     /// Takes the load that a gateway has announced.
-    pub fn hear(&mut self, now: Timestamp, load: &GatewayLoad) {
+    pub fn receive_load(&mut self, now: Timestamp, load: &GatewayLoad) {
         if load.gateway == self.me {
             return;
         }
         self.note(now, load);
-        let heard = self.peers.hear(now, load, self.arrivals);
+        let heard = self.peers.receive_load(now, load, self.arrivals);
         if heard == Heard::Again {
             return;
         }

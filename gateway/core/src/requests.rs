@@ -78,13 +78,13 @@ mod tests {
     use proto::content::Content;
     use proto::content::EVENT_BYTES_MAX;
     use proto::id::{ConnectionId, GatewayRef, ID_BYTES_MAX, Incarnation};
-    use proto::message::{Digest, Idempotency, Message, Publish, Requests, Sequenced};
+    use proto::message::{Digest, Idempotency, Message, Publish, Requests, SequenceNumber};
     use proto::shard::{Fence, ShardId};
     use proto::time::UnixTime;
 
     /// The largest possible publish.
     fn publish(sequence: u64, data: usize) -> Request {
-        let place = Sequenced {
+        let place = SequenceNumber {
             shard: ShardId(u16::MAX),
             fence: Fence(u64::MAX),
             sequence,

@@ -8,7 +8,7 @@ use proto::time::Timestamp;
 
 /// A retained publication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct Retained {
     /// When it was published, by the clock of this gateway.
     pub since: Timestamp,
     /// Its epoch.

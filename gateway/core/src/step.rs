@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
-use proto::message::Missed;
+use proto::message::MissedPublications;
 use proto::position::{Epoch, Gap, Offset, Position};
 use proto::presence::{User, Users};
 use proto::publication::Publication;
 
-use crate::retained::Kept;
+use crate::retained::Retained;
 use crate::workers::{ConnectionIndex, WorkerId, Workers};
 
 /// Identifies one follow of a channel by one worker, so that an answer to an earlier follow
@@ -30,7 +30,7 @@ pub enum Step {
         /// The position of the channel.
         position: Position,
         /// The retained publication for new subscribers.
-        kept: Option<Kept>,
+        kept: Option<Retained>,
     },
     /// The next publication.
     Deliver {
@@ -48,7 +48,7 @@ pub enum Step {
         /// The gap.
         gap: Gap,
         /// The retained publication after the gap, for new subscribers.
-        kept: Option<Kept>,
+        kept: Option<Retained>,
     },
     /// An answer to clients that resume.
     Resumed {
@@ -72,9 +72,9 @@ pub enum Step {
         /// The number of connections, if `users` is only a part of the members.
         count: Option<u32>,
         /// The retained publication for new subscribers.
-        kept: Option<Kept>,
+        kept: Option<Retained>,
         /// What it has missed, if it resumes. Changes of the member list are not included.
-        missed: Option<Missed>,
+        missed: Option<MissedPublications>,
     },
     /// A client may not become a member.
     Refused {
@@ -107,7 +107,7 @@ pub enum Step {
     },
     /// For the edge: the window has one publication more. The edge removes it later with
     /// `Attachment::release`.
-    Kept {
+    Stored {
         /// Its offset.
         offset: Offset,
         /// Its bytes.
@@ -127,7 +127,7 @@ impl Step {
             | Self::Gap { workers, .. }
             | Self::Members { workers, .. }
             | Self::Count { workers, .. } => *workers,
-            Self::Kept { .. } => Workers::default(),
+            Self::Stored { .. } => Workers::default(),
         }
     }
 }

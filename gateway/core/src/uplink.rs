@@ -30,7 +30,7 @@ use proto::format::Format;
 use proto::id::ConnectionId;
 use proto::message::{
     Command, CommandKind, Enter, Exit, Idempotency, MembersComplete, Publish, PublishResult,
-    Published, Refusal, Request, Sequenced,
+    Published, Refusal, Request, SequenceNumber,
 };
 use proto::position::Position;
 use proto::presence::Member;
@@ -109,7 +109,7 @@ impl Order {
         content.max(self.key.channel.format())
     }
 
-    fn request(&self, place: Sequenced) -> Request {
+    fn request(&self, place: SequenceNumber) -> Request {
         let (key, accepted_at) = (self.key.clone(), self.accepted_at);
         match &self.action {
             Action::Publish(content) => Request::Publish(Publish {
@@ -480,7 +480,7 @@ impl Sent {
             (low_mark..low_mark + WINDOW).contains(&self.sequence),
             "a request is within the window above the low mark"
         );
-        let place = Sequenced {
+        let place = SequenceNumber {
             shard,
             fence,
             sequence: self.sequence,
@@ -495,7 +495,7 @@ impl Sent {
 }
 
 impl Statement {
-    fn request(&self, place: Sequenced) -> Request {
+    fn request(&self, place: SequenceNumber) -> Request {
         match self {
             Self::Enter(key, member, users_max) => Request::Enter(Enter {
                 place,

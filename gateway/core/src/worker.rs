@@ -462,7 +462,7 @@ impl<S: io::Write> Worker<S> {
             | Step::Gap { .. }
             | Step::Members { .. }
             | Step::Count { .. }
-            | Step::Kept { .. } => {
+            | Step::Stored { .. } => {
                 unreachable!("it concerns all subscribers, or only the edge")
             }
         }

@@ -45,7 +45,7 @@ impl SharedAdmission {
             let mut admission = self.lock();
             let has_room = admission.has_room_for(further_files);
             if let Some(why) = rebalancer.arrive(Timestamp::now(), has_room) {
-                admission.forget_knock(from.map(Origin::of));
+                admission.refund_attempt(from.map(Origin::of));
                 return Err(Denial::SentOn(why));
             }
         }
@@ -53,9 +53,9 @@ impl SharedAdmission {
     }
 
     /// Takes the load that a gateway has announced.
-    pub fn hear(&self, load: &GatewayLoad) {
+    pub fn receive_load(&self, load: &GatewayLoad) {
         if let Some(mut rebalancer) = self.rebalancer() {
-            rebalancer.hear(Timestamp::now(), load);
+            rebalancer.receive_load(Timestamp::now(), load);
         }
     }
 

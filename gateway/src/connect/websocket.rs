@@ -17,7 +17,7 @@ use tokio_tungstenite::tungstenite::handshake::server::create_response;
 
 use super::{Attempt, RefusalCause};
 use crate::admission::Denial;
-use crate::core::admission::{Refusal, Whose};
+use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
 use crate::core::rebalance::SendOn;
 use crate::problem::Problem;
@@ -43,7 +43,7 @@ pub(crate) async fn accept(
         Ok(Ok(permit)) => return upgrade(&attempt, Client::admitted(permit, app, session)).await,
         Ok(Err(Denial::SentOn(reason))) => return send_on(&attempt, session, reason).await,
         Ok(Err(Denial::Refused(refusal))) => match (refusal.of, refusal.limiter) {
-            (Whose::App, Limiter::Connections) => {
+            (LimitOwner::App, Limiter::Connections) => {
                 (CloseReason::OverQuota, Problem::from(refusal).message)
             }
             (_, Limiter::Connections) => (CloseReason::Full, Problem::from(refusal).message),

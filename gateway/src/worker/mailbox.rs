@@ -126,7 +126,7 @@ mod tests {
     use proto::position::Offset;
 
     use super::*;
-    use crate::core::attachment::Step;
+    use crate::core::step::Step;
 
     #[test]
     fn nothing_overtakes_an_input_that_has_only_left_the_queue() {
@@ -137,7 +137,7 @@ mod tests {
             channel: "news".parse().unwrap(),
         };
         let (offset, bytes) = (Offset::ZERO, 0);
-        mailbox.offer(Input::Step(key, Step::Kept { offset, bytes }));
+        mailbox.offer(Input::Step(key, Step::Stored { offset, bytes }));
         let receiving = inbox.receive(|inputs| {
             assert_eq!(inputs.count(), 1);
             assert!(!mailbox.is_settled());

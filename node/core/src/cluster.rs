@@ -268,7 +268,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The reason why it is not, for the log.
-    pub fn check_life(&self, raft_id: RaftId, node: &NodeRef) -> Result<(), String> {
+    pub fn check_incarnation(&self, raft_id: RaftId, node: &NodeRef) -> Result<(), String> {
         let name = &node.id;
         match self.members.get(name) {
             None => Err(format!(
@@ -287,7 +287,7 @@ impl Cluster {
     }
 
     /// Whether this is the current incarnation of a member.
-    pub fn is_living(&self, node: &NodeRef) -> bool {
+    pub fn is_current(&self, node: &NodeRef) -> bool {
         let member = self.members.get(&node.id);
         member.is_some_and(|member| member.incarnation == node.incarnation)
     }
@@ -296,13 +296,13 @@ impl Cluster {
     /// cannot.
     pub fn may_hold(&self, node: &NodeRef) -> bool {
         let member = self.members.get(&node.id);
-        self.is_living(node) && member.is_some_and(|member| !member.registration.witness)
+        self.is_current(node) && member.is_some_and(|member| !member.registration.witness)
     }
 
     /// Whether this is the current incarnation of a member, and should have no shards.
     pub fn gives_away(&self, node: &NodeRef) -> bool {
         let member = self.members.get(&node.id);
-        self.is_living(node) && member.is_some_and(Member::gives_away)
+        self.is_current(node) && member.is_some_and(Member::gives_away)
     }
 
     /// Whether this process has certainly ended: a later one has registered from the same
@@ -486,7 +486,7 @@ impl Cluster {
     }
 
     fn remove(&mut self, node: &NodeRef) -> Outcome {
-        if !self.is_living(node) {
+        if !self.is_current(node) {
             return Outcome::Refused(format!(
                 "node {} is not a member, or has been restarted since",
                 node.id

@@ -82,7 +82,7 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         // it would use its offsets twice after a crash.
         Record::Tombstones(stones) => {
             return namespaces.is_durable_by_default().then(|| {
-                let replicated = stones.iter().filter(|stone| !stone.is_alone);
+                let replicated = stones.iter().filter(|stone| !stone.is_unreplicated);
                 Arc::new(Record::Tombstones(replicated.cloned().collect()))
             });
         }

@@ -14,7 +14,6 @@
 //! waiting for a dead owner. What no answer covers is a gap: see `gaps`.
 
 mod claims;
-pub mod envelope;
 mod gaps;
 #[cfg(test)]
 mod tests;
@@ -89,8 +88,6 @@ pub struct FeedItem {
     /// `None`: messages may have been lost before the next one.
     pub message: Option<Message>,
 }
-
-pub type Fed = FeedItem;
 
 /// What nodes send each other through the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

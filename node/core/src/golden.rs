@@ -10,7 +10,7 @@ use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::format::Format;
 use proto::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
-use proto::message::{Cached, Digest, Idempotency, Published, Refusal};
+use proto::message::{CachedEvent, Digest, Idempotency, Published, Refusal};
 use proto::position::{Epoch, Offset, Position};
 use proto::presence::{Change, User};
 use proto::publication::Body;
@@ -30,8 +30,8 @@ use super::serving::checkpoint::ShardCheckpoint;
 use super::serving::pairs::{Batch, Confirmation, Echo};
 use super::shard::record::Changes;
 use super::shard::record::{
-    Begin, ChannelPiece, Held, KeyPiece, Performed, PresencePiece, Record, RosterPiece,
-    TombstonePiece, UserPiece,
+    Begin, ChannelPiece, KeyPiece, PresencePiece, PublishRecord, Record, RosterPiece,
+    StandbyProgress, TombstonePiece, UserPiece,
 };
 use super::wire;
 
@@ -277,13 +277,13 @@ fn records() -> Vec<Record> {
         result,
         idempotency,
     };
-    let stone = |is_alone| TombstonePiece {
+    let stone = |is_unreplicated| TombstonePiece {
         age_ms: 3,
         name: 99,
         position: position(),
-        is_alone,
+        is_unreplicated,
     };
-    let piece = |is_alone| {
+    let piece = |is_unreplicated| {
         Record::Channel(Box::new(ChannelPiece {
             key: key(),
             position: position(),
@@ -291,10 +291,10 @@ fn records() -> Vec<Record> {
             past: vec![(1_500, publication())],
             retired: 0,
             held: 1,
-            is_alone,
+            is_unreplicated,
         }))
     };
-    let held = Held {
+    let held = StandbyProgress {
         node: node("n2", 3),
         fence: Fence(8),
         fill: 1,
@@ -321,7 +321,7 @@ fn records() -> Vec<Record> {
             position: position(),
             forgetful: true,
         },
-        Record::Publish(Box::new(Performed {
+        Record::Publish(Box::new(PublishRecord {
             is_unfollowed: false,
             from: gateway(),
             sequence: 3,
@@ -453,7 +453,7 @@ fn golden_checkpoint() {
 
 #[test]
 fn golden_cache_records() {
-    let cached = Cached {
+    let cached = CachedEvent {
         age_ms: 1_000,
         publication: publication(),
     };
@@ -495,7 +495,7 @@ fn golden_presence_records() {
                 past: Vec::new(),
                 retired: 0,
                 held: 0,
-                is_alone: false,
+                is_unreplicated: false,
             },
             roster: RosterPiece {
                 gateways: vec![gateway()],

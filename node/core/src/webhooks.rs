@@ -41,8 +41,6 @@ pub enum ChannelEvent {
     Count(u32),
 }
 
-pub type What = ChannelEvent;
-
 /// An event. The jobs of all endpoints share it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {

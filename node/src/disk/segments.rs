@@ -21,7 +21,7 @@ use crate::core::disk::Entry;
 use crate::core::disk::compaction::Space;
 use crate::core::disk::format::end::{End, EndMark};
 use crate::core::disk::format::{self, Stamp};
-use crate::core::disk::recovery::{Recovered, Recovery};
+use crate::core::disk::recovery::{RecoveredShard, Recovery};
 use crate::directory;
 use crate::raft::store::{self, Error};
 
@@ -68,7 +68,7 @@ impl Segments {
         data: &Path,
         node: &NodeId,
         namespaces: &Namespaces,
-    ) -> Result<(Self, Vec<Recovered>), Error> {
+    ) -> Result<(Self, Vec<RecoveredShard>), Error> {
         let mut log = Self {
             folder: data.join("log"),
             closed: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl Segments {
         read.map_err(|error| failed(&log.path(last), error))?;
         log.check_end(mark)
             .map_err(|error| failed(&end_path, error))?;
-        let shards: Vec<Recovered> = parts.into_iter().flat_map(Recovery::finish).collect();
+        let shards: Vec<RecoveredShard> = parts.into_iter().flat_map(Recovery::finish).collect();
         let channels: usize = shards
             .iter()
             .map(|recovered| recovered.shard.channels())

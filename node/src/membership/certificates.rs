@@ -8,7 +8,7 @@ use std::time::Duration;
 use proto::id::NodeId;
 use proto::time::UnixTime;
 use proto_bus::conditions::{self, of_nodes};
-use proto_bus::files::Watched;
+use proto_bus::files::WatchedFiles;
 use tokio::sync::watch;
 
 use crate::metrics::ClusterMetrics;
@@ -24,7 +24,7 @@ const EXPIRES_SOON_DAYS: u64 = 14;
 pub(super) struct Certificates {
     directory: PathBuf,
     name: NodeId,
-    files: Watched,
+    files: WatchedFiles,
     metrics: Arc<ClusterMetrics>,
 }
 
@@ -36,7 +36,7 @@ impl Certificates {
         metrics: Arc<ClusterMetrics>,
     ) -> Result<(Self, Tls), tls::Error> {
         let certificates = Self {
-            files: Watched::new(tls::files(&directory, &name)),
+            files: WatchedFiles::new(tls::files(&directory, &name)),
             directory,
             name,
             metrics,

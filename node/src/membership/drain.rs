@@ -19,7 +19,7 @@ const NO_LEADER: &str = "there is no leader; start a majority of the voters, or 
 
 /// Why a member was not drained or removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotDecided {
+pub enum MemberError {
     /// There is no member with this name.
     #[error("node {0} is not a member of the cluster")]
     NoMember(NodeId),
@@ -36,8 +36,8 @@ impl Membership {
     /// incarnation that drains.
     ///
     /// # Errors
-    /// [`NotDecided`].
-    pub async fn drain_member(&self, name: &NodeId) -> Result<NodeRef, NotDecided> {
+    /// [`MemberError`].
+    pub async fn drain_member(&self, name: &NodeId) -> Result<NodeRef, MemberError> {
         self.decide(name, Command::Drain).await
     }
 
@@ -45,8 +45,8 @@ impl Membership {
     /// again it joins again.
     ///
     /// # Errors
-    /// [`NotDecided`].
-    pub async fn remove_member(&self, name: &NodeId) -> Result<NodeRef, NotDecided> {
+    /// [`MemberError`].
+    pub async fn remove_member(&self, name: &NodeId) -> Result<NodeRef, MemberError> {
         self.decide(name, Command::Remove).await
     }
 
@@ -54,14 +54,14 @@ impl Membership {
         &self,
         name: &NodeId,
         command: impl FnOnce(NodeRef) -> Command,
-    ) -> Result<NodeRef, NotDecided> {
-        let undecided = |why: String| NotDecided::Undecided(name.clone(), why);
+    ) -> Result<NodeRef, MemberError> {
+        let undecided = |why: String| MemberError::Undecided(name.clone(), why);
         let consensus = self.host.consensus();
         let consensus =
             consensus.ok_or_else(|| undecided("this node is not in a cluster yet".into()))?;
         let cluster = Arc::clone(&consensus.cluster().borrow());
         let Some(member) = cluster.members().get(name) else {
-            return Err(NotDecided::NoMember(name.clone()));
+            return Err(MemberError::NoMember(name.clone()));
         };
         let node = NodeRef {
             id: name.clone(),
@@ -76,7 +76,7 @@ impl Membership {
             false => undecided(NO_LEADER.into()),
         };
         match proposed.map_err(explained)? {
-            Outcome::Refused(why) => Err(NotDecided::Refused(why)),
+            Outcome::Refused(why) => Err(MemberError::Refused(why)),
             _ => Ok(node),
         }
     }

@@ -15,7 +15,7 @@ use crate::core::cluster::{Claims, Command};
 use crate::core::disk::recovery::Label;
 use crate::core::serving::checkpoint::{ShardCheckpoint, by_fence};
 use crate::raft::Consensus;
-use crate::saved::{self, Saved};
+use crate::saved::{self, SavedShards};
 
 impl Membership {
     /// The saved shards of this node. No later start uses the same checkpoint again. If the
@@ -23,7 +23,7 @@ impl Membership {
     ///
     /// # Errors
     /// [`Error::Store`].
-    pub fn take_saved(&self) -> Result<Saved, Error> {
+    pub fn take_saved(&self) -> Result<SavedShards, Error> {
         let saved = std::mem::take(&mut *self.saved.lock().unwrap_or_else(PoisonError::into_inner));
         if self.host.origin().take().is_some() {
             Origin::remove(&self.host.store)?;
@@ -36,8 +36,8 @@ impl Membership {
     ///
     /// # Errors
     /// Why they could not be written, for the log.
-    pub async fn keep(&self, shards: Vec<ShardCheckpoint>) -> Result<(), String> {
-        saved::keep(&self.host.config.data, writer(&self.host), shards).await
+    pub async fn save_shards(&self, shards: Vec<ShardCheckpoint>) -> Result<(), String> {
+        saved::save_shards(&self.host.config.data, writer(&self.host), shards).await
     }
 }
 
@@ -116,7 +116,7 @@ impl Driver {
 }
 
 /// Reads the shards in the data directory.
-pub(super) fn open(host: &Host) -> Result<Saved, Error> {
+pub(super) fn open(host: &Host) -> Result<SavedShards, Error> {
     let (config, origin) = (&host.config, *host.origin());
     let founds_alone = config.bootstrap_expect == Some(1) && !config.witness;
     if origin.is_some() && host.member_of().is_none() && !founds_alone {
@@ -126,7 +126,7 @@ pub(super) fn open(host: &Host) -> Result<Saved, Error> {
         )));
     }
     let by = origin.map_or_else(|| writer(host), Origin::writer);
-    let saved = Saved::read(&config.data, &host.store, &by, &config.namespaces)?;
+    let saved = SavedShards::read(&config.data, &host.store, &by, &config.namespaces)?;
     if origin.is_none() && host.member_of().is_none() && !saved.recovered.is_empty() {
         return Err(Error::Refused(format!(
             "the data directory {} has the log of an earlier node, but not its data file: move the folder `log` away to start as a new node",
@@ -137,7 +137,7 @@ pub(super) fn open(host: &Host) -> Result<Saved, Error> {
 }
 
 /// The claims of the first registration. A log that has lost its end waits for the second.
-pub(super) fn claims(saved: &Saved) -> Claims {
+pub(super) fn claims(saved: &SavedShards) -> Claims {
     let kept = saved.checkpoint.shards.iter();
     let kept = kept.map(|kept| (kept.shard, kept.fence));
     let logged = saved.recovered.iter().filter(|_| !saved.has_lost_end());

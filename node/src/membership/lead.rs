@@ -12,8 +12,8 @@ use super::host::Host;
 use crate::core::cluster::detection::Unavailable;
 use crate::core::cluster::placement::exchange::REPORT_EVERY;
 use crate::core::cluster::placement::{
-    self, Absences, Awaited, LeaderView, Outages, Patience, Plan, RaftNodes, Sightings, Targets,
-    UnregisteredNodes, Voting,
+    self, Absences, AwaitedNodes, LeaderView, MissingVoters, NodeObservations, Outages, Plan,
+    RaftNodes, Targets, UnregisteredNodes, WaitLimits,
 };
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Founding};
@@ -28,7 +28,7 @@ pub(super) struct Leader {
     /// Whether two nodes without a witness have been reported.
     warned: bool,
     unregistered: UnregisteredNodes,
-    voting: Voting,
+    voting: MissingVoters,
     absences: Absences,
     outages: Outages,
     /// Whether the previous process of this node stopped as planned.
@@ -50,7 +50,7 @@ impl Leader {
             follows_planned_stop,
             warned: false,
             unregistered: UnregisteredNodes::default(),
-            voting: Voting::default(),
+            voting: MissingVoters::default(),
             absences: Absences::default(),
             outages: Outages::default(),
             withheld_until: None,
@@ -186,7 +186,7 @@ impl Leader {
         out.unreachable.extend(self.excluded(cluster));
         let awaited = self.awaited(cluster, &out);
         let plan = self.host.leases.in_term(term, |table| {
-            let lapsed = |node: &NodeRef, told| table.lapsed_unless_told(now, node, told);
+            let lapsed = |node: &NodeRef, told| table.lapsed_below_index(now, node, told);
             let plan = placement::plan(
                 cluster,
                 &LeaderView {
@@ -229,16 +229,16 @@ impl Leader {
     }
 
     /// Nodes that may return with copies of shards.
-    fn awaited(&mut self, cluster: &Cluster, out: &Unavailable) -> Awaited {
+    fn awaited(&mut self, cluster: &Cluster, out: &Unavailable) -> AwaitedNodes {
         let config = &self.host.config;
         let mut apps = cluster.catalog.entries.values();
         let has_webhooks = apps.any(|app| app.webhooks.is_some() || app.declared.is_some());
-        let patience = Patience::new(
+        let patience = WaitLimits::new(
             config.disk_wait,
             config.namespaces.has_durable(),
             has_webhooks,
         );
-        let seen = Sightings {
+        let seen = NodeObservations {
             out,
             beats: &self.host.monitor.beats(),
             follows_planned_stop: self.follows_planned_stop,

@@ -11,8 +11,8 @@ use proto::id::{GatewayRef, NodeRef};
 use proto::time::Timestamp;
 
 use crate::core::cluster::destinations::Placement;
-use crate::core::cluster::detection::bus::Buses;
-use crate::core::cluster::detection::judge::Judge;
+use crate::core::cluster::detection::bus::BusOutages;
+use crate::core::cluster::detection::judge::GatewayJudge;
 use crate::core::cluster::detection::stalls::Stalls;
 use crate::core::cluster::detection::{BeatContent, Beats, Cause, Leader, Unavailable};
 use crate::core::cluster::gateways::Silence;
@@ -35,8 +35,8 @@ pub(crate) struct Monitor {
 /// The reports of all nodes about the bus.
 #[derive(Debug, Default)]
 struct Reports {
-    gateways: Judge,
-    buses: Buses,
+    gateways: GatewayJudge,
+    buses: BusOutages,
 }
 
 impl Monitor {
@@ -122,7 +122,8 @@ impl Monitor {
     /// Whether this node leads without receiving anything from a majority of the voters.
     pub(super) fn is_isolated(&self, cluster: &Cluster, status: &RaftStatus) -> bool {
         let now = Timestamp::now();
-        let hears = |beats: &Beats| beats.hears_majority(now, cluster, self.me, &status.voters);
+        let hears =
+            |beats: &Beats| beats.receives_from_majority(now, cluster, self.me, &status.voters);
         status.leads && !hears(&self.beats())
     }
 

@@ -10,14 +10,14 @@ use super::Membership;
 use super::host::DECIDE;
 use crate::core::cluster::Command;
 use crate::core::cluster::destinations::{Placement, PlacementKind};
-use crate::core::cluster::placement::requests::{PlacementRequest, Unplaceable, requested};
+use crate::core::cluster::placement::requests::{PlacementRefusal, PlacementRequest, requested};
 
 /// Why a request about a shard was not fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// The state of the cluster does not allow it.
     #[error(transparent)]
-    Unplaceable(#[from] Unplaceable),
+    Unplaceable(#[from] PlacementRefusal),
     /// There was no decision, or its result is unknown.
     #[error("nothing is decided about shard {0}: {1}")]
     Undecided(ShardId, String),
@@ -66,12 +66,12 @@ impl Membership {
     /// The shards that [`Self::place`] would move now.
     ///
     /// # Errors
-    /// [`Unplaceable`].
+    /// [`PlacementRefusal`].
     pub fn would_place(
         &self,
         shard: ShardId,
         request: &PlacementRequest,
-    ) -> Result<Vec<(ShardId, NodeId)>, Unplaceable> {
+    ) -> Result<Vec<(ShardId, NodeId)>, PlacementRefusal> {
         let known = Arc::clone(&self.view.snapshot.borrow());
         requested(&known.cluster, &known.given_up, shard, request).map(moves)
     }

@@ -17,7 +17,7 @@ use super::format::StoredFormat;
 use crate::checkpoint::Writer;
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::raft::store::{self, Store};
-use crate::saved::{self, Saved};
+use crate::saved::{self, SavedShards};
 
 /// The key of the [`Origin`] in the store.
 const ORIGIN: &str = "single-server";
@@ -137,8 +137,8 @@ impl Single {
     ///
     /// # Errors
     /// [`Error::Store`].
-    pub fn take_saved(&self, namespaces: &Namespaces) -> Result<Saved, Error> {
-        let saved = Saved::read(&self.data, &self.store, &self.origin.writer(), namespaces)?;
+    pub fn take_saved(&self, namespaces: &Namespaces) -> Result<SavedShards, Error> {
+        let saved = SavedShards::read(&self.data, &self.store, &self.origin.writer(), namespaces)?;
         Ok(saved.consume(&self.data, &self.store))
     }
 
@@ -146,7 +146,7 @@ impl Single {
     ///
     /// # Errors
     /// Why they could not be written, for the log.
-    pub async fn keep(&self, shards: Vec<ShardCheckpoint>) -> Result<(), String> {
-        saved::keep(&self.data, self.origin.writer(), shards).await
+    pub async fn save_shards(&self, shards: Vec<ShardCheckpoint>) -> Result<(), String> {
+        saved::save_shards(&self.data, self.origin.writer(), shards).await
     }
 }

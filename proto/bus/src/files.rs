@@ -17,7 +17,7 @@ const SETTLES: Duration = Duration::from_millis(200);
 
 /// Some files, and what the system reported about them.
 #[derive(Debug, Clone)]
-pub struct Watched {
+pub struct WatchedFiles {
     files: Vec<PathBuf>,
     known: Vec<Option<Stamp>>,
 }
@@ -27,7 +27,7 @@ pub struct Watched {
 /// have been the reason that a file could not be read.
 type Stamp = (u64, u64, u64, [(i64, i64); 2]);
 
-impl Watched {
+impl WatchedFiles {
     /// Call this before the files are read, so that a change during the read is noticed.
     pub fn new(files: impl IntoIterator<Item = PathBuf>) -> Self {
         let files: Vec<PathBuf> = files.into_iter().collect();

@@ -14,7 +14,7 @@ use rustls::pki_types::{
 
 use x509_parser::parse_x509_certificate;
 
-use proto::text::{NotText, decode};
+use proto::text::{EncodingError, decode};
 use proto::time::UnixTime;
 
 /// The beginning of a block.
@@ -87,14 +87,14 @@ impl Contents {
         let text = match decode(bytes) {
             Ok(text) => text,
             // The text around the blocks may have any encoding.
-            Err(NotText)
+            Err(EncodingError)
                 if bytes
                     .windows(BEGIN.len())
                     .any(|window| window == BEGIN.as_bytes()) =>
             {
                 String::from_utf8_lossy(bytes)
             }
-            Err(NotText) => return Self::binary(bytes),
+            Err(EncodingError) => return Self::binary(bytes),
         };
         let mut contents = Self::default();
         let mut rest = &*text;
@@ -273,7 +273,7 @@ fn in_order(
 }
 
 /// Why clients would reject a certificate at this time because of its validity period.
-pub fn untimely(certificate: &CertificateDer<'_>, now: UnixTime) -> Option<String> {
+pub fn validity_problem(certificate: &CertificateDer<'_>, now: UnixTime) -> Option<String> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     let validity = parsed.validity();
     let now = i64::try_from(now.secs()).ok()?;
@@ -299,7 +299,7 @@ pub fn renewal_due(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<String
     let hours = expiry(chain)?.since(now).as_secs() / 3_600;
     let untimely = chain
         .iter()
-        .find_map(|certificate| untimely(certificate, now));
+        .find_map(|certificate| validity_problem(certificate, now));
     untimely.or_else(|| match hours / 24 {
         0..2 => Some(format!("it expires in {hours} h")),
         days @ 2..RENEW_DAYS => Some(format!("it expires in {days} days")),

@@ -16,7 +16,7 @@ use crate::namespace::matches;
 /// One entry of `allowed_origins`. It is serialised as text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum Allowed {
+pub enum AllowedOrigin {
     /// `*`: every page.
     Any,
     /// `null`: pages without an origin, such as files and sandboxed frames.
@@ -47,7 +47,7 @@ enum Port {
 #[error(
     "{text:?} matches no page: {why}; expected *, null, or an origin such as https://example.com, https://*.example.com or example.com"
 )]
-pub struct Invalid {
+pub struct InvalidOrigin {
     text: String,
     why: &'static str,
 }
@@ -83,7 +83,7 @@ fn default_port(scheme: &str) -> Option<u16> {
     }
 }
 
-impl Allowed {
+impl AllowedOrigin {
     /// Whether this entry matches the `Origin` header of a browser.
     pub fn allows(&self, origin: &str) -> bool {
         // Browsers send lower case, so this rarely allocates.
@@ -123,15 +123,15 @@ impl Site {
     }
 }
 
-impl FromStr for Allowed {
-    type Err = Invalid;
+impl FromStr for AllowedOrigin {
+    type Err = InvalidOrigin;
 
-    fn from_str(text: &str) -> Result<Self, Invalid> {
+    fn from_str(text: &str) -> Result<Self, InvalidOrigin> {
         let entry = text.trim().to_lowercase();
         match entry.as_str() {
             "*" => Ok(Self::Any),
             "null" => Ok(Self::Null),
-            entry => site(entry).map(Self::Site).map_err(|why| Invalid {
+            entry => site(entry).map(Self::Site).map_err(|why| InvalidOrigin {
                 text: text.chars().take(300).collect(),
                 why,
             }),
@@ -209,7 +209,7 @@ fn host(text: &str) -> Result<String, &'static str> {
 }
 
 /// Writes the form that browsers send.
-impl fmt::Display for Allowed {
+impl fmt::Display for AllowedOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Site { scheme, host, port } = match self {
             Self::Any => return f.write_str("*"),
@@ -230,16 +230,16 @@ impl fmt::Display for Allowed {
     }
 }
 
-impl TryFrom<String> for Allowed {
-    type Error = Invalid;
+impl TryFrom<String> for AllowedOrigin {
+    type Error = InvalidOrigin;
 
-    fn try_from(text: String) -> Result<Self, Invalid> {
+    fn try_from(text: String) -> Result<Self, InvalidOrigin> {
         text.parse()
     }
 }
 
-impl From<Allowed> for String {
-    fn from(allowed: Allowed) -> Self {
+impl From<AllowedOrigin> for String {
+    fn from(allowed: AllowedOrigin) -> Self {
         allowed.to_string()
     }
 }
@@ -318,7 +318,7 @@ mod tests {
                 "chrome-extension://*",
             ),
         ] {
-            let allowed: Allowed = entry.parse().unwrap_or_else(|error| panic!("{error}"));
+            let allowed: AllowedOrigin = entry.parse().unwrap_or_else(|error| panic!("{error}"));
             assert!(allowed.allows(origin), "{entry} {origin}");
             let shown = if shown.is_empty() { entry } else { shown };
             assert_eq!(allowed.to_string(), shown);
@@ -345,7 +345,7 @@ mod tests {
             ("https://*", "http://example.com"),
             ("https://example.com", "https://example.com:x"),
         ] {
-            let allowed: Allowed = entry.parse().unwrap();
+            let allowed: AllowedOrigin = entry.parse().unwrap();
             assert!(!allowed.allows(origin), "{entry} {origin}");
         }
     }
@@ -366,7 +366,7 @@ mod tests {
             ("https://*example.com", "register"),
             ("https://mün*.a.example", "international"),
         ] {
-            let error = entry.parse::<Allowed>().unwrap_err().to_string();
+            let error = entry.parse::<AllowedOrigin>().unwrap_err().to_string();
             assert!(error.contains(why), "{entry}: {error}");
         }
     }

@@ -76,8 +76,8 @@ fn replies(reply: Reply) -> Message {
     })
 }
 
-fn place() -> Sequenced {
-    Sequenced {
+fn place() -> SequenceNumber {
+    SequenceNumber {
         shard: ShardId(9),
         fence: Fence(4),
         sequence: 11,
@@ -438,13 +438,13 @@ fn golden_joined() {
         })
     };
     check(
-        &joined(Missed::Publications(vec![publication()])),
+        &joined(MissedPublications::Publications(vec![publication()])),
         expect![
             "0181a77265706c6965739492a66e6f64652d310307029181a66a6f696e6564921581a24f6b930492cf11223344556677880581ac7075626c69636174696f6e73919505a76d657373616765a568656c6c6f920c22ce000f4240"
         ],
     );
     check(
-        &joined(Missed::Gap(Gap {
+        &joined(MissedPublications::Gap(Gap {
             reason: GapReason::Expired,
             earliest: Offset(3),
             latest: position(),
@@ -731,7 +731,7 @@ fn golden_inspection() {
             earliest: Offset(1),
             kept: 5,
             followers: vec![(gateway(), 2)],
-            is_alone: false,
+            is_unreplicated: false,
         }),
         members: None,
     };
@@ -995,7 +995,7 @@ fn members_are_read_by_connection_only_in_format_2() {
 #[test]
 fn golden_caches_and_lists() {
     let cached = || {
-        Some(Cached {
+        Some(CachedEvent {
             age_ms: 1_000,
             publication: publication(),
         })
@@ -1021,7 +1021,7 @@ fn golden_caches_and_lists() {
         result: Ok(Joined {
             fence: Fence(4),
             position: position(),
-            missed: Missed::Publications(Vec::new()),
+            missed: MissedPublications::Publications(Vec::new()),
             cached: cached(),
         }),
     };
@@ -1079,7 +1079,7 @@ fn golden_marks() {
             result: Ok(Joined {
                 fence: Fence(4),
                 position: position(),
-                missed: Missed::Publications(vec![publication]),
+                missed: MissedPublications::Publications(vec![publication]),
                 cached: None,
             }),
         })
@@ -1246,7 +1246,7 @@ fn deliveries_have_their_own_message_only_in_format_2() {
 }
 
 #[test]
-fn what_is_not_ours_is_refused_with_a_reason() {
+fn foreign_bytes_are_refused_with_a_reason() {
     assert!(matches!(decode(b""), Err(Error::Empty)));
     assert!(matches!(decode(b"\x03\x00"), Err(Error::Version(3))));
     assert!(matches!(decode(b"\x01\xc1"), Err(Error::Malformed(_))));
@@ -1329,7 +1329,7 @@ proptest! {
             result: Ok(Joined {
                 fence: Fence(version),
                 position: Position { epoch: Epoch(epoch), offset: Offset(offset) },
-                missed: Missed::Publications(missed), cached: None }),
+                missed: MissedPublications::Publications(missed), cached: None }),
         });
         prop_assert_eq!(decode(&encode(Format::One, &message)).unwrap(), message);
     }
@@ -1345,7 +1345,7 @@ proptest! {
     fn damaged_messages_never_panic(at in any::<prop::sample::Index>(), byte: u8, cut in any::<prop::sample::Index>()) {
         let message = replies(Reply::Joined {
             version: 1,
-            result: Ok(Joined { fence: Fence(1), position: position(), missed: Missed::Publications(vec![publication()]), cached: None }),
+            result: Ok(Joined { fence: Fence(1), position: position(), missed: MissedPublications::Publications(vec![publication()]), cached: None }),
         });
         let mut bytes = encode(Format::One, &message).to_vec();
         let at = at.index(bytes.len());

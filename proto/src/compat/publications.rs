@@ -16,7 +16,7 @@ use crate::channel::ChannelKey;
 use crate::content::{Content, Payload, Publisher, Tags};
 use crate::format::Format;
 use crate::id::ConnectionId;
-use crate::message::{Idempotency, Publish, Sequenced};
+use crate::message::{Idempotency, Publish, SequenceNumber};
 use crate::position::{Epoch, Offset};
 use crate::presence::Change;
 use crate::probe::Echo;
@@ -49,7 +49,7 @@ enum Mark {
 
 #[derive(Deserialize)]
 pub(crate) struct PublishWire {
-    place: Sequenced,
+    place: SequenceNumber,
     key: ChannelKey,
     event: Arc<str>,
     data: Arc<str>,

@@ -40,7 +40,7 @@ fn a_condition_is_logged_once_and_shows_its_latest_cause() {
 }
 
 #[test]
-fn a_spell_shorter_than_the_grace_leaves_no_trace() {
+fn condition_shorter_than_its_grace_is_not_reported() {
     let mut register = Register::new();
     assert_eq!(register.raise(at(0), &BUS, ("", "refused"), None), None);
     assert_eq!(register.tick(at(2)), []);

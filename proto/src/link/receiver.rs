@@ -26,7 +26,7 @@ pub struct Receipt {
 
 /// The entries to ask for, and those that are given up.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Due {
+pub struct DueRepairs {
     /// Entries to ask for.
     pub ask: Vec<Span>,
     /// Entries that are given up.
@@ -142,8 +142,8 @@ impl Receiver {
     }
 
     /// The entries to ask for now, and those that were asked for too often.
-    pub fn due(&mut self, now: Timestamp) -> Due {
-        let mut due = Due::default();
+    pub fn due(&mut self, now: Timestamp) -> DueRepairs {
+        let mut due = DueRepairs::default();
         let filled_at = self.filled_at;
         self.holes.retain_mut(|hole| {
             if hole.due > now {

@@ -41,7 +41,7 @@ const ENTRY_OVERHEAD: usize = 128;
 /// memory, but each ring counts it in full, so the sum over all rings is never too low.
 #[derive(Debug)]
 pub(super) struct Ring {
-    kept: VecDeque<Kept>,
+    kept: VecDeque<RingEntry>,
     /// The number after the last entry.
     end: u64,
     bytes: usize,
@@ -49,12 +49,12 @@ pub(super) struct Ring {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct RingEntry {
     entry: Bytes,
     at: Timestamp,
 }
 
-impl Kept {
+impl RingEntry {
     fn cost(&self) -> usize {
         self.entry.len() + ENTRY_OVERHEAD
     }
@@ -87,7 +87,7 @@ impl Ring {
 
     /// Adds the next entry, and drops the oldest entries beyond the limits.
     pub(super) fn push(&mut self, now: Timestamp, entry: Bytes) {
-        let kept = Kept { entry, at: now };
+        let kept = RingEntry { entry, at: now };
         self.bytes += kept.cost();
         self.kept.push_back(kept);
         self.end += 1;
@@ -104,7 +104,7 @@ impl Ring {
 
     /// Drops entries that are too old, so that a quiet link uses no memory.
     pub(super) fn expire(&mut self, now: Timestamp) {
-        let old = |kept: &Kept| now.since(kept.at) >= AGE_MAX;
+        let old = |kept: &RingEntry| now.since(kept.at) >= AGE_MAX;
         while self.kept.front().is_some_and(old) {
             self.drop_oldest();
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::ring::{Limits, Ring};
-use super::wanted::{WANTED_MAX, Wanted};
+use super::wanted::{RepairQueue, WANTED_MAX};
 use crate::id::{Incarnation, NodeRef};
 use crate::message::{Batch, Span};
 use crate::time::Timestamp;
@@ -36,7 +36,7 @@ pub struct Sender {
     /// The next pending entry gets the number at its end.
     ring: Ring,
     /// Entries to repair.
-    wanted: Wanted,
+    wanted: RepairQueue,
 }
 
 impl Sender {
@@ -63,7 +63,7 @@ impl Sender {
             last_at: now,
             beats: 0,
             ring: Ring::new(next, Limits::DIRECT),
-            wanted: Wanted::default(),
+            wanted: RepairQueue::default(),
         }
     }
 
@@ -125,7 +125,7 @@ impl Sender {
     }
 
     /// The same for one of several receivers.
-    pub fn want_for(&self, wanted: &mut Wanted, spans: &[Span]) -> Option<u64> {
+    pub fn want_for(&self, wanted: &mut RepairQueue, spans: &[Span]) -> Option<u64> {
         let (start, end) = (self.ring.start(), self.ring.end());
         let mut lost = false;
         for span in spans.iter().take(WANTED_MAX) {
@@ -155,7 +155,7 @@ impl Sender {
     /// The same for one of several receivers.
     pub fn repeat_for(
         &self,
-        wanted: &mut Wanted,
+        wanted: &mut RepairQueue,
         room: usize,
         mut send: impl FnMut(Batch),
     ) -> usize {

@@ -110,7 +110,7 @@ fn batches_stay_below_the_limit_of_the_bus() {
 }
 
 #[test]
-fn what_is_repaired_is_new_once_whatever_it_comes_with() {
+fn repaired_entry_is_delivered_once() {
     let mut receiver = Receiver::default();
     take(&mut receiver, 0, &batch(1, 2));
     assert_eq!(take(&mut receiver, 0, &batch(6, 1)), (vec![6], 3));
@@ -140,7 +140,7 @@ fn a_hole_is_asked_for_four_times_and_then_given_up() {
 
 /// The sender paces repairs, and more entries may be missing than it sends in a second.
 #[test]
-fn a_repair_that_goes_on_is_waited_for_but_not_for_ever() {
+fn repair_in_progress_is_awaited_for_a_limited_time() {
     let mut receiver = Receiver::default();
     take(&mut receiver, 0, &batch(1_000, 1));
     let mut lost_at = None;
@@ -156,7 +156,7 @@ fn a_repair_that_goes_on_is_waited_for_but_not_for_ever() {
 }
 
 #[test]
-fn what_the_sender_no_longer_holds_is_given_up_and_nothing_else() {
+fn only_entries_that_left_the_ring_are_given_up() {
     let mut receiver = Receiver::default();
     take(&mut receiver, 0, &batch(4, 1));
     take(&mut receiver, 0, &batch(9, 1));
@@ -181,7 +181,7 @@ fn holes_are_bounded_and_the_oldest_is_given_up() {
 }
 
 #[test]
-fn repairs_are_paced_and_what_is_asked_for_twice_is_sent_once() {
+fn repairs_are_paced_and_deduplicated() {
     let mut sender = sender();
     sealed(&mut sender, 0, &[1_000; 10]);
     assert_eq!(sender.want(&[span(2, 3), span(8, 2)]), None);
@@ -199,7 +199,7 @@ fn repairs_are_paced_and_what_is_asked_for_twice_is_sent_once() {
 }
 
 #[test]
-fn requests_that_make_no_sense_are_harmless() {
+fn invalid_repair_requests_are_ignored() {
     let mut sender = sender();
     sealed(&mut sender, 0, &[1; 4]);
     let (max, none) = (u64::MAX, None);
@@ -256,7 +256,7 @@ fn the_ring_is_bounded_in_entries_bytes_and_age() {
 }
 
 #[test]
-fn what_has_left_the_ring_while_it_waited_is_passed_over() {
+fn requested_entry_that_left_the_ring_is_skipped() {
     let mut sender = sender();
     sealed(&mut sender, 0, &[100; 4]);
     sealed(&mut sender, 5_000, &[100; 4]);
@@ -275,7 +275,7 @@ fn what_has_left_the_ring_while_it_waited_is_passed_over() {
 
 /// Messages that have not arrived yet.
 #[derive(Debug, Clone)]
-enum Flying {
+enum InFlight {
     Batch(Batch),
     Ask(Vec<Span>),
     Unrepairable(u64),
@@ -286,7 +286,7 @@ struct World {
     now: u64,
     sender: Sender,
     receiver: Receiver,
-    flying: Vec<Flying>,
+    flying: Vec<InFlight>,
     /// How often each number was handed over.
     handed: BTreeMap<u64, u32>,
     lost: Vec<Span>,
@@ -326,12 +326,12 @@ impl World {
                     self.sender.push(entry.into());
                 }
                 let flying = &mut self.flying;
-                let fly = |batch| flying.push(Flying::Batch(batch));
+                let fly = |batch| flying.push(InFlight::Batch(batch));
                 self.sender.seal(Timestamp(self.now), fly);
             }
             Op::Beat => {
                 let beat = self.sender.beat(Timestamp(self.now));
-                self.flying.extend(beat.map(Flying::Batch));
+                self.flying.extend(beat.map(InFlight::Batch));
             }
             Op::Tick(room) => self.tick(room),
             Op::Wait(millis) => self.now += millis,
@@ -352,17 +352,17 @@ impl World {
         assert!(due.ask.len() <= HOLES_MAX);
         self.lost.extend(due.lost);
         if !due.ask.is_empty() {
-            self.flying.push(Flying::Ask(due.ask));
+            self.flying.push(InFlight::Ask(due.ask));
         }
         self.sender.expire(Timestamp(self.now));
         let flying = &mut self.flying;
         self.sender
-            .repeat(room, |batch| flying.push(Flying::Batch(batch)));
+            .repeat(room, |batch| flying.push(InFlight::Batch(batch)));
     }
 
-    fn arrive(&mut self, message: Flying) {
+    fn arrive(&mut self, message: InFlight) {
         match message {
-            Flying::Batch(batch) => {
+            InFlight::Batch(batch) => {
                 let mut fresh = Vec::new();
                 let now = Timestamp(self.now);
                 let receipt = self.receiver.receive(now, &batch, &mut fresh);
@@ -373,11 +373,11 @@ impl World {
                     *self.handed.entry(number).or_default() += 1;
                 }
             }
-            Flying::Ask(spans) => {
-                let answer = self.sender.want(&spans).map(Flying::Unrepairable);
+            InFlight::Ask(spans) => {
+                let answer = self.sender.want(&spans).map(InFlight::Unrepairable);
                 self.flying.extend(answer);
             }
-            Flying::Unrepairable(below) => self.lost.extend(self.receiver.unrepairable(below)),
+            InFlight::Unrepairable(below) => self.lost.extend(self.receiver.unrepairable(below)),
         }
     }
 
@@ -428,7 +428,7 @@ proptest! {
 
     /// An outage of the bus that is shorter than what the ring holds loses nothing.
     #[test]
-    fn what_the_ring_holds_is_never_given_up(
+    fn entries_in_the_ring_are_never_given_up(
         lost in prop::collection::vec(any::<bool>(), 1..300),
     ) {
         let mut world = World::new();

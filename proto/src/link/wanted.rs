@@ -8,11 +8,11 @@ pub(super) const WANTED_MAX: usize = 256;
 
 /// Requested entries: sorted spans that do not touch each other.
 #[derive(Debug, Clone, Default)]
-pub struct Wanted {
+pub struct RepairQueue {
     spans: Vec<Range<u64>>,
 }
 
-impl Wanted {
+impl RepairQueue {
     /// Whether nothing is requested.
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
@@ -27,8 +27,8 @@ impl Wanted {
 
     /// Merges spans, so that entries that are requested twice are sent once.
     pub(super) fn add(&mut self, mut span: Range<u64>) {
-        let from = self.spans.partition_point(|it| it.end < span.start);
-        let to = self.spans.partition_point(|it| it.start <= span.end);
+        let from = self.spans.partition_point(|known| known.end < span.start);
+        let to = self.spans.partition_point(|known| known.start <= span.end);
         if from == to && self.spans.len() >= WANTED_MAX {
             return;
         }

@@ -102,7 +102,7 @@ pub enum QueryAnswer {
         /// The owner's fence.
         fence: Fence,
         /// The last event; `None` if there is none.
-        cached: Option<Cached>,
+        cached: Option<CachedEvent>,
     },
     /// To [`QueryKind::Channels`].
     Channels(ChannelsPage),
@@ -127,7 +127,7 @@ pub struct ChannelsPage {
 /// The event that new subscribers of a cache channel receive: the last publication of a
 /// backend, for [`CACHE_AGE`](crate::channel::CACHE_AGE).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cached {
+pub struct CachedEvent {
     /// Age in milliseconds. Not a time, because the clocks of machines differ.
     pub age_ms: u64,
     /// The publication.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cached, LinkKind, QueryAnswer};
+use super::{CachedEvent, LinkKind, QueryAnswer};
 use crate::channel::ChannelKey;
 use crate::id::{Incarnation, NodeRef};
 use crate::inspection::Answer;
@@ -166,16 +166,16 @@ pub struct Joined {
     /// The position of the channel. Everything after it arrives over the link.
     pub position: Position,
     /// The publications that the gateway has missed.
-    pub missed: Missed,
+    pub missed: MissedPublications,
     /// The last event, if this is a cache channel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cached: Option<Cached>,
+    pub cached: Option<CachedEvent>,
 }
 
 /// What was published between the position in a join and the position in its answer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Missed {
+pub enum MissedPublications {
     /// The publications, without holes. Empty if there were none, or if the join asked for
     /// none. If they end before [`Joined::position`], the gateway joins again from the last
     /// one.

@@ -33,7 +33,7 @@ pub enum Request {
     /// Do something that has a place among the publishes, and is no message.
     Command(Command),
     /// Cancels a publish, so that its sequence number leaves no gap.
-    Skip(Sequenced),
+    Skip(SequenceNumber),
     /// Start to follow a channel.
     Join(Join),
     /// Stop following a channel.
@@ -96,7 +96,7 @@ impl Request {
 
 /// The number of a request in the sequence from one gateway to one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sequenced {
+pub struct SequenceNumber {
     /// The shard, as computed by the gateway.
     pub shard: ShardId,
     /// The fence under which the gateway knows the owner.
@@ -112,7 +112,7 @@ pub struct Sequenced {
 #[serde(from = "PublishWire")]
 pub struct Publish {
     /// Its number in the sequence.
-    pub place: Sequenced,
+    pub place: SequenceNumber,
     /// The channel.
     pub key: ChannelKey,
     /// The message.
@@ -127,7 +127,7 @@ pub struct Publish {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     /// Its number in the sequence.
-    pub place: Sequenced,
+    pub place: SequenceNumber,
     /// The channel.
     pub key: ChannelKey,
     /// What the owner does.
@@ -234,7 +234,7 @@ pub struct RestateEnd {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Enter {
     /// Its number in the sequence.
-    pub place: Sequenced,
+    pub place: SequenceNumber,
     /// The channel.
     pub key: ChannelKey,
     /// The member.
@@ -249,7 +249,7 @@ pub struct Enter {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Exit {
     /// Its number in the sequence.
-    pub place: Sequenced,
+    pub place: SequenceNumber,
     /// The channel.
     pub key: ChannelKey,
     /// The connection of the member.
@@ -261,7 +261,7 @@ pub struct Exit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersComplete {
     /// Its number in the sequence.
-    pub place: Sequenced,
+    pub place: SequenceNumber,
     /// The fence of the owner to which the members were stated. A later owner that receives
     /// a repetition has not received all of them.
     pub to: Fence,

@@ -107,7 +107,7 @@ fn a_search_that_outlasts_the_split_changes_nothing() {
 }
 
 #[test]
-fn a_node_in_the_minority_is_cut_off_after_a_search_in_vain() {
+fn node_in_the_minority_is_cut_off_after_a_failed_search() {
     let mut node = Process::node("a");
     assert_eq!(node.searches_after("abc", "abc"), None);
     assert_eq!(node.split.side(false), Side::Main);

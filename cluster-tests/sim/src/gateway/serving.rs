@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway_core::attachment::{Resumption, Step};
 use gateway_core::edge::{Edge, Effect};
+use gateway_core::step::{Resumption, Step};
 use gateway_core::uplink::Ticket;
 use gateway_core::worker;
 use gateway_core::workers::Workers;

@@ -11,7 +11,7 @@ use node_core::serving::shards::Shards;
 use node_core::shard::effect::{Proposal, ToEgress};
 use node_core::shard::interest::Interest;
 use node_core::shard::record::Changes;
-use node_core::shard::record::{Performed, Record};
+use node_core::shard::record::{PublishRecord, Record};
 use node_core::shard::replication::Leases;
 use proto::channel::ChannelKey;
 use proto::id::NodeRef;
@@ -167,7 +167,7 @@ fn without_the_filling(me: &NodeRef, agreed: Arc<Agreed>, shards: &Shards) -> Ar
 fn deliver(
     now: Timestamp,
     part: &Changes,
-    performed: &Performed,
+    performed: &PublishRecord,
     shards: &Shards,
 ) -> Option<ToEgress> {
     let Answer::Channel(info) = shards.describe(&performed.key) else {

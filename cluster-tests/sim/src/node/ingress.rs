@@ -32,8 +32,8 @@ impl Node {
     }
 
     /// Takes its side of a split bus.
-    pub fn take_side(&mut self, now: Timestamp, split: &Split) {
-        self.gateways.take_side(now, split);
+    pub fn set_side(&mut self, now: Timestamp, split: &Split) {
+        self.gateways.set_side(now, split);
     }
 
     /// Reports silent gateways.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use node_core::shard::Shard;
 use node_core::shard::record::Record;
-use proto::message::{Missed, Since};
+use proto::message::{MissedPublications, Since};
 use proto::position::{Offset, Position};
 use proto::publication::Publication;
 
@@ -53,8 +53,8 @@ impl Inheritance {
                         ..state.position
                     }),
                 )? {
-                    (_, Missed::Publications(past)) => Some(past),
-                    (_, Missed::Gap(_)) => None,
+                    (_, MissedPublications::Publications(past)) => Some(past),
+                    (_, MissedPublications::Gap(_)) => None,
                 }
             });
             let (mut past, mut position, from) =

@@ -8,7 +8,7 @@ use node_core::shard::effect::Effect;
 use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::{AppId, GatewayRef};
-use proto::message::{Digest, Idempotency, Join, Publish, Request, Sequenced, Since};
+use proto::message::{Digest, Idempotency, Join, Publish, Request, SequenceNumber, Since};
 use proto::time::{Timestamp, UnixTime};
 
 use super::{Node, WORKERS};
@@ -72,7 +72,7 @@ impl Node {
             let name = if number.is_multiple_of(3) { number } else { 0 };
             let digest = Digest(u128::from(number) << 64 | u128::from(self.me.incarnation.0));
             let publish = Publish {
-                place: Sequenced {
+                place: SequenceNumber {
                     shard,
                     fence: served.fence(),
                     sequence: number,

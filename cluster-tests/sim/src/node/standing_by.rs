@@ -151,16 +151,16 @@ impl Node {
     }
 
     /// Shards of this node whose standbys differ from the plan, with the planned ones.
-    pub fn differing(&self, targets: &Targets) -> Vec<(ShardId, Vec<NodeRef>)> {
+    pub fn wanted_standbys(&self, targets: &Targets) -> Vec<(ShardId, Vec<NodeRef>)> {
         let workers = self.workers.iter();
         workers
-            .flat_map(|worker| worker.shards.differing(targets))
+            .flat_map(|worker| worker.shards.wanted_standbys(targets))
             .collect()
     }
 
     /// The tasks that act as owners read their clocks before everything else.
     pub fn look_at_clocks(&mut self, now: Timestamp, wall: UnixTime) {
-        if self.mistake.is(Mistake::PauseUnnoticed) || self.wakes.look(now, wall).is_none() {
+        if self.mistake.is(Mistake::PauseUnnoticed) || self.wakes.read_clocks(now, wall).is_none() {
             return;
         }
         self.leases = self.wakes.valid(&self.leases);

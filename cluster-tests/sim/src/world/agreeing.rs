@@ -51,7 +51,7 @@ impl World {
         let (now, voters) = (self.timestamp(at), self.voters(at));
         !node
             .beats
-            .hears_majority(now, cluster, slot.raft_id, &voters)
+            .receives_from_majority(now, cluster, slot.raft_id, &voters)
     }
 
     /// The voting nodes.
@@ -199,7 +199,7 @@ impl World {
                 Some(Mistake::EarlierNotWaited) => told != u64::MAX,
                 _ => false,
             };
-            is_not_asked || node.table.lapsed_unless_told(now, owner, told)
+            is_not_asked || node.table.lapsed_below_index(now, owner, told)
         };
         let seen = placement::LeaderView {
             out,
@@ -249,7 +249,9 @@ impl World {
                 let is_deaf = self.network.deaf[at] && self.is_awake(holder);
                 is_deaf
                     || !node.beats.is_dead(now, cluster, holder)
-                    || node.beats.is_heard_by_another(now, cluster, leader, holder)
+                    || node
+                        .beats
+                        .reaches_another_voter(now, cluster, leader, holder)
             };
             let passed_over = row.in_sync().chain([&row.owner]).find(is_seen);
             let saved = || self.saved_copy(cluster, assignment.shard, row);
@@ -445,7 +447,11 @@ impl World {
         let leads = self.agreement.believes[at];
         match &mut slot.program {
             Program::Node(node) => {
-                if state.cluster.check_life(slot.raft_id, &node.me).is_err() {
+                if state
+                    .cluster
+                    .check_incarnation(slot.raft_id, &node.me)
+                    .is_err()
+                {
                     self.end_by_itself(at);
                     return;
                 }

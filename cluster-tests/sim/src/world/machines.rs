@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use node_core::cluster::detection::Unavailable;
 use node_core::cluster::detection::stalls::DiskReport;
-use node_core::cluster::placement::{Awaited, Patience, Sightings};
+use node_core::cluster::placement::{AwaitedNodes, NodeObservations, WaitLimits};
 use node_core::cluster::{Claims, Cluster, Command, Outcome, Registration, Row};
-use node_core::disk::recovery::{Label, Recovered};
+use node_core::disk::recovery::{Label, RecoveredShard};
 use node_core::serving::checkpoint::by_fence;
 use proto::format::Format;
 use proto::id::NodeRef;
@@ -33,7 +33,7 @@ const REPLACED_AFTER: Duration = Duration::from_secs(12);
 pub(super) struct Machine {
     pub(super) disk: Disk,
     /// The shards that the starting node has read from its log.
-    recovered: Vec<Recovered>,
+    recovered: Vec<RecoveredShard>,
     /// The first incarnation whose log is on this disk, without a lost end.
     intact_from: u64,
     /// The incarnation that has drained and stopped, and the copies that it had then.
@@ -244,7 +244,7 @@ impl World {
     }
 
     /// The shards of the log, for a node that begins to serve as this incarnation.
-    pub(super) fn take_recovered(&mut self, at: usize, incarnation: u64) -> Vec<Recovered> {
+    pub(super) fn take_recovered(&mut self, at: usize, incarnation: u64) -> Vec<RecoveredShard> {
         let now = self.timestamp(at);
         let machine = &mut self.slots[at].machine;
         let mut recovered = std::mem::take(&mut machine.recovered);
@@ -289,19 +289,24 @@ impl World {
             .members()
             .get(&me.id)
             .is_some_and(|member| member.drains);
-        if drains && cluster.is_living(&me) && !self.machines.format.is_one() {
+        if drains && cluster.is_current(&me) && !self.machines.format.is_one() {
             self.slots[at].machine.stopped = Some((me, copies));
         }
     }
 
     /// The nodes for which a leader waits.
-    pub(super) fn awaited(&mut self, at: usize, cluster: &Cluster, out: &Unavailable) -> Awaited {
+    pub(super) fn awaited(
+        &mut self,
+        at: usize,
+        cluster: &Cluster,
+        out: &Unavailable,
+    ) -> AwaitedNodes {
         let now = self.timestamp(at);
         let Program::Node(node) = &mut self.slots[at].program else {
-            return Awaited::default();
+            return AwaitedNodes::default();
         };
-        let patience = Patience::new(DISK_WAIT, self.machines.is_durable, false);
-        let seen = Sightings {
+        let patience = WaitLimits::new(DISK_WAIT, self.machines.is_durable, false);
+        let seen = NodeObservations {
             out,
             beats: &node.beats,
             follows_planned_stop: node.follows_planned_stop,

@@ -104,7 +104,7 @@ impl World {
         }
         let slot = &mut self.slots[at];
         if let Program::Node(node) = &mut slot.program {
-            node.take_side(now, &slot.switcher.split);
+            node.set_side(now, &slot.switcher.split);
         }
     }
 

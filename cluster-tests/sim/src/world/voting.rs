@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node_core::cluster::placement::{RaftNodes, Voting};
+use node_core::cluster::placement::{MissingVoters, RaftNodes};
 use node_core::cluster::{Cluster, Command, RaftId, Registration};
 
 use super::{Program, World};
@@ -29,7 +29,7 @@ pub(super) struct Votes {
     /// By node: the voters that it knows.
     pub(super) known: Vec<BTreeSet<usize>>,
     /// By node: what it has counted as the leader.
-    rules: Vec<Voting>,
+    rules: Vec<MissingVoters>,
     /// The shards that were served after the death of a zone. `None`: they have been checked.
     served: Option<BTreeSet<u16>>,
 }
@@ -39,7 +39,7 @@ impl Votes {
         Self {
             agreed: (0..nodes).collect(),
             known: vec![(0..nodes).collect(); nodes],
-            rules: (0..nodes).map(|_| Voting::default()).collect(),
+            rules: (0..nodes).map(|_| MissingVoters::default()).collect(),
             served: Some(BTreeSet::new()),
         }
     }

@@ -237,7 +237,7 @@ impl World {
         };
         let cluster = &self.agreement.state(applied).cluster;
         let targets = placement::targets(cluster, &BTreeSet::new());
-        let mut differing = node.differing(&targets);
+        let mut differing = node.wanted_standbys(&targets);
         differing.retain(|(shard, _)| !self.is_bare(*shard));
         if let Program::Node(node) = &mut self.slots[at].program {
             for (shard, standbys) in differing {

@@ -187,7 +187,7 @@ impl Fleet {
         for gateway in &mut self.gateways {
             for (_, load) in &arrived {
                 if !self.random.chance(self.loss_permille) {
-                    gateway.rebalancer.hear(now, load);
+                    gateway.rebalancer.receive_load(now, load);
                 }
             }
         }

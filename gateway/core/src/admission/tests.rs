@@ -36,7 +36,7 @@ fn admission() -> Admission {
     Admission::new(limits())
 }
 
-fn why(result: Result<(), Refusal>) -> Option<(Whose, Limiter)> {
+fn why(result: Result<(), Refusal>) -> Option<(LimitOwner, Limiter)> {
     result.err().map(|refusal| (refusal.of, refusal.limiter))
 }
 
@@ -49,16 +49,25 @@ fn gateway_apps_and_addresses_have_separate_limits() {
     let (a, b) = (limited("a", of_app), app("b"));
     let mut admission = admission();
     let mut enter = |app: &App, from| {
-        let knocked = admission.knock(origin(from), Timestamp(0));
+        let knocked = admission.check_rate(origin(from), Timestamp(0));
         why(knocked.and_then(|()| admission.enter(app, origin(from), Timestamp(0))))
     };
     assert_eq!([enter(&a, 1), enter(&a, 1)], [None, None]);
-    assert_eq!(enter(&a, 1), Some((Whose::Address, Limiter::Connections)));
-    assert_eq!(enter(&a, 1), Some((Whose::Address, Limiter::ConnectIp)));
+    assert_eq!(
+        enter(&a, 1),
+        Some((LimitOwner::Address, Limiter::Connections))
+    );
+    assert_eq!(
+        enter(&a, 1),
+        Some((LimitOwner::Address, Limiter::ConnectIp))
+    );
     assert_eq!(enter(&a, 2), None);
-    assert_eq!(enter(&a, 2), Some((Whose::App, Limiter::Connections)));
+    assert_eq!(enter(&a, 2), Some((LimitOwner::App, Limiter::Connections)));
     assert_eq!(enter(&b, 2), None);
-    assert_eq!(enter(&b, 3), Some((Whose::Gateway, Limiter::Connections)));
+    assert_eq!(
+        enter(&b, 3),
+        Some((LimitOwner::Gateway, Limiter::Connections))
+    );
     admission.leave(&b.id, origin(2));
     assert_eq!(why(admission.enter(&b, origin(3), Timestamp(0))), None);
 }
@@ -66,7 +75,7 @@ fn gateway_apps_and_addresses_have_separate_limits() {
 #[test]
 fn an_address_that_connects_too_often_gets_a_retry_time() {
     let mut admission = admission();
-    let mut knock = |from, at| admission.knock(origin(from), Timestamp(at));
+    let mut knock = |from, at| admission.check_rate(origin(from), Timestamp(at));
     for _ in 0..3 {
         assert_eq!(knock(1, 0), Ok(()));
     }
@@ -85,7 +94,7 @@ fn addresses_are_not_counted_without_limits_for_them() {
     };
     let mut admission = Admission::new(limits);
     for _ in 0..4 {
-        assert_eq!(why(admission.knock(origin(1), Timestamp(0))), None);
+        assert_eq!(why(admission.check_rate(origin(1), Timestamp(0))), None);
         assert_eq!(
             why(admission.enter(&app("a"), origin(1), Timestamp(0))),
             None
@@ -107,7 +116,7 @@ fn a_refusal_has_a_retry_time() {
     let expected = |limiter, wait| {
         let wait = Duration::from_millis(wait);
         Err(Refusal {
-            of: Whose::App,
+            of: LimitOwner::App,
             limiter,
             wait,
         })
@@ -224,7 +233,7 @@ fn files_end_before_connections_do() {
     let mut admission = Admission::new(limits);
     let enter = |admission: &mut Admission| why(admission.enter(&app("a"), None, Timestamp(0)));
     assert_eq!(enter(&mut admission), None);
-    let full = Some((Whose::Gateway, Limiter::Connections));
+    let full = Some((LimitOwner::Gateway, Limiter::Connections));
     assert_eq!(why(admission.open(2)), None);
     assert_eq!(why(admission.open(2)), full);
     assert_eq!(enter(&mut admission), None);
@@ -253,13 +262,13 @@ fn of_very_many_addresses_those_without_a_connection_are_forgotten() {
     admission.enter(&app("a"), origin(0), Timestamp(0)).unwrap();
     admission.enter(&app("a"), origin(0), Timestamp(0)).unwrap();
     for from in 1..3 * ADDRESSES_MAX as u32 {
-        let _ = admission.knock(origin(from), Timestamp(0));
+        let _ = admission.check_rate(origin(from), Timestamp(0));
         assert!(admission.addresses.len() <= ADDRESSES_MAX);
     }
     let again = admission.enter(&app("a"), origin(0), Timestamp(0));
     assert_eq!(
         why(again),
-        Some((Whose::Address, Limiter::Connections)),
+        Some((LimitOwner::Address, Limiter::Connections)),
         "not forgotten"
     );
 }

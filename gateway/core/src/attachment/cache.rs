@@ -6,18 +6,18 @@
 
 use std::sync::Arc;
 
-use proto::message::Cached;
+use proto::message::CachedEvent;
 use proto::position::{Epoch, Position};
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
-use crate::retained::Kept;
+use crate::retained::Retained;
 
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     /// Whether the channel retains publications.
     is_on: bool,
-    kept: Option<Kept>,
+    kept: Option<Retained>,
 }
 
 impl Cache {
@@ -25,17 +25,17 @@ impl Cache {
         Self { is_on, kept: None }
     }
 
-    pub(super) fn get(&self) -> Option<&Kept> {
+    pub(super) fn get(&self) -> Option<&Retained> {
         self.kept.as_ref()
     }
 
-    pub(super) fn set(&mut self, kept: Option<Kept>) {
+    pub(super) fn set(&mut self, kept: Option<Retained>) {
         self.kept = kept;
     }
 
     /// Takes the publication of the owner unless it is after this position. A later one is
     /// retained when it is delivered.
-    pub(super) fn set_up_to(&mut self, position: Position, kept: Option<Kept>) {
+    pub(super) fn set_up_to(&mut self, position: Position, kept: Option<Retained>) {
         self.kept = kept.filter(|kept| {
             kept.epoch == position.epoch && kept.publication.offset <= position.offset
         });
@@ -44,7 +44,7 @@ impl Cache {
     /// Retains a delivered publication if it is for new subscribers.
     pub(super) fn offer(&mut self, now: Timestamp, epoch: Epoch, publication: &Arc<Publication>) {
         if self.is_on && publication.is_cached() {
-            self.kept = Some(Kept {
+            self.kept = Some(Retained {
                 since: now,
                 epoch,
                 publication: Arc::clone(publication),
@@ -54,8 +54,8 @@ impl Cache {
 }
 
 /// Converts the age that the owner has sent to a time of this gateway.
-pub(super) fn from_owner(now: Timestamp, epoch: Epoch, cached: Cached) -> Kept {
-    Kept {
+pub(super) fn from_owner(now: Timestamp, epoch: Epoch, cached: CachedEvent) -> Retained {
+    Retained {
         since: Timestamp(now.0.saturating_sub(cached.age_ms)),
         epoch,
         publication: cached.publication,
@@ -66,7 +66,7 @@ pub(super) fn from_owner(now: Timestamp, epoch: Epoch, cached: Cached) -> Kept {
 mod tests {
     use proto::content::Content;
     use proto::content::Publisher;
-    use proto::message::{Joined, Missed};
+    use proto::message::{Joined, MissedPublications};
     use proto::position::{Gap, GapReason, Offset};
     use proto::publication::Body;
     use proto::shard::Fence;
@@ -74,7 +74,7 @@ mod tests {
 
     use super::*;
     use crate::attachment::Attachment;
-    use crate::attachment::{FollowId, Step};
+    use crate::step::{FollowId, Step};
     use crate::workers::WorkerId;
 
     const EPOCH: Epoch = Epoch(1);
@@ -92,7 +92,7 @@ mod tests {
         })
     }
 
-    fn joined(epoch: Epoch, head: u64, missed: Missed, cached: Option<u64>) -> Joined {
+    fn joined(epoch: Epoch, head: u64, missed: MissedPublications, cached: Option<u64>) -> Joined {
         Joined {
             fence: Fence(1),
             position: Position {
@@ -100,7 +100,7 @@ mod tests {
                 offset: Offset(head),
             },
             missed,
-            cached: cached.map(|offset| Cached {
+            cached: cached.map(|offset| CachedEvent {
                 age_ms: 1_000,
                 publication: publication(offset, "e"),
             }),
@@ -113,7 +113,7 @@ mod tests {
         let mut steps = Vec::new();
         let _ = attachment.follow(WorkerId(0), FollowId(1), None, &mut steps);
         attachment.set_asked(1);
-        let nothing = Missed::Publications(Vec::new());
+        let nothing = MissedPublications::Publications(Vec::new());
         let _ = attachment.joined(NOW, joined(EPOCH, 8, nothing, cached), &mut steps);
         (attachment, told(&steps))
     }
@@ -127,7 +127,7 @@ mod tests {
         Some(kept.publication.offset.0)
     }
 
-    fn next_worker(attachment: &mut Attachment) -> Option<Kept> {
+    fn next_worker(attachment: &mut Attachment) -> Option<Retained> {
         let mut steps = Vec::new();
         let _ = attachment.follow(WorkerId(1), FollowId(2), None, &mut steps);
         match &steps[..] {
@@ -171,7 +171,7 @@ mod tests {
                     offset: Offset(2),
                 },
             };
-            let answer = joined(epoch, 4, Missed::Gap(gap), cached);
+            let answer = joined(epoch, 4, MissedPublications::Gap(gap), cached);
             let mut steps = Vec::new();
             let _ = attachment.joined(NOW, answer, &mut steps);
             assert_eq!(told(&steps), expected);

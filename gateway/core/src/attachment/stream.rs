@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use proto::message::Missed;
+use proto::message::MissedPublications;
 use proto::position::{Epoch, Gap, Offset, Position};
 use proto::publication::Publication;
 use proto::time::Timestamp;
@@ -12,7 +12,7 @@ use super::cache::Cache;
 use super::followers::Followers;
 use super::window::Window;
 use crate::branches;
-use crate::retained::Kept;
+use crate::retained::Retained;
 use crate::step::Step;
 
 /// The position of a channel at this gateway, and everything that belongs to that position.
@@ -55,7 +55,7 @@ impl Stream {
     }
 
     /// The retained publication, for a new subscriber.
-    pub(super) fn kept(&self) -> Option<Kept> {
+    pub(super) fn kept(&self) -> Option<Retained> {
         self.cache.get().cloned()
     }
 
@@ -76,15 +76,15 @@ impl Stream {
     pub(super) fn begin(
         &mut self,
         position: Position,
-        kept: Option<Kept>,
-        missed: &Missed,
+        kept: Option<Retained>,
+        missed: &MissedPublications,
         steps: &mut Vec<Step>,
     ) {
         assert_eq!(self.position, None, "a stream begins once");
         self.position = Some(position);
         self.cache.set(kept);
         // A long answer ends early, and then does not connect to the position.
-        if let Missed::Publications(publications) = missed
+        if let MissedPublications::Publications(publications) = missed
             && publications.last().map(|last| last.offset) == Some(position.offset)
         {
             for publication in publications {
@@ -122,7 +122,7 @@ impl Stream {
     }
 
     /// Continues at the end of a gap. `kept`: the retained publication of the owner.
-    pub(super) fn skip(&mut self, gap: Gap, kept: Option<Kept>, steps: &mut Vec<Step>) {
+    pub(super) fn skip(&mut self, gap: Gap, kept: Option<Retained>, steps: &mut Vec<Step>) {
         self.position = Some(gap.latest);
         self.window.clear();
         self.cache.set_up_to(gap.latest, kept);
@@ -140,7 +140,7 @@ impl Stream {
 
     fn store(&mut self, publication: &Arc<Publication>, steps: &mut Vec<Step>) {
         self.window.push(Arc::clone(publication));
-        steps.push(Step::Kept {
+        steps.push(Step::Stored {
             offset: publication.offset,
             bytes: publication.bytes(),
         });

@@ -6,6 +6,7 @@ use proto::shard::Fence;
 use proto::time::UnixTime;
 
 use super::*;
+use crate::step::Resumption;
 
 mod branches;
 
@@ -32,7 +33,7 @@ fn joined(head: u64, missed: std::ops::RangeInclusive<u64>) -> Joined {
     Joined {
         fence: Fence(1),
         position: at(head),
-        missed: Missed::Publications(missed.map(publication).collect()),
+        missed: MissedPublications::Publications(missed.map(publication).collect()),
         cached: None,
     }
 }
@@ -114,7 +115,7 @@ fn a_publication_that_overtakes_the_first_answer_is_applied_after_it() {
     let _ = attachment.joined(NOW, joined(5, NOTHING), &mut steps);
     assert_eq!(attachment.position(), Some(at(6)));
     // 6 is applied before the worker is attached, so the worker continues after it.
-    steps.retain(|step| !matches!(step, Step::Kept { .. }));
+    steps.retain(|step| !matches!(step, Step::Stored { .. }));
     assert_eq!(
         steps,
         [Step::Attached {
@@ -168,7 +169,7 @@ fn a_new_epoch_is_a_gap_and_then_goes_on() {
     let answer = Joined {
         fence: Fence(2),
         position: latest,
-        missed: Missed::Gap(gap),
+        missed: MissedPublications::Gap(gap),
         cached: None,
     };
     assert_eq!(attachment.joined(NOW, answer, &mut steps), Ask::No);
@@ -291,7 +292,7 @@ fn a_gap_that_the_link_has_closed_meanwhile_is_none() {
     let gap = |earliest, latest| Joined {
         fence: Fence(1),
         position: at(latest),
-        missed: Missed::Gap(Gap {
+        missed: MissedPublications::Gap(Gap {
             reason: GapReason::Expired,
             earliest: Offset(earliest),
             latest: at(latest),
@@ -508,7 +509,7 @@ fn a_gap_answers_only_the_cursors_that_it_concerns() {
     let gap = |reason, earliest| Joined {
         fence: Fence(1),
         position: at(9),
-        missed: Missed::Gap(Gap {
+        missed: MissedPublications::Gap(Gap {
             reason,
             earliest: Offset(earliest),
             latest: at(9),
@@ -565,7 +566,7 @@ fn an_ended_epoch_is_a_gap_for_resuming_and_live_clients() {
     let answer = Joined {
         fence: Fence(2),
         position: latest,
-        missed: Missed::Gap(Gap {
+        missed: MissedPublications::Gap(Gap {
             reason: GapReason::NewEpoch,
             earliest: Offset(1),
             latest,
@@ -651,7 +652,7 @@ fn answer(head: u64, since: Since, kept: u64) -> Joined {
     Joined {
         fence: Fence(1),
         position: at(head),
-        missed: Missed::Gap(gap),
+        missed: MissedPublications::Gap(gap),
         cached: None,
     }
 }
@@ -724,7 +725,7 @@ proptest! {
                     prop_assert!(gap.latest.offset.0 >= expected, "a gap is one");
                     expected = gap.latest.offset.0 + 1;
                 }
-                Step::Attached { .. } | Step::Kept { .. } => {}
+                Step::Attached { .. } | Step::Stored { .. } => {}
                 Step::Welcome { .. } | Step::Refused { .. } | Step::Members { .. } => {
                     prop_assert!(false, "nobody is a member");
                 }

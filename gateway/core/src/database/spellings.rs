@@ -7,7 +7,7 @@ use super::Check::{Chain, Full, Nothing};
 use super::{Check, Dialect, Need};
 
 /// A part of what a parameter means.
-pub(super) enum Wish {
+pub(super) enum ParameterEffect {
     /// It is `sslmode`, which replaces the variable.
     Mode,
     Use(Need),
@@ -24,11 +24,11 @@ pub(super) enum Wish {
     Warn(&'static str),
 }
 
-use Wish::{FullByDefault, Stated, Use, Warn};
+use ParameterEffect::{FullByDefault, Stated, Use, Warn};
 
-const OFF: Wish = Use(Need::Off);
-const ON: Wish = Use(Need::Required);
-const IGNORED: Wish = Warn("has no effect in Dunlin, and is ignored");
+const OFF: ParameterEffect = Use(Need::Off);
+const ON: ParameterEffect = Use(Need::Required);
+const IGNORED: ParameterEffect = Warn("has no effect in Dunlin, and is ignored");
 
 const UNKNOWN: &str = "Dunlin cannot follow this setting of TLS; remove it, and use sslmode (disable, prefer, require, no-verify, verify-ca or verify-full), with PEM files as sslrootcert, sslcert and sslkey";
 const MODES: &str = "expected disable, prefer, require, no-verify, verify-ca or verify-full";
@@ -45,17 +45,21 @@ const SIGNS: [&str; 8] = [
     "keystore",
 ];
 
-pub(super) fn wishes(dialect: Dialect, name: &str, value: &str) -> Result<Vec<Wish>, &'static str> {
+pub(super) fn wishes(
+    dialect: Dialect,
+    name: &str,
+    value: &str,
+) -> Result<Vec<ParameterEffect>, &'static str> {
     let (name, word) = (plain(name), plain(value));
     let is_on = || flag(&word).ok_or("expected true or false");
     let either = |yes, no| is_on().map(|is_on| if is_on { yes } else { no });
-    let file = |wish: fn(String) -> Wish| {
+    let file = |wish: fn(String) -> ParameterEffect| {
         Vec::from_iter((!value.is_empty()).then(|| wish(value.to_owned())))
     };
     Ok(match name.as_str() {
         "sslmode" => {
             let mut all = mode(dialect, &word)?;
-            all.push(Wish::Mode);
+            all.push(ParameterEffect::Mode);
             all
         }
         "ssl" | "tls" if value.trim_start().starts_with('{') => object(dialect, value)?,
@@ -76,10 +80,10 @@ pub(super) fn wishes(dialect: Dialect, name: &str, value: &str) -> Result<Vec<Wi
         "sslverifyidentity" | "sslcheckhostname" => either(vec![ON, Stated(Full)], vec![])?,
         "trustservercertificate" => either(vec![Stated(Nothing)], vec![ON, Stated(Full)])?,
         "sslfactory" if word.ends_with("nonvalidatingfactory") => vec![ON, Stated(Nothing)],
-        "sslrootcert" | "sslca" | "tlsca" | "serversslcert" => file(Wish::Authority),
-        "sslcert" | "tlscert" => file(Wish::Certificate),
-        "sslkey" | "tlskey" => file(Wish::Key),
-        "tlssniservername" | "sslservername" => file(Wish::ServerName),
+        "sslrootcert" | "sslca" | "tlsca" | "serversslcert" => file(ParameterEffect::Authority),
+        "sslcert" | "tlscert" => file(ParameterEffect::Certificate),
+        "sslkey" | "tlskey" => file(ParameterEffect::Key),
+        "tlssniservername" | "sslservername" => file(ParameterEffect::ServerName),
         // Dunlin speaks TLS 1.2 and 1.3.
         "sslminprotocolversion" | "sslminversion"
             if ["tlsv1", "tlsv11", "tlsv12"].contains(&&*word) =>
@@ -111,7 +115,7 @@ pub(super) fn wishes(dialect: Dialect, name: &str, value: &str) -> Result<Vec<Wi
     })
 }
 
-fn mode(dialect: Dialect, word: &str) -> Result<Vec<Wish>, &'static str> {
+fn mode(dialect: Dialect, word: &str) -> Result<Vec<ParameterEffect>, &'static str> {
     Ok(match word {
         "disable" | "disabled" | "none" | "false" | "0" | "off" | "no" => vec![OFF],
         "noverify" | "skipverify" | "trust" => vec![ON, Stated(Nothing)],
@@ -119,14 +123,14 @@ fn mode(dialect: Dialect, word: &str) -> Result<Vec<Wish>, &'static str> {
         _ if dialect == Dialect::Node => vec![ON, FullByDefault],
         "allow" => vec![OFF],
         "prefer" | "preferred" => vec![Use(Need::IfOffered)],
-        "require" | "required" => vec![ON, Wish::ByAuthority],
+        "require" | "required" => vec![ON, ParameterEffect::ByAuthority],
         "verifyca" => vec![ON, Stated(Chain)],
         _ => return Err(MODES),
     })
 }
 
 /// The options of TLS in Node.js, as JSON.
-fn object(dialect: Dialect, text: &str) -> Result<Vec<Wish>, &'static str> {
+fn object(dialect: Dialect, text: &str) -> Result<Vec<ParameterEffect>, &'static str> {
     let options: Map<String, Value> = serde_json::from_str(text)
         .map_err(|_| "expected JSON, such as {\"rejectUnauthorized\":true}")?;
     let mut all = vec![ON, FullByDefault];

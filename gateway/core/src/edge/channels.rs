@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::message::InterestDigest;
-use proto::recent::Recent;
+use proto::recent::RecentPublications;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
@@ -22,7 +22,7 @@ const WINDOW_AGE: Duration = Duration::from_secs(30);
 pub(super) struct Channels {
     shards: Vec<ShardChannels>,
     /// The publications in the windows of all channels.
-    windows: Recent<ChannelAddress>,
+    windows: RecentPublications<ChannelAddress>,
     /// Reused, so that deliveries do not allocate.
     steps: Vec<Step>,
 }
@@ -40,7 +40,7 @@ impl Channels {
     pub(super) fn new(shards: u16, window_bytes: usize) -> Self {
         Self {
             shards: (0..shards).map(|_| ShardChannels::default()).collect(),
-            windows: Recent::new(window_bytes, WINDOW_AGE),
+            windows: RecentPublications::new(window_bytes, WINDOW_AGE),
             steps: Vec::new(),
         }
     }
@@ -110,7 +110,7 @@ impl Channels {
         let attachment = shard.attachments.get_mut(&channel.key)?;
         let ask = change(attachment, &mut self.steps);
         for step in self.steps.drain(..) {
-            if let Step::Kept { offset, bytes } = step {
+            if let Step::Stored { offset, bytes } = step {
                 self.windows
                     .push(context.now, channel.clone(), offset, bytes);
             } else {

@@ -7,8 +7,8 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
-    JoinResult, Missed, NodeBeat, PublishResult, Published, QueryAnswer, Refusal, Replies, Reply,
-    Subscribers,
+    JoinResult, MissedPublications, NodeBeat, PublishResult, Published, QueryAnswer, Refusal,
+    Replies, Reply, Subscribers,
 };
 use proto::position::Position;
 use proto::shard::{Fence, MapUpdate, ShardId};
@@ -307,7 +307,7 @@ impl Edge {
         match result {
             Ok(joined) if joined.fence < self.owners[channel.shard].floor => {}
             Ok(joined) => {
-                if let Missed::Publications(publications) = &joined.missed
+                if let MissedPublications::Publications(publications) = &joined.missed
                     && !branches::is_contiguous(publications)
                 {
                     return effects.push(Effect::Malformed);

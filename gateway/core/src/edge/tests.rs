@@ -9,8 +9,8 @@ use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::id::ClusterUuid;
 use proto::message::{
-    Batch, Entry, Join, Joined, Missed, NodeBeat, Published, Refusal, Replies, Reply, RestateEnd,
-    Since,
+    Batch, Entry, Join, Joined, MissedPublications, NodeBeat, Published, Refusal, Replies, Reply,
+    RestateEnd, Since,
 };
 use proto::namespace::Namespaces;
 use proto::position::{Epoch, Offset, Position};
@@ -197,7 +197,7 @@ fn joined(version: u64, fence: Fence, offset: u64) -> Reply {
     let joined = Joined {
         fence,
         position: at(offset),
-        missed: Missed::Publications(vec![]),
+        missed: MissedPublications::Publications(vec![]),
         cached: None,
     };
     Reply::Joined {

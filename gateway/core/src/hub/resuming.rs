@@ -15,8 +15,8 @@ use crate::branches::concerns;
 use crate::step::Resumption;
 
 use super::{
-    ChannelIndex, ConnectionIndex, Hub, List, Recipient, Resuming, Returned, Stage, Subscriber,
-    Subscription,
+    ChannelIndex, ConnectionIndex, Hub, List, Recipient, ResumedSubscriber, Resuming, Stage,
+    Subscriber, Subscription,
 };
 
 /// Connections that resume together at most. The edge is asked again for the rest, so that
@@ -25,11 +25,11 @@ const TOGETHER: usize = 256;
 
 /// Connections that can resume, and what they receive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Return {
+pub struct ResumeBatch {
     /// The connections.
-    pub back: Vec<Returned>,
+    pub back: Vec<ResumedSubscriber>,
     /// What they receive.
-    pub given: Given,
+    pub given: ResumeOutcome,
     /// The epoch after a branch among the publications.
     pub epoch: Epoch,
     /// Whether the edge must be asked for others.
@@ -38,7 +38,7 @@ pub struct Return {
 
 /// A connection that has become a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Welcomed {
+pub struct NewMember {
     /// The channel.
     pub channel: ChannelIndex,
     /// The connection.
@@ -52,7 +52,7 @@ pub struct Welcomed {
 
 /// What resuming connections receive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Given {
+pub enum ResumeOutcome {
     /// Each receives the publications after its cursor.
     Publications(Vec<Arc<Publication>>),
     /// The missed publications are no longer available. They continue from the end of the
@@ -141,7 +141,7 @@ impl Hub {
         key: &ChannelKey,
         position: Position,
         sweeps: impl FnOnce(ChannelIndex) -> bool,
-    ) -> Option<Welcomed> {
+    ) -> Option<NewMember> {
         let index = *self.indices.get(key)?;
         let (_, link) = self.link(connection, index)?;
         if link.list != List::Resuming {
@@ -159,7 +159,7 @@ impl Hub {
         if is_live {
             self.go_live(index, connection);
         }
-        Some(Welcomed {
+        Some(NewMember {
             channel: index,
             recipient,
             cursor,
@@ -184,7 +184,7 @@ impl Hub {
         cursor: Position,
         resumption: &Resumption,
         sweeps: impl FnOnce(ChannelIndex) -> bool,
-    ) -> Option<Return> {
+    ) -> Option<ResumeBatch> {
         let (channel, position) = self.answered(key, cursor)?;
         let mut epoch = cursor.epoch;
         let (back, given) = match resumption {
@@ -222,7 +222,7 @@ impl Hub {
             }
         };
         let ask = self.is_to_ask(channel, position, sweeps(channel));
-        Some(Return {
+        Some(ResumeBatch {
             back,
             given,
             epoch,
@@ -235,7 +235,7 @@ impl Hub {
         channel: ChannelIndex,
         cursor: Position,
         end: Offset,
-    ) -> Vec<Returned> {
+    ) -> Vec<ResumedSubscriber> {
         self.returned(channel, TOGETHER, |theirs| {
             theirs.epoch == cursor.epoch && (cursor.offset..=end).contains(&theirs.offset)
         })
@@ -247,7 +247,7 @@ impl Hub {
         position: Position,
         cursor: Position,
         gap: &Gap,
-    ) -> (Vec<Returned>, Given) {
+    ) -> (Vec<ResumedSubscriber>, ResumeOutcome) {
         // They continue from the position of this worker.
         let told = Gap {
             latest: position,
@@ -265,7 +265,7 @@ impl Hub {
         for one in &back {
             self.go_live(channel, one.recipient.connection);
         }
-        (back, Given::Gap(told))
+        (back, ResumeOutcome::Gap(told))
     }
 
     /// Whether the edge must be asked for the remaining connections. Those that are only
@@ -298,7 +298,7 @@ impl Hub {
         index: ChannelIndex,
         count: usize,
         meant: impl Fn(Position) -> bool,
-    ) -> Vec<Returned> {
+    ) -> Vec<ResumedSubscriber> {
         let resuming = &self.channels[index.0 as usize].resuming;
         let able = resuming.iter().filter(|one| one.asks());
         let meant = able.filter(|resuming| meant(resuming.cursor));
@@ -362,7 +362,7 @@ fn end(publications: &[Arc<Publication>], cursor: Position) -> Offset {
         .map_or(cursor.offset, |last| last.offset)
 }
 
-fn given(publications: &[Arc<Publication>], end: Offset) -> Given {
+fn given(publications: &[Arc<Publication>], end: Offset) -> ResumeOutcome {
     let until = publications.partition_point(|publication| publication.offset <= end);
-    Given::Publications(publications[..until].to_vec())
+    ResumeOutcome::Publications(publications[..until].to_vec())
 }

@@ -7,7 +7,7 @@ use proto::publication::Publication;
 use proto::time::UnixTime;
 use std::sync::Arc;
 
-use crate::attachment::Resumption;
+use crate::step::Resumption;
 use std::collections::{BTreeMap, BTreeSet};
 
 fn key(n: u8) -> ChannelKey {
@@ -23,14 +23,14 @@ const POSITION: Position = Position {
 };
 
 fn subscribe(hub: &mut Hub, connection: ConnectionIndex, key: &ChannelKey) -> Subscribed {
-    hub.subscribe(connection, key, Wish::default())
+    hub.subscribe(connection, key, SubscribeOptions::default())
 }
 
 fn resume(hub: &mut Hub, connection: u32, offset: u64) -> Subscribed {
-    let wish = Wish {
+    let wish = SubscribeOptions {
         cursor: Some(position(offset)),
         positions: true,
-        ..Wish::default()
+        ..SubscribeOptions::default()
     };
     hub.subscribe(ConnectionIndex(connection), &key(0), wish)
 }
@@ -173,7 +173,7 @@ proptest! {
                 }
                 Op::Resume(c, k) => {
                     let new = !live.entry(k).or_default().contains(&c) && resuming.entry(k).or_default().insert(c);
-                    let wish = Wish { cursor: Some(POSITION), ..Wish::default() };
+                    let wish = SubscribeOptions { cursor: Some(POSITION), ..SubscribeOptions::default() };
                     let already = matches!(hub.subscribe(ConnectionIndex(c.into()), &key(k), wish), Subscribed::Already(_));
                     prop_assert_eq!(already, !new);
                 }
@@ -296,13 +296,13 @@ fn resumed(
     sweeps: bool,
 ) -> (Vec<u32>, Vec<u64>, bool) {
     let returned = hub.resumed(&key(0), position(cursor), resumption, |_| sweeps);
-    let Return {
+    let ResumeBatch {
         back, given, ask, ..
     } = returned.expect("it was asked");
     let who = back.iter().map(|one| one.recipient.connection.0).collect();
     let what = match given {
-        Given::Publications(all) => all.iter().map(|p| p.offset.0).collect(),
-        Given::Gap(gap) => vec![gap.latest.offset.0],
+        ResumeOutcome::Publications(all) => all.iter().map(|p| p.offset.0).collect(),
+        ResumeOutcome::Gap(gap) => vec![gap.latest.offset.0],
     };
     (who, what, ask)
 }
@@ -450,9 +450,9 @@ fn a_slow_client_resumes_when_there_is_room() {
 fn a_member_gets_nothing_before_it_is_welcome_and_then_what_comes_after() {
     let mut hub = Hub::default();
     let key = key(0);
-    let wish = Wish {
+    let wish = SubscribeOptions {
         enters: true,
-        ..Wish::default()
+        ..SubscribeOptions::default()
     };
     let Subscribed::First(follow) = hub.subscribe(ConnectionIndex(0), &key, wish) else {
         panic!("the first");

@@ -57,7 +57,12 @@ pub(super) struct Share {
 
 impl Peers {
     /// Takes the load of another gateway.
-    pub(super) fn hear(&mut self, now: Timestamp, load: &GatewayLoad, arrivals_here: u64) -> Heard {
+    pub(super) fn receive_load(
+        &mut self,
+        now: Timestamp,
+        load: &GatewayLoad,
+        arrivals_here: u64,
+    ) -> Heard {
         let known = self.0.get_mut(&load.gateway);
         if let Some(peer) = known.filter(|peer| peer.load.uptime_ms <= load.uptime_ms) {
             peer.update(now, load, arrivals_here);

@@ -64,7 +64,7 @@ impl Pair {
             self.now = self.now + TICK;
             if let Some(other) = &mut self.other {
                 other.uptime_ms += TICK.as_millis() as u64;
-                self.rebalancer.hear(self.now, other);
+                self.rebalancer.receive_load(self.now, other);
             }
             let moves = self.rebalancer.tick(self.now, self.own).moves;
             let clients = moves.map_or(0, |moves| moves.clients);
@@ -121,7 +121,7 @@ fn a_full_gateway_delays_more_clients_than_arrive_elsewhere() {
     pair.other().uptime_ms += 1_000;
     pair.other().arrivals += 30;
     let load = pair.other().clone();
-    pair.rebalancer.hear(pair.now, &load);
+    pair.rebalancer.receive_load(pair.now, &load);
     assert_eq!(prompt(&mut pair), 60);
 }
 
@@ -206,7 +206,7 @@ fn moving_pauses_if_no_client_can_be_moved() {
     for _ in 0..4 * 60 {
         pair.now = pair.now + TICK;
         let other = pair.other().clone();
-        pair.rebalancer.hear(pair.now, &other);
+        pair.rebalancer.receive_load(pair.now, &other);
         let moves = pair.rebalancer.tick(pair.now, pair.own).moves;
         ordered += moves.map_or(0, |moves| moves.clients);
     }
@@ -225,7 +225,7 @@ fn no_client_moves_during_a_rollout_or_an_outage() {
             // A third gateway, which falls silent.
             let mut third = pair.other().clone();
             third.gateway = "c".parse().unwrap();
-            pair.rebalancer.hear(pair.now, &third);
+            pair.rebalancer.receive_load(pair.now, &third);
         },
     ];
     for (number, trouble) in troubles.into_iter().enumerate() {

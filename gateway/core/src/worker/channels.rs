@@ -17,9 +17,9 @@ use super::misses::CacheMisses;
 use crate::broadcast::{Broadcast, View};
 use crate::edge;
 use crate::fanout::{Fanout, Slice};
-use crate::hub::{Hub, Subscribed, Unfollowed, Wish};
+use crate::hub::{Hub, SubscribeOptions, Subscribed, Unfollowed};
 use crate::protocol::{Acknowledgement, Notice, Recover, RequestId, Subscription};
-use crate::retained::Kept;
+use crate::retained::Retained;
 use crate::step::FollowId;
 use crate::workers::{ConnectionIndex, WorkerId};
 
@@ -120,7 +120,7 @@ impl Channels {
         } = subscription;
         let open = clients.open_mut(index)?;
         let key = open.connection.key(channel.clone());
-        let wish = Wish {
+        let wish = SubscribeOptions {
             cursor: recover.cursor(),
             positions: recover != Recover::No,
             enters: is_member,
@@ -156,7 +156,7 @@ impl Channels {
         &mut self,
         index: ConnectionIndex,
         key: &ChannelKey,
-        wish: Wish,
+        wish: SubscribeOptions,
     ) -> Subscribed {
         let subscribed = self.hub.subscribe(index, key, wish);
         if let Subscribed::First(follow) = subscribed {
@@ -250,7 +250,7 @@ impl Channels {
         key: &ChannelKey,
         follow: FollowId,
         position: Position,
-        kept: Option<Kept>,
+        kept: Option<Retained>,
     ) {
         let Some(channel) = self.hub.attached(key, follow, position) else {
             return;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::id::ConnectionId;
-use proto::message::Missed;
+use proto::message::MissedPublications;
 use proto::namespace;
 use proto::position::Position;
 use proto::presence::{Member, User, Users};
@@ -18,9 +18,9 @@ use super::delivery::{Cause, Delivery};
 use super::resuming::Replay;
 use crate::broadcast::Broadcast;
 use crate::edge;
-use crate::hub::{Returned, Subscribed, Welcomed};
+use crate::hub::{NewMember, ResumedSubscriber, Subscribed};
 use crate::protocol::{Acknowledgement, Notice, Subscription};
-use crate::retained::Kept;
+use crate::retained::Retained;
 use crate::step::Place;
 use crate::workers::ConnectionIndex;
 
@@ -42,8 +42,8 @@ pub(super) struct Welcome {
     pub(super) position: Position,
     pub(super) users: Arc<Users>,
     pub(super) count: Option<u32>,
-    pub(super) kept: Option<Kept>,
-    pub(super) missed: Option<Missed>,
+    pub(super) kept: Option<Retained>,
+    pub(super) missed: Option<MissedPublications>,
 }
 
 impl Presence {
@@ -170,7 +170,7 @@ impl Welcome {
     ) {
         let Channels { hub, fanout, .. } = &mut *delivery.channels;
         let sweeps = |channel| fanout.is_busy(channel);
-        let Some(Welcomed {
+        let Some(NewMember {
             channel,
             recipient,
             cursor,
@@ -200,7 +200,7 @@ impl Welcome {
             self.send_to_member(
                 delivery,
                 key,
-                Returned {
+                ResumedSubscriber {
                     recipient,
                     cursor,
                     told: true,
@@ -215,7 +215,7 @@ impl Welcome {
         self,
         delivery: &mut Delivery<'_, S>,
         key: &ChannelKey,
-        member: Returned,
+        member: ResumedSubscriber,
     ) {
         let Self {
             position,
@@ -224,13 +224,13 @@ impl Welcome {
             kept,
             missed,
         } = self;
-        let Returned {
+        let ResumedSubscriber {
             recipient, cursor, ..
         } = member;
         let (index, channel) = (recipient.connection, &key.channel);
         let recovered = missed
             .as_ref()
-            .map(|missed| matches!(missed, Missed::Publications(_)));
+            .map(|missed| matches!(missed, MissedPublications::Publications(_)));
         // Missed publications follow the list, so the client goes on from its old cursor.
         let start = if recovered == Some(true) {
             cursor
@@ -262,7 +262,7 @@ impl Welcome {
             client.output.outbox.owe();
         }
         match missed {
-            Some(Missed::Publications(publications)) => {
+            Some(MissedPublications::Publications(publications)) => {
                 let replay = Replay {
                     key,
                     first: cursor.epoch,
@@ -274,7 +274,7 @@ impl Welcome {
                     delivery.notify(index, Notice::Advanced { channel, position });
                 }
             }
-            Some(Missed::Gap(gap)) => delivery.announce_gap(key, &[member], gap),
+            Some(MissedPublications::Gap(gap)) => delivery.announce_gap(key, &[member], gap),
             None => {}
         }
         if is_cache {

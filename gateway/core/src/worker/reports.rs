@@ -11,7 +11,7 @@ use proto::time::UnixTime;
 use super::Count;
 use super::clients::Clients;
 use crate::broadcast::Content;
-use crate::deliveries::{Deliveries, Main};
+use crate::deliveries::{BusiestChannel, Deliveries};
 use crate::edge;
 use crate::fanout::Slice;
 use crate::workers::WorkerId;
@@ -120,7 +120,7 @@ pub(super) fn measure<S: io::Write>(
     let subscribers = recipients as u32;
     let lead = total.fanout.spreads * u64::from(subscribers);
     let first = slice.broadcasts.first().filter(|_| lead > 0);
-    total.main = first.map(|broadcast| Main {
+    total.main = first.map(|broadcast| BusiestChannel {
         channel: broadcast.key.clone(),
         subscribers,
         lead,

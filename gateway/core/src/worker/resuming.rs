@@ -15,7 +15,7 @@ use super::delivery::{Cause, Delivery};
 use super::{Count, Counts, Transport};
 use crate::branches;
 use crate::broadcast::Broadcast;
-use crate::hub::{Given, Return, Returned};
+use crate::hub::{ResumeBatch, ResumeOutcome, ResumedSubscriber};
 use crate::step::Resumption;
 
 /// Publications from the history of a channel.
@@ -54,7 +54,7 @@ impl<S: io::Write> Delivery<'_, S> {
     pub(super) fn resume(&mut self, key: &ChannelKey, cursor: Position, resumption: &Resumption) {
         let Channels { hub, fanout, .. } = &mut *self.channels;
         let sweeps = |channel| fanout.is_busy(channel);
-        let Some(Return {
+        let Some(ResumeBatch {
             back,
             given,
             epoch,
@@ -67,7 +67,7 @@ impl<S: io::Write> Delivery<'_, S> {
             self.channels.ask_to_resume(key.clone());
         }
         match given {
-            Given::Publications(publications) => {
+            ResumeOutcome::Publications(publications) => {
                 let replay = Replay {
                     key,
                     first: cursor.epoch,
@@ -78,7 +78,7 @@ impl<S: io::Write> Delivery<'_, S> {
             }
             // These members have missed changes of the list, and need a new one. After any other
             // gap the edge sends all members the difference.
-            Given::Gap(Gap {
+            ResumeOutcome::Gap(Gap {
                 reason: GapReason::Expired,
                 ..
             }) if self.channels.rules(key).presence == Some(Presence::List) => {
@@ -91,12 +91,17 @@ impl<S: io::Write> Delivery<'_, S> {
                     );
                 }
             }
-            Given::Gap(gap) => self.announce_gap(key, &back, gap),
+            ResumeOutcome::Gap(gap) => self.announce_gap(key, &back, gap),
         }
     }
 
     /// Sends to each client the publications after its cursor.
-    pub(super) fn replay(&mut self, replay: &Replay<'_>, subscribers: &[Returned], cause: Cause) {
+    pub(super) fn replay(
+        &mut self,
+        replay: &Replay<'_>,
+        subscribers: &[ResumedSubscriber],
+        cause: Cause,
+    ) {
         let broadcasts = replay.broadcasts(&self.channels.rules(replay.key));
         let mut counts = Counts::default();
         for subscriber in subscribers {
@@ -118,7 +123,12 @@ impl<S: io::Write> Delivery<'_, S> {
     }
 
     /// Announces to each client that what it missed is no longer available.
-    pub(super) fn announce_gap(&mut self, key: &ChannelKey, subscribers: &[Returned], gap: Gap) {
+    pub(super) fn announce_gap(
+        &mut self,
+        key: &ChannelKey,
+        subscribers: &[ResumedSubscriber],
+        gap: Gap,
+    ) {
         let broadcast = [Arc::new(Broadcast::gap(key.clone(), gap))];
         let mut counts = Counts::default();
         for subscriber in subscribers {
@@ -144,7 +154,7 @@ impl<S: io::Write> Delivery<'_, S> {
     fn acknowledge(
         &mut self,
         key: &ChannelKey,
-        subscriber: &Returned,
+        subscriber: &ResumedSubscriber,
         position: Position,
         recovered: bool,
     ) {

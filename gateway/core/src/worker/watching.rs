@@ -9,7 +9,7 @@ use super::channels::Channels;
 use super::clients::{Clients, Watchlist};
 use super::presence::Presence;
 use crate::broadcast::{Broadcast, View};
-use crate::hub::{Hub, Recipient, Subscribed, Wish};
+use crate::hub::{Hub, Recipient, SubscribeOptions, Subscribed};
 use crate::protocol::Notice;
 use crate::step::Place;
 use crate::watchlist::Watching;
@@ -48,11 +48,11 @@ impl Watchlists {
             encoding: *encoding,
             is_filtered: false,
         };
-        let wish = Wish {
+        let wish = SubscribeOptions {
             enters: true,
             watches: true,
             view,
-            ..Wish::default()
+            ..SubscribeOptions::default()
         };
         for user in users {
             let (Ok(channel), Some(connection)) =

@@ -2,7 +2,7 @@
 //!
 //! Every voter receives the beats of all nodes, so a new leader starts with a complete
 //! table. [`Beats`] may be wrong: a node that counts as dead may be alive, and leases make
-//! that safe. A gateway is declared dead only through [`judge::Judge`], because its members
+//! that safe. A gateway is declared dead only through [`judge::GatewayJudge`], because its members
 //! then leave their channels.
 //!
 //! Two kinds of faults must not be mistaken for the death of a node:
@@ -229,7 +229,7 @@ impl Beats {
     /// Whether the leader, this node, receives beats from a majority of the voters. If not,
     /// it cannot get anything agreed, or it is cut off. A leader that has given its
     /// vote away receives no more beats.
-    pub fn hears_majority(
+    pub fn receives_from_majority(
         &self,
         now: Timestamp,
         cluster: &Cluster,
@@ -289,7 +289,7 @@ impl Beats {
     }
 
     /// Whether another voter, whose beats reach the leader, receives beats of this node.
-    pub fn is_heard_by_another(
+    pub fn reaches_another_voter(
         &self,
         now: Timestamp,
         cluster: &Cluster,
@@ -313,7 +313,7 @@ impl Beats {
     }
 
     fn is_over(&self, cluster: &Cluster, node: &NodeRef) -> bool {
-        !cluster.is_living(node) || self.left.contains(node)
+        !cluster.is_current(node) || self.left.contains(node)
     }
 
     fn is_silent(&self, now: Timestamp, node: &NodeRef, silence: Duration) -> bool {
@@ -354,7 +354,7 @@ impl Beats {
                 out.dead.insert(node.clone());
             } else if !hears {
                 // The leader itself may be cut off.
-            } else if is_silent && !self.is_heard_by_another(now, cluster, leader, node) {
+            } else if is_silent && !self.reaches_another_voter(now, cluster, leader, node) {
                 out.dead.insert(node.clone());
             } else if is_silent || self.is_leaseless(now, leader.since, node) {
                 out.unreachable.insert(node.clone());
@@ -442,9 +442,9 @@ mod tests {
         let (cluster, mut beats) = (cluster(&["a"]), Beats::default());
         let voters = [registration("a", 1).raft_id].into();
         go_on(&mut beats, &cluster, 0, 1_000, &[&node("a", 2)]);
-        assert!(beats.hears_majority(at(1_000), &cluster, 7, &voters));
+        assert!(beats.receives_from_majority(at(1_000), &cluster, 7, &voters));
         beats.observe_vote(at(1_000), false);
-        assert!(!beats.hears_majority(at(1_000), &cluster, 7, &voters));
+        assert!(!beats.receives_from_majority(at(1_000), &cluster, 7, &voters));
     }
 
     #[test]
@@ -518,7 +518,7 @@ mod tests {
         let id = |name: &str| registration(name, 1).raft_id;
         // While the founders register, no node is missed.
         let (known, stranger) = ([id("a")].into(), [id("a"), 7, 8].into());
-        assert!(beats.hears_majority(at(0), &cluster, id("a"), &stranger));
+        assert!(beats.receives_from_majority(at(0), &cluster, id("a"), &stranger));
         cluster.apply(5, Command::Found(founding(1, 3)));
         let first = Assignment {
             shard: ShardId(0),
@@ -528,15 +528,16 @@ mod tests {
             how: AssignmentKind::Fresh,
         };
         cluster.apply(6, Command::Assign(vec![first]));
-        assert!(beats.hears_majority(at(0), &cluster, id("a"), &known));
-        assert!(!beats.hears_majority(at(0), &cluster, id("a"), &stranger));
+        assert!(beats.receives_from_majority(at(0), &cluster, id("a"), &known));
+        assert!(!beats.receives_from_majority(at(0), &cluster, id("a"), &stranger));
         let voters = [id("a"), id("b"), id("c")].into();
         let leader = Leader {
             me: id("a"),
             since: at(0),
             voters: &voters,
         };
-        let deaf = |beats: &Beats, now| !beats.hears_majority(at(now), &cluster, id("a"), &voters);
+        let deaf =
+            |beats: &Beats, now| !beats.receives_from_majority(at(now), &cluster, id("a"), &voters);
         go_on(&mut beats, &cluster, 0, 1_000, &[&a, &b, &c]);
         go_on(&mut beats, &cluster, 1_100, 1_500, &[&a, &b]);
         assert!(!deaf(&beats, 1_500));
@@ -553,7 +554,7 @@ mod tests {
         // The leader does not need its own beats, and nodes without a vote do not count.
         let alone = [id("a")].into();
         go_on(&mut beats, &cluster, 2_100, 3_000, &[]);
-        assert!(beats.hears_majority(at(3_000), &cluster, id("a"), &alone));
+        assert!(beats.receives_from_majority(at(3_000), &cluster, id("a"), &alone));
     }
 
     #[test]

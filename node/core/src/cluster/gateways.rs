@@ -197,7 +197,7 @@ impl Gateways {
     }
 
     /// Takes this node's side of a split bus. Has to be called before each report.
-    pub fn take_side(&mut self, now: Timestamp, split: &Split) {
+    pub fn set_side(&mut self, now: Timestamp, split: &Split) {
         let side = split.side(self.present(now) > 0);
         self.is_cut_off = side == Side::CutOff;
         if side != Side::Main
@@ -580,12 +580,12 @@ mod tests {
             gateways.echo(now);
             split.beat(now, &nodes[0]);
             split.check(now, nodes.clone().into());
-            gateways.take_side(now, &split);
+            gateways.set_side(now, &split);
             assert_eq!(gateways.report(now), None, "it still searches");
         }
         let now = Timestamp(9_000);
         split.choose(now, &[]);
-        gateways.take_side(now, &split);
+        gateways.set_side(now, &split);
         let lost = Silence {
             hears_echo: false,
             gateways: BTreeSet::new(),

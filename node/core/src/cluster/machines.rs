@@ -35,7 +35,7 @@ impl Cluster {
     }
 
     pub(super) fn set_machine(&mut self, node: NodeRef, machine: String) -> Outcome {
-        if self.format.is_one() || !self.is_living(&node) {
+        if self.format.is_one() || !self.is_current(&node) {
             let name = node.id;
             return Outcome::Refused(format!("the format is 1, or node {name} has been replaced"));
         }

@@ -47,10 +47,10 @@ use proto::shard::ShardId;
 pub use absence::Absences;
 pub(super) use ballot::majority;
 pub use exchange::Exchanges;
-pub use outage::{Awaited, Outages, Patience, Sightings};
+pub use outage::{AwaitedNodes, NodeObservations, Outages, WaitLimits};
 pub use protection::{FirstBalance, UnprotectedShards, protection};
 pub use targets::{MOVES_MAX, SPREAD, Target, Targets, moves, remaining, targets, unsettled};
-pub use voting::{RaftNodes, UnregisteredNodes, Voting};
+pub use voting::{MissingVoters, RaftNodes, UnregisteredNodes};
 
 use super::detection::Unavailable;
 use super::{Assignment, AssignmentKind, Cluster, Member, RaftId, Row};
@@ -60,7 +60,7 @@ pub struct LeaderView<'a> {
     /// Nodes that do not serve. Replaced incarnations may be missing from it.
     pub out: Unavailable,
     /// Nodes that may return with copies of shards.
-    pub awaited: Awaited,
+    pub awaited: AwaitedNodes,
     /// Whether no lease of this incarnation can be valid any more, except leases whose
     /// holder must have applied the log up to this index to use them.
     pub lapsed: &'a dyn Fn(&NodeRef, u64) -> bool,
@@ -72,7 +72,7 @@ impl LeaderView<'static> {
     pub fn nothing() -> Self {
         Self {
             out: Unavailable::default(),
-            awaited: Awaited::default(),
+            awaited: AwaitedNodes::default(),
             lapsed: &|_, _| true,
         }
     }

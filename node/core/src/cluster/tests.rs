@@ -76,20 +76,26 @@ fn replaced_incarnation_fails_its_check() {
     let mut cluster = Cluster::default();
     let raft_id = registration("a", 1).raft_id;
     cluster.apply(2, Command::Register(registration("a", 1)));
-    assert_eq!(cluster.check_life(raft_id, &node("a", 2)), Ok(()));
+    assert_eq!(cluster.check_incarnation(raft_id, &node("a", 2)), Ok(()));
     // A late copy of an earlier registration, after another process has registered.
     cluster.apply(3, Command::Register(registration("a", 2)));
-    let why = cluster.check_life(raft_id, &node("a", 2)).unwrap_err();
+    let why = cluster
+        .check_incarnation(raft_id, &node("a", 2))
+        .unwrap_err();
     assert!(why.contains("replaced"), "{why}");
     cluster.apply(4, Command::Forget(raft_id));
-    let why = cluster.check_life(raft_id, &node("a", 3)).unwrap_err();
+    let why = cluster
+        .check_incarnation(raft_id, &node("a", 3))
+        .unwrap_err();
     assert!(why.contains("not a member"), "{why}");
     let stranger = Registration {
         raft_id: 99,
         ..registration("a", 3)
     };
     cluster.apply(5, Command::Register(stranger));
-    let why = cluster.check_life(raft_id, &node("a", 3)).unwrap_err();
+    let why = cluster
+        .check_incarnation(raft_id, &node("a", 3))
+        .unwrap_err();
     assert!(why.contains("taken"), "{why}");
 }
 

@@ -27,7 +27,7 @@ pub struct Label {
 
 /// A shard from the log.
 #[derive(Debug)]
-pub struct Recovered {
+pub struct RecoveredShard {
     /// Its last entry.
     pub label: Label,
     /// Whether the copy in the log can be continued. It cannot if other channels are durable
@@ -44,7 +44,7 @@ pub struct Recovery {
     namespaces: Arc<Namespaces>,
     rules: u64,
     now: (Timestamp, UnixTime),
-    shards: BTreeMap<ShardId, Recovered>,
+    shards: BTreeMap<ShardId, RecoveredShard>,
 }
 
 impl Recovery {
@@ -101,7 +101,7 @@ impl Recovery {
             let empty = Shard::new(tenure, Arc::clone(&self.namespaces));
             self.shards.insert(
                 shard,
-                Recovered {
+                RecoveredShard {
                     label,
                     is_on_disk,
                     shard: empty,
@@ -126,7 +126,7 @@ impl Recovery {
     }
 
     /// The shards.
-    pub fn finish(self) -> impl Iterator<Item = Recovered> {
+    pub fn finish(self) -> impl Iterator<Item = RecoveredShard> {
         self.shards.into_values().map(|mut recovered| {
             recovered.shard.end_recovery();
             recovered
@@ -134,7 +134,7 @@ impl Recovery {
     }
 }
 
-impl Recovered {
+impl RecoveredShard {
     /// An entry that replaces the copy in the log with the present state.
     pub fn rewrite(&self, now: Timestamp) -> Entry {
         Entry {

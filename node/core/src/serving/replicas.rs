@@ -34,7 +34,7 @@ use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
 use crate::disk::{Entry, durable_part};
 use crate::shard::record::Changes;
-use crate::shard::record::{Held, Record};
+use crate::shard::record::{Record, StandbyProgress};
 use crate::shard::{Shard, Tenure};
 
 /// After this time without an echo, an owner is forgotten. Much longer than any lease.
@@ -95,7 +95,7 @@ struct Replica {
     /// The number of the last record that it has.
     received: u64,
     /// Set when the owner has stopped: the other standbys that have everything.
-    released: Option<Vec<Held>>,
+    released: Option<Vec<StandbyProgress>>,
     /// The node does not serve the shard before this time.
     waits_until: Option<Timestamp>,
     is_on_disk: bool,
@@ -498,7 +498,7 @@ impl Replica {
     }
 
     /// Whether the replica has exactly these records.
-    fn holds(&self, held: &Held) -> bool {
+    fn holds(&self, held: &StandbyProgress) -> bool {
         (self.fence, self.fill, self.received) == (held.fence, held.fill, held.number)
     }
 }

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
     use proto::channel::ChannelKey;
     use proto::id::{ClusterUuid, Incarnation, NodeRef};
-    use proto::message::Sequenced;
+    use proto::message::SequenceNumber;
     use proto::shard::Fence;
 
     fn node(id: &str) -> NodeRef {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     fn skip(shard: u16) -> Request {
-        Request::Skip(Sequenced {
+        Request::Skip(SequenceNumber {
             shard: ShardId(shard),
             fence: Fence(1),
             sequence: 4,

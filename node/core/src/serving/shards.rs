@@ -42,7 +42,7 @@ use crate::budget::{Refusals, Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::gateways::LiveGateways;
 use crate::disk::Receipt;
-use crate::feed::Fed;
+use crate::feed::FeedItem;
 use crate::shard::effect::{Decision, Effect, ToWorker};
 use crate::shard::replication::Leases;
 use crate::shard::{self, Shard};
@@ -113,8 +113,8 @@ pub enum Input {
     Endpoints(Arc<Endpoints>),
     /// What has become of webhook jobs.
     Settle(Vec<Settlement>),
-    /// A message from Redis.
-    Feed(Fed),
+    /// A message from the feed.
+    Feed(FeedItem),
     /// Time has passed.
     Tick,
 }

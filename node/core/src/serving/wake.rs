@@ -23,16 +23,16 @@ const JUMP_MS: i64 = 5;
 
 /// The clocks of one task.
 #[derive(Debug, Default)]
-pub struct Wakes {
+pub struct PauseDetector {
     /// How far the wall clock was ahead of the boot-time clock, in milliseconds.
     ahead: Option<i64>,
     woke: Option<Timestamp>,
 }
 
-impl Wakes {
+impl PauseDetector {
     /// Takes both clocks, read at the same time, before each action that needs a lease.
     /// Returns how far the wall clock has jumped ahead.
-    pub fn look(&mut self, now: Timestamp, wall: UnixTime) -> Option<Duration> {
+    pub fn read_clocks(&mut self, now: Timestamp, wall: UnixTime) -> Option<Duration> {
         let ahead = (wall.0 / 1_000) as i64 - now.0 as i64;
         // After this time, all earlier leases have expired by this clock, too.
         self.woke.take_if(|woke| now > *woke + NODE_LEASE);
@@ -76,15 +76,15 @@ mod tests {
     const WALL: u64 = 1_800_000_000_000;
 
     /// Reads both clocks, this many milliseconds after the beginning.
-    fn look(wakes: &mut Wakes, boot: u64, wall: u64) -> Option<u64> {
+    fn read_clocks(wakes: &mut PauseDetector, boot: u64, wall: u64) -> Option<u64> {
         let wall = UnixTime((WALL + wall) * 1_000 + 999);
-        let jump = wakes.look(Timestamp(BOOT + boot), wall);
+        let jump = wakes.read_clocks(Timestamp(BOOT + boot), wall);
         jump.map(|jump| jump.as_millis() as u64)
     }
 
     #[test]
     fn a_wall_clock_that_gets_ahead_is_noticed_once() {
-        let mut wakes = Wakes::default();
+        let mut wakes = PauseDetector::default();
         for (boot, wall, jump) in [
             (0, 0, None),
             (10, 11, None),
@@ -95,7 +95,7 @@ mod tests {
             (40, 40, None),
             (41, 100, Some(59)),
         ] {
-            assert_eq!(look(&mut wakes, boot, wall), jump, "{boot} {wall}");
+            assert_eq!(read_clocks(&mut wakes, boot, wall), jump, "{boot} {wall}");
         }
     }
 
@@ -114,12 +114,12 @@ mod tests {
                 pairs: BTreeMap::from([(standby.clone(), pair)]),
             })
         };
-        let mut wakes = Wakes::default();
-        look(&mut wakes, 0, 0);
+        let mut wakes = PauseDetector::default();
+        read_clocks(&mut wakes, 0, 0);
         let earlier = leases(100);
         let now = Timestamp(BOOT + 101);
         assert!(wakes.valid(&earlier).hold(now, [&standby]));
-        look(&mut wakes, 100, 9_000);
+        read_clocks(&mut wakes, 100, 9_000);
         let left = wakes.valid(&earlier);
         assert!(!left.hold(now, []) && !left.hold(now, [&standby]));
         assert!(!left.is_any_silent(now), "the standby has time to answer");

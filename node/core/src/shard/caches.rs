@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::channel::{CACHE_AGE, ChannelKey};
-use proto::message::Cached;
+use proto::message::CachedEvent;
 use proto::publication::Publication;
 use proto::time::Timestamp;
 
@@ -37,7 +37,7 @@ impl Caches {
     }
 
     /// Takes an event from another process.
-    pub fn restore(&mut self, now: Timestamp, key: ChannelKey, cached: Cached) {
+    pub fn restore(&mut self, now: Timestamp, key: ChannelKey, cached: CachedEvent) {
         let since = Timestamp(now.0.saturating_sub(cached.age_ms));
         self.insert(key, since, cached.publication);
     }
@@ -64,10 +64,10 @@ impl Caches {
     }
 
     /// The last event of a channel, unless it is too old.
-    pub fn get(&self, now: Timestamp, key: &ChannelKey) -> Option<Cached> {
+    pub fn get(&self, now: Timestamp, key: &ChannelKey) -> Option<CachedEvent> {
         let (since, publication) = self.events.get(key)?;
         let age = now.since(*since);
-        (age < CACHE_AGE).then(|| Cached {
+        (age < CACHE_AGE).then(|| CachedEvent {
             age_ms: age.as_millis() as u64,
             publication: Arc::clone(publication),
         })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::inspection::ChannelState;
-use proto::message::{Missed, Since};
+use proto::message::{MissedPublications, Since};
 use proto::namespace::HistoryLimits;
 use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 use proto::publication::Publication;
@@ -87,7 +87,7 @@ impl Channel {
         let history = History::of(now, piece.past, piece.retired, piece.held);
         Self {
             history,
-            is_unreplicated: piece.is_alone,
+            is_unreplicated: piece.is_unreplicated,
             ..Self::begun(piece.position, piece.forgetful)
         }
     }
@@ -102,7 +102,7 @@ impl Channel {
             past,
             retired,
             held,
-            is_alone: self.is_unreplicated,
+            is_unreplicated: self.is_unreplicated,
         }
     }
 
@@ -184,10 +184,10 @@ impl Channel {
     /// than fit into one message; then the list ends early. An earlier epoch is valid up to
     /// its branch. Any other results in a gap that ends before the last branch, or before the first
     /// available publication.
-    pub fn since(&self, since: Since) -> (Position, Missed) {
+    pub fn since(&self, since: Since) -> (Position, MissedPublications) {
         let head = self.position();
         let (have, audience) = match since {
-            Since::Now => return (head, Missed::Publications(Vec::new())),
+            Since::Now => return (head, MissedPublications::Publications(Vec::new())),
             Since::Delivered(position) => (position, Audience::Gateway),
             Since::Cursor(position) => (position, Audience::Client),
         };
@@ -197,7 +197,7 @@ impl Channel {
                 earliest: self.history.earliest(self.head),
                 latest: Position { offset, ..head },
             };
-            (head, Missed::Gap(gap))
+            (head, MissedPublications::Gap(gap))
         };
         if have.epoch != self.epoch {
             let mut branches = self.history.branches();
@@ -217,7 +217,9 @@ impl Channel {
             .since(have.offset, self.head, audience, MISSED_BYTES_MAX);
         match past {
             Past::Expired => gap(GapReason::Expired, self.head),
-            Past::Publications(publications) => (head, Missed::Publications(publications)),
+            Past::Publications(publications) => {
+                (head, MissedPublications::Publications(publications))
+            }
         }
     }
 
@@ -316,7 +318,7 @@ impl Channel {
             followers: followers
                 .map(|(gateway, count)| (gateway.clone(), count))
                 .collect(),
-            is_alone: self.is_unreplicated,
+            is_unreplicated: self.is_unreplicated,
         }
     }
 

@@ -22,7 +22,7 @@ use proto::message::Refusal;
 use proto::namespace::{Namespaces, Standby};
 use proto::position::{Epoch, Offset};
 use proto::publication::Publication;
-use proto::recent::Recent;
+use proto::recent::RecentPublications;
 use proto::rules::Source;
 use proto::time::{Timers, Timestamp};
 
@@ -59,7 +59,7 @@ pub(super) struct Channels {
     pub(super) caches: Caches,
     pub(super) tombstones: Tombstones,
     pub(super) epochs: Epochs,
-    repair: Recent<ChannelKey>,
+    repair: RecentPublications<ChannelKey>,
     timers: Timers<ChannelKey>,
     /// The memory of `by_key`.
     usage: Usage,
@@ -73,7 +73,7 @@ pub(super) struct OpenChannel<'a> {
     pub(super) channel: &'a mut Channel,
     namespaces: &'a Namespaces,
     caches: &'a mut Caches,
-    repair: &'a mut Recent<ChannelKey>,
+    repair: &'a mut RecentPublications<ChannelKey>,
     usage: &'a mut Usage,
     interest: &'a mut usize,
 }
@@ -87,7 +87,7 @@ impl Channels {
             caches: Caches::default(),
             tombstones: Tombstones::default(),
             epochs: Epochs::default(),
-            repair: Recent::new(REPAIR_BYTES_MAX, REPAIR_AGE),
+            repair: RecentPublications::new(REPAIR_BYTES_MAX, REPAIR_AGE),
             timers: Timers::default(),
             usage: Usage::default(),
             interest: 0,
@@ -357,7 +357,7 @@ impl Channels {
         self.by_key.capacity()
     }
 
-    pub(super) fn repair_log(&self) -> &Recent<ChannelKey> {
+    pub(super) fn repair_log(&self) -> &RecentPublications<ChannelKey> {
         &self.repair
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use proto::channel::ChannelKey;
 use proto::id::{AppId, GatewayRef};
-use proto::inspection::{ChannelState, Excerpt, Made, MembersInfo};
-use proto::message::{Missed, Since};
+use proto::inspection::{ChannelState, Excerpt, MembersInfo, OwnerEvent};
+use proto::message::{MissedPublications, Since};
 use proto::position::Position;
 use proto::presence::Change;
 use proto::publication::{Body, Publication};
@@ -83,7 +83,7 @@ impl Shard {
     }
 
     /// The publications after a cursor, for tests. `None`: the channel has no state.
-    pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, Missed)> {
+    pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, MissedPublications)> {
         Some(self.channels.get(key)?.since(since))
     }
 
@@ -129,11 +129,13 @@ impl Shard {
     }
 }
 
-fn made(publication: &Publication) -> Option<Made> {
+fn made(publication: &Publication) -> Option<OwnerEvent> {
     match &publication.body {
-        Body::Member(Change::Came { member, .. }) => Some(Made::Joined(member.user.id.to_string())),
-        Body::Member(Change::Went { user, .. }) => Some(Made::Left(user.to_string())),
-        Body::Branch(_) => Some(Made::Branched),
+        Body::Member(Change::Came { member, .. }) => {
+            Some(OwnerEvent::Joined(member.user.id.to_string()))
+        }
+        Body::Member(Change::Went { user, .. }) => Some(OwnerEvent::Left(user.to_string())),
+        Body::Branch(_) => Some(OwnerEvent::Branched),
         Body::Message(_) | Body::Disconnect | Body::Echo(_) | Body::Blank => None,
     }
 }

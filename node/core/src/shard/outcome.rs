@@ -3,11 +3,11 @@
 
 use proto::format::Format;
 use proto::id::GatewayRef;
-use proto::message::{Idempotency, PublishResult, Published, Refusal, Sequenced};
+use proto::message::{Idempotency, PublishResult, Published, Refusal, SequenceNumber};
 use proto::position::Position;
 
 use super::appending::Appended;
-use super::record::{Performed, Record};
+use super::record::{PublishRecord, Record};
 use super::replication::Replication;
 
 /// The effect of a request that was not refused.
@@ -24,11 +24,11 @@ pub(super) enum Outcome {
 pub(super) fn commit(
     outcome: Result<Outcome, Refusal>,
     from: &GatewayRef,
-    place: Sequenced,
+    place: SequenceNumber,
     format: Format,
     replication: &mut Replication,
 ) -> PublishResult {
-    let Sequenced {
+    let SequenceNumber {
         fence,
         sequence,
         low_mark,
@@ -60,7 +60,7 @@ pub(super) fn commit(
             replication.mention(|| close(idempotency));
         }
         Ok(Outcome::Appended(appended, idempotency)) => replication.log(|| {
-            Record::Publish(Box::new(Performed {
+            Record::Publish(Box::new(PublishRecord {
                 from: from.clone(),
                 sequence,
                 low_mark,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::id::{ConnectionId, GatewayRef, NodeRef};
-use proto::message::{Cached, Digest, Idempotency, PublishResult};
+use proto::message::{CachedEvent, Digest, Idempotency, PublishResult};
 use proto::position::{Epoch, Position};
 use proto::presence::User;
 use proto::publication::Publication;
@@ -59,7 +59,7 @@ pub enum Record {
         /// The channel.
         key: ChannelKey,
         /// The event.
-        cached: Cached,
+        cached: CachedEvent,
     },
     /// The state that existed at the beginning is complete.
     Whole,
@@ -73,7 +73,7 @@ pub enum Record {
         forgetful: bool,
     },
     /// A publish was performed.
-    Publish(Box<Performed>),
+    Publish(Box<PublishRecord>),
     /// A sequence number of a gateway got a result without a replicated publication.
     Close {
         /// The gateway.
@@ -121,10 +121,10 @@ pub enum Record {
     },
     /// The owner has stopped because this standby is the new owner. The standby has
     /// everything, and so have the listed ones.
-    Release(Vec<Held>),
+    Release(Vec<StandbyProgress>),
     /// The sender is the new owner. If the standby has exactly this, it keeps its copy and
     /// need not receive the state again.
-    Attach(Held),
+    Attach(StandbyProgress),
     /// A change of the webhook jobs.
     Hook(HookRecord),
     /// Format 2: epochs that were read from disk, and get no more publications.
@@ -135,7 +135,7 @@ pub enum Record {
 
 /// How many records a standby has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct StandbyProgress {
     /// The standby.
     pub node: NodeRef,
     /// The fence of the owner that has sent them.
@@ -159,7 +159,7 @@ pub struct Begin {
 /// A publication with its sequence number and its idempotency key. They are one record,
 /// so that a standby never has one without the others.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Performed {
+pub struct PublishRecord {
     /// The gateway.
     pub from: GatewayRef,
     /// The sequence number.
@@ -205,7 +205,8 @@ pub struct TombstonePiece {
     pub position: Position,
     /// Whether the channel was not replicated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_alone: bool,
+    #[serde(rename = "is_alone")]
+    pub is_unreplicated: bool,
 }
 
 /// A channel's state.
@@ -225,7 +226,8 @@ pub struct ChannelPiece {
     pub held: u32,
     /// Whether the channel is not replicated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_alone: bool,
+    #[serde(rename = "is_alone")]
+    pub is_unreplicated: bool,
 }
 
 /// The state of a channel with members.

@@ -13,7 +13,7 @@ use super::following::Following;
 use super::gateways::Gateways;
 use super::idempotency::{FirstResult, Keys};
 use super::publish_table::PublishTable;
-use super::record::{Held, Performed, Record};
+use super::record::{PublishRecord, Record, StandbyProgress};
 use super::tombstones::LastPosition;
 use super::{Shard, Tenure};
 use crate::cluster::gone::Gone;
@@ -141,7 +141,7 @@ impl Shard {
 
     /// The standby becomes the owner. Another standby may stay. Gateways restate their
     /// interest.
-    pub fn succeed(&mut self, now: Timestamp, tenure: Tenure, stays: Option<Held>) {
+    pub fn succeed(&mut self, now: Timestamp, tenure: Tenure, stays: Option<StandbyProgress>) {
         // The fence may be lower than that of the copy, if this node's map is out of date.
         assert_eq!(
             tenure.shard, self.tenure.shard,
@@ -154,8 +154,8 @@ impl Shard {
     }
 }
 
-fn replay_publish(shard: &mut Shard, now: Timestamp, performed: Performed) {
-    let Performed {
+fn replay_publish(shard: &mut Shard, now: Timestamp, performed: PublishRecord) {
+    let PublishRecord {
         from,
         sequence,
         low_mark,

@@ -41,7 +41,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::effect::{Effect, Proposal, ToReplicator};
-use super::record::{Changes, Held, Record};
+use super::record::{Changes, Record, StandbyProgress};
 use crate::cluster::STANDBYS_MAX;
 use crate::cluster::agreed::Standbys;
 pub use leases::Leases;
@@ -86,7 +86,7 @@ pub struct Replication {
 impl Replication {
     /// A standby has become the owner. The other standby stays if it has exactly the
     /// same records. Otherwise the shard has no standby yet.
-    pub fn begin(&mut self, stays: Option<Held>) {
+    pub fn begin(&mut self, stays: Option<StandbyProgress>) {
         *self = Self {
             awaits_row: true,
             ..Self::default()
@@ -324,7 +324,7 @@ impl Replication {
         let peer = self.peers.iter().find(|peer| peer.node == *to)?;
         let others = self.peers.iter().filter(|peer| peer.counts());
         let others = others.filter(|peer| peer.node != *to);
-        let held = others.map(|peer| Held {
+        let held = others.map(|peer| StandbyProgress {
             node: peer.node.clone(),
             fence,
             fill: peer.fill,

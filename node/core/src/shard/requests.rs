@@ -3,7 +3,7 @@
 
 use proto::id::GatewayRef;
 use proto::message::{
-    Command, CommandKind, Join, Joined, Published, Refusal, Reply, Request, Sequenced, Since,
+    Command, CommandKind, Join, Joined, Published, Refusal, Reply, Request, SequenceNumber, Since,
 };
 use proto::namespace::Standby;
 use proto::time::Timestamp;
@@ -134,12 +134,12 @@ impl Shard {
         &mut self,
         now: Timestamp,
         from: &GatewayRef,
-        mut place: Sequenced,
+        mut place: SequenceNumber,
         decisions: &mut Vec<Decision>,
         perform: impl FnOnce(&mut Self, &mut Vec<Decision>) -> Result<Outcome, Refusal>,
     ) -> Reply {
         place.low_mark = place.low_mark.min(place.sequence);
-        let Sequenced {
+        let SequenceNumber {
             shard,
             sequence,
             low_mark,

@@ -60,7 +60,7 @@ impl Shard {
     /// next owner needs and no standby has.
     pub fn stop(self, now: Timestamp) -> (Replication, Vec<Record>) {
         let (channels, clock) = (&self.channels, self.replication.clock(now));
-        let mut records = tombstones(now, channels, |tombstone| tombstone.is_alone);
+        let mut records = tombstones(now, channels, |tombstone| tombstone.is_unreplicated);
         let unreplicated = channels
             .iter()
             .filter(|(_, channel)| channel.is_unreplicated);
@@ -84,7 +84,7 @@ impl Shard {
             let mut keys = self.channels.keys(|_, channel| !channel.is_unreplicated);
             // The last one in the list is sent first.
             keys.reverse();
-            let head = head(self, now, |tombstone| !tombstone.is_alone);
+            let head = head(self, now, |tombstone| !tombstone.is_unreplicated);
             if let Some(peer) = self.replication.recruit(node.clone(), keys) {
                 head.into_iter().for_each(|record| peer.push(record));
                 fill(now, &self.channels, &mut self.replication);

@@ -6,7 +6,7 @@ mod probing;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
-use proto::message::{Missed, Published, Reply, Since};
+use proto::message::{MissedPublications, Published, Reply, Since};
 use proto::position::Epoch;
 
 use super::channels::{CHANNELS_MAX, REPAIR_BYTES_MAX};
@@ -18,7 +18,7 @@ use proto::content::Publisher;
 use proto::id::Incarnation;
 use proto::message::{
     Digest, Idempotency, Join, Joined, Leave, Publish, Query, QueryAnswer, QueryKind, RestateEnd,
-    Sequenced,
+    SequenceNumber,
 };
 use proto::namespace::{HistoryLimits, Namespace, Standby};
 use proto::position::{GapReason, Offset, Position};
@@ -67,8 +67,8 @@ fn key(channel: &str) -> ChannelKey {
     }
 }
 
-fn place(sequence: u64) -> Sequenced {
-    Sequenced {
+fn place(sequence: u64) -> SequenceNumber {
+    SequenceNumber {
         shard: SHARD,
         fence: FENCE,
         sequence,
@@ -246,7 +246,7 @@ fn a_join_returns_missed_publications_and_the_link_delivers_the_rest() {
     let mut shard = shard();
     let start = joined(ask(&mut shard, 0, gateway(1), join("c", 1, None)));
     assert_eq!(start.position.offset, Offset::ZERO);
-    assert_eq!(start.missed, Missed::Publications(vec![]));
+    assert_eq!(start.missed, MissedPublications::Publications(vec![]));
     for sequence in 1..=3 {
         ask(&mut shard, 0, gateway(1), publish("c", sequence));
     }
@@ -255,7 +255,7 @@ fn a_join_returns_missed_publications_and_the_link_delivers_the_rest() {
         ..start.position
     };
     let again = joined(ask(&mut shard, 0, gateway(1), join("c", 2, Some(have))));
-    let Missed::Publications(missed) = again.missed else {
+    let MissedPublications::Publications(missed) = again.missed else {
         panic!("recovered")
     };
     assert_eq!(
@@ -268,15 +268,15 @@ fn a_join_returns_missed_publications_and_the_link_delivers_the_rest() {
 /// The gap in the answer to a join: reason, earliest, latest.
 fn gap(effects: Vec<Decision>) -> (GapReason, u64, u64) {
     match joined(effects).missed {
-        Missed::Gap(gap) => (gap.reason, gap.earliest.0, gap.latest.offset.0),
-        Missed::Publications(all) => panic!("a gap expected, got {all:?}"),
+        MissedPublications::Gap(gap) => (gap.reason, gap.earliest.0, gap.latest.offset.0),
+        MissedPublications::Publications(all) => panic!("a gap expected, got {all:?}"),
     }
 }
 
 fn missed(effects: Vec<Decision>) -> Vec<u64> {
     match joined(effects).missed {
-        Missed::Publications(all) => all.iter().map(|p| p.offset.0).collect(),
-        Missed::Gap(gap) => panic!("publications expected, got {gap:?}"),
+        MissedPublications::Publications(all) => all.iter().map(|p| p.offset.0).collect(),
+        MissedPublications::Gap(gap) => panic!("publications expected, got {gap:?}"),
     }
 }
 
@@ -360,8 +360,8 @@ fn a_full_repair_log_covers_less_time() {
         let join = join_since("c", version, Since::Delivered(position));
         joined(ask(&mut shard, 0, gateway(1), join)).missed
     };
-    assert!(matches!(since(2, start), Missed::Gap(_)));
-    assert!(matches!(since(3, last(3)), Missed::Publications(all) if all.len() == 3));
+    assert!(matches!(since(2, start), MissedPublications::Gap(_)));
+    assert!(matches!(since(3, last(3)), MissedPublications::Publications(all) if all.len() == 3));
 }
 
 #[test]
@@ -394,7 +394,7 @@ fn a_large_answer_is_split_and_the_gateway_requests_the_rest() {
             Offset(3),
             "the gateway sees that there is more"
         );
-        let Missed::Publications(missed) = part.missed else {
+        let MissedPublications::Publications(missed) = part.missed else {
             panic!("recovered")
         };
         have.offset = missed.last().expect("at least one").offset;
@@ -487,7 +487,7 @@ fn an_idle_channel_goes_and_comes_back_where_it_stood() {
     let resume = join_since("c", 1, Since::Cursor(second));
     let back = joined(ask(&mut shard, 12_000, gateway(1), resume));
     assert_eq!(back.position, second);
-    assert_eq!(back.missed, Missed::Publications(vec![]));
+    assert_eq!(back.missed, MissedPublications::Publications(vec![]));
     let resume = join_since("c", 2, Since::Cursor(first));
     let late = ask(&mut shard, 12_000, gateway(1), resume);
     assert_eq!(gap(late), (GapReason::Expired, 3, 2));
@@ -873,7 +873,7 @@ fn an_unknown_gateway_begins_at_its_low_mark() {
     }
     let hole = ask(&mut shard, 0, gateway(1), sixth.clone());
     assert_eq!(*refusal(&hole), Refusal::OutOfSequence { expected: 5 });
-    let fifth = Request::Skip(Sequenced {
+    let fifth = Request::Skip(SequenceNumber {
         low_mark: 5,
         ..place(5)
     });

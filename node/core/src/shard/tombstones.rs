@@ -125,7 +125,7 @@ impl Tombstones {
                     age_ms: now.since(*at).as_millis() as u64,
                     name: *name,
                     position,
-                    is_alone: is_unreplicated,
+                    is_unreplicated,
                 })
             })
     }
@@ -135,7 +135,7 @@ impl Tombstones {
         let inserted_at = Timestamp(now.0.saturating_sub(piece.age_ms));
         let last = LastPosition {
             position: piece.position,
-            is_unreplicated: piece.is_alone,
+            is_unreplicated: piece.is_unreplicated,
         };
         self.stones
             .insert(piece.name, Tombstone { last, inserted_at });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proto::catalog::Catalog;
 use proto::channel::ChannelKey;
 use proto::id::AppId;
-use proto::webhook::{Endpoint, Hidden, Kind, masking};
+use proto::webhook::{Endpoint, HiddenText, Kind, masking};
 use regex::Regex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -21,7 +21,7 @@ pub struct Target {
     pub name: String,
     pub key: Arc<str>,
     /// At least one.
-    pub secrets: Vec<Hidden>,
+    pub secrets: Vec<HiddenText>,
     pub endpoint: Endpoint,
     pattern: Option<Regex>,
 }

@@ -12,7 +12,7 @@ use x509_parser::x509::X509Version;
 use super::Authorities;
 use super::authorities::Source;
 use super::failure::Explanation;
-use crate::pem::untimely;
+use crate::pem::validity_problem;
 
 /// What a server has sent, and what it is checked against.
 pub(super) struct Case<'a> {
@@ -79,10 +79,10 @@ impl Case<'_> {
     /// The date that is violated, in parentheses.
     fn dates(&self, now: UnixTime) -> String {
         let now = proto::time::UnixTime(now.as_secs().saturating_mul(1_000_000));
-        let own = untimely(self.certificate, now).map(|date| format!(" ({date})"));
+        let own = validity_problem(self.certificate, now).map(|date| format!(" ({date})"));
         let of_chain = || {
             let mut chain = self.intermediates.iter();
-            let date = chain.find_map(|intermediate| untimely(intermediate, now))?;
+            let date = chain.find_map(|intermediate| validity_problem(intermediate, now))?;
             Some(format!(" (an intermediate certificate: {date})"))
         };
         own.or_else(of_chain).unwrap_or_default()

@@ -153,7 +153,7 @@ fn certificates_are_invalid_outside_their_period() {
     params.not_before = rcgen::date_time_ymd(2026, 1, 1);
     params.not_after = rcgen::date_time_ymd(2026, 3, 1);
     let made = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-    let at = |secs: u64| untimely(made.der(), UnixTime(secs * 1_000_000));
+    let at = |secs: u64| validity_problem(made.der(), UnixTime(secs * 1_000_000));
     assert!(at(1_767_000_000).unwrap().contains("not valid before"));
     assert_eq!(at(1_770_000_000), None);
     assert!(at(1_780_000_000).unwrap().contains("expired"));

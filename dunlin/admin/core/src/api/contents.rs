@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use proto::id::GatewayId;
-use proto::inspection::{Excerpt, Made, MembersInfo};
+use proto::inspection::{Excerpt, MembersInfo, OwnerEvent};
 use proto::time::UnixTime;
 use serde::Serialize;
 
@@ -39,9 +39,9 @@ impl RecentPublication {
         let made_at = age_ms.map(|age_ms| (now.0 / 1_000).saturating_sub(age_ms));
         let accepted_at = Some(excerpt.accepted_at.0 / 1_000).filter(|at| *at > 0);
         let (change, user) = match made {
-            Some(Made::Joined(user)) => (Some("joined"), Some(user)),
-            Some(Made::Left(user)) => (Some("left"), Some(user)),
-            Some(Made::Branched) => (Some("branched"), None),
+            Some(OwnerEvent::Joined(user)) => (Some("joined"), Some(user)),
+            Some(OwnerEvent::Left(user)) => (Some("left"), Some(user)),
+            Some(OwnerEvent::Branched) => (Some("branched"), None),
             None => (None, None),
         };
         Self {
@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    fn change(made: Option<(u64, Made)>, may_read: bool) -> RecentPublication {
+    fn change(made: Option<(u64, OwnerEvent)>, may_read: bool) -> RecentPublication {
         let excerpt = Excerpt {
             offset: Offset(1),
             accepted_at: UnixTime(0),
@@ -86,13 +86,16 @@ mod tests {
 
     #[test]
     fn a_change_of_members_has_its_real_time_or_none() {
-        assert_eq!(change(Some((2_000, Made::Branched)), true).at, Some(7_000));
+        assert_eq!(
+            change(Some((2_000, OwnerEvent::Branched)), true).at,
+            Some(7_000)
+        );
         assert_eq!(change(None, true).at, None);
     }
 
     #[test]
     fn users_are_named_only_with_the_scope_for_content() {
-        let left = |may_read| change(Some((0, Made::Left("ann".into()))), may_read).user;
+        let left = |may_read| change(Some((0, OwnerEvent::Left("ann".into()))), may_read).user;
         assert_eq!((left(true), left(false)), (Some("ann".into()), None));
         let members = MembersInfo {
             users: 1,

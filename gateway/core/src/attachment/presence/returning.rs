@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use proto::message::Missed;
+use proto::message::MissedPublications;
 use proto::position::{Gap, Position};
 use proto::publication::Publication;
 
@@ -35,15 +35,15 @@ impl Returning {
     }
 
     /// Everything that it has missed up to this position; `None`: the owner must be asked.
-    pub(super) fn missed(&self, window: &Window, position: Position) -> Option<Missed> {
+    pub(super) fn missed(&self, window: &Window, position: Position) -> Option<MissedPublications> {
         if let Some(gap) = self.gap {
             let latest = position;
-            return Some(Missed::Gap(Gap { latest, ..gap }));
+            return Some(MissedPublications::Gap(Gap { latest, ..gap }));
         }
         let rest = window.since(self.cursor, position)?;
         let all = self.known.iter().chain(&rest);
         let all = all.filter(|missed| is_for_subscribers(missed) || missed.branch().is_some());
-        Some(Missed::Publications(all.cloned().collect()))
+        Some(MissedPublications::Publications(all.cloned().collect()))
     }
 
     /// The owner has answered with a gap.

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use proto::content::Content;
-use proto::message::{Joined, Missed, Since};
+use proto::message::{Joined, MissedPublications, Since};
 use proto::position::{Gap, GapReason, Offset};
 use proto::presence::{Change, Member};
 use proto::publication::Body;
@@ -85,16 +85,18 @@ impl Owner {
     fn joined(&self, since: Since, most: usize, kept: usize) -> Joined {
         let gone = self.entries.len().saturating_sub(kept);
         let missed = match since {
-            Since::Cursor(cursor) if (cursor.offset.0 as usize) < gone => Missed::Gap(Gap {
-                reason: GapReason::Expired,
-                earliest: Offset(gone as u64 + 1),
-                latest: self.position(),
-            }),
+            Since::Cursor(cursor) if (cursor.offset.0 as usize) < gone => {
+                MissedPublications::Gap(Gap {
+                    reason: GapReason::Expired,
+                    earliest: Offset(gone as u64 + 1),
+                    latest: self.position(),
+                })
+            }
             Since::Cursor(cursor) => {
                 let missed = self.entries.iter().skip(cursor.offset.0 as usize);
-                Missed::Publications(missed.take(most).cloned().collect())
+                MissedPublications::Publications(missed.take(most).cloned().collect())
             }
-            Since::Now | Since::Delivered(_) => Missed::Publications(Vec::new()),
+            Since::Now | Since::Delivered(_) => MissedPublications::Publications(Vec::new()),
         };
         Joined {
             fence: Fence(1),
@@ -156,7 +158,7 @@ impl Here {
         let joined = Joined {
             fence: Fence(1),
             position: owner.position(),
-            missed: Missed::Publications(Vec::new()),
+            missed: MissedPublications::Publications(Vec::new()),
             cached: None,
         };
         let _ = here.attachment.joined(NOW, joined, &mut here.steps);
@@ -238,8 +240,8 @@ impl Here {
                     assert!(self.told.is_none(), "welcome twice");
                     match missed {
                         None => {}
-                        Some(Missed::Gap(gap)) => self.gap = Some(gap),
-                        Some(Missed::Publications(missed)) => {
+                        Some(MissedPublications::Gap(gap)) => self.gap = Some(gap),
+                        Some(MissedPublications::Publications(missed)) => {
                             assert!(missed.iter().all(|entry| entry.change().is_none()));
                             self.given.extend(missed.iter().map(|entry| entry.offset));
                         }
@@ -291,7 +293,7 @@ fn the_roster_is_not_requested_before_the_first_position() {
     let joined = Joined {
         fence: Fence(1),
         position: Owner::default().position(),
-        missed: Missed::Publications(Vec::new()),
+        missed: MissedPublications::Publications(Vec::new()),
         cached: None,
     };
     let _ = attachment.joined(NOW, joined, &mut steps);
@@ -346,7 +348,7 @@ fn a_new_epoch_sends_the_difference_when_the_roster_is_complete() {
     let joined = Joined {
         fence: Fence(2),
         position: next.position(),
-        missed: Missed::Gap(gap),
+        missed: MissedPublications::Gap(gap),
         cached: None,
     };
     let _ = here.attachment.joined(NOW, joined, &mut here.steps);

@@ -50,7 +50,7 @@ impl Bench {
         bench
     }
 
-    fn joined(&mut self, position: Position, missed: Missed) -> Ask {
+    fn joined(&mut self, position: Position, missed: MissedPublications) -> Ask {
         self.attachment.set_asked(1);
         let joined = Joined {
             fence: Fence(1),
@@ -62,7 +62,10 @@ impl Bench {
     }
 
     fn answer(&mut self, position: Position, offsets: std::ops::Range<u64>) -> Ask {
-        self.joined(position, Missed::Publications(offsets.map(entry).collect()))
+        self.joined(
+            position,
+            MissedPublications::Publications(offsets.map(entry).collect()),
+        )
     }
 
     fn gap(&mut self, reason: GapReason, latest: Position) -> Ask {
@@ -71,7 +74,7 @@ impl Bench {
             earliest: Offset(4),
             latest,
         };
-        self.joined(latest, Missed::Gap(gap))
+        self.joined(latest, MissedPublications::Gap(gap))
     }
 
     fn receive(&mut self, epoch: u64, offset: u64) -> Ask {
@@ -267,6 +270,8 @@ fn a_member_enters_and_resumes_across_a_branch() {
     assert_eq!(position, at(2, 7));
     assert_eq!(
         missed,
-        Some(Missed::Publications((5..8).map(entry).collect()))
+        Some(MissedPublications::Publications(
+            (5..8).map(entry).collect()
+        ))
     );
 }

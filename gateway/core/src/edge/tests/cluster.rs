@@ -93,7 +93,7 @@ fn a_restarted_node_gets_everything_again_under_its_new_fence() {
         result: Ok(Joined {
             fence: Fence(9),
             position: latest,
-            missed: Missed::Gap(gap),
+            missed: MissedPublications::Gap(gap),
             cached: None,
         }),
     };

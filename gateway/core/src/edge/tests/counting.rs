@@ -4,7 +4,7 @@ use proto::deliveries::{Audience, DeliveryDetails};
 use proto::message::{Fanout, ShardCounts};
 
 use super::*;
-use crate::deliveries::Main;
+use crate::deliveries::BusiestChannel;
 
 const LATER: Fence = Fence(2);
 
@@ -126,7 +126,7 @@ fn the_owner_receives_latencies_and_the_subscribers_of_the_main_channel() {
             ..deliveries(24)
         },
         latency_us: 700,
-        main: Some(Main {
+        main: Some(BusiestChannel {
             channel: key("c"),
             subscribers: 12,
             lead: 24,

@@ -5,8 +5,8 @@ use proto::presence::{Change, Member, User, Users};
 use proto::publication::Body;
 
 use super::*;
-use crate::attachment::Place;
 use crate::hub::ConnectionIndex;
+use crate::step::Place;
 
 const ROOM: &str = "presence-live";
 
@@ -22,9 +22,9 @@ fn connection(number: u64) -> ConnectionId {
 }
 
 /// What new members receive: the number of connections, and some users.
-type Welcomed = Vec<(Option<u32>, Users)>;
+type NewMember = Vec<(Option<u32>, Users)>;
 
-fn welcomed(effects: &[Effect]) -> Welcomed {
+fn welcomed(effects: &[Effect]) -> NewMember {
     let welcome = |effect: &Effect| match effect {
         Effect::Step {
             step: Step::Welcome { users, count, .. },
@@ -227,7 +227,7 @@ fn a_member_that_resumes_receives_what_it_missed() {
         } => missed.clone(),
         _ => None,
     });
-    let Some(Missed::Publications(missed)) = missed else {
+    let Some(MissedPublications::Publications(missed)) = missed else {
         panic!("publications are expected, got {effects:?}");
     };
     let offsets: Vec<u64> = missed.iter().map(|entry| entry.offset.0).collect();

@@ -140,7 +140,7 @@ fn an_answer_with_a_hole_is_malformed_and_its_join_is_repeated() {
     let result = Ok(Joined {
         fence: FENCE,
         position: at(3),
-        missed: Missed::Publications(vec![blank(1), blank(3)]),
+        missed: MissedPublications::Publications(vec![blank(1), blank(3)]),
         cached: None,
     });
     assert_eq!(

@@ -5,8 +5,8 @@ use proto::position::{Gap, GapReason};
 use proto::presence::{Member, RosterPage, User};
 
 use super::*;
-use crate::attachment::Place;
 use crate::hub::ConnectionIndex;
+use crate::step::Place;
 
 fn connection(number: u64) -> ConnectionId {
     ConnectionId { gateway: 1, number }
@@ -207,7 +207,7 @@ fn a_long_list_is_requested_some_time_after_its_loss() {
     let answer = Joined {
         fence: FENCE,
         position: at(9),
-        missed: Missed::Gap(gap),
+        missed: MissedPublications::Gap(gap),
         cached: None,
     };
     let result = Ok(answer);

@@ -15,7 +15,7 @@ use hyper::body::Body as _;
 use proto::app::App;
 use proto::channel::{CACHE_AGE, ChannelKey, ChannelName};
 use proto::error::ErrorCode;
-use proto::message::{Cached, ChannelCounts, QueryAnswer, QueryKind};
+use proto::message::{CachedEvent, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
 use proto::surrogates;
 use serde_json::{Map, Value, json};
@@ -94,7 +94,7 @@ async fn add_cached(
         Ok(_) => return Err(unavailable(ErrorCode::Unavailable)),
         Err(code) => return Err(unavailable(code)),
     };
-    let kept = |cached: Cached| {
+    let kept = |cached: CachedEvent| {
         let ttl = CACHE_AGE.saturating_sub(Duration::from_millis(cached.age_ms));
         let content = cached.publication.content();
         let text = content

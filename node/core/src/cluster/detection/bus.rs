@@ -22,7 +22,7 @@ const WELL: Duration = Duration::from_secs(5);
 
 /// Which nodes report that they have lost the bus, and since when.
 #[derive(Debug, Default)]
-pub struct Buses {
+pub struct BusOutages {
     lost: BTreeMap<NodeId, BusLoss>,
     /// Since when the nodes that are agreed to be off the bus have reported no loss.
     well_since: BTreeMap<NodeRef, Timestamp>,
@@ -41,7 +41,7 @@ impl BusLoss {
     }
 }
 
-impl Buses {
+impl BusOutages {
     /// Records whether a node has the bus.
     pub fn report(&mut self, now: Timestamp, from: &NodeRef, hears_echo: bool) {
         if hears_echo {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     /// These nodes report the loss every 250 ms, from one time to another.
-    fn lose(buses: &mut Buses, from: u64, to: u64, nodes: &[NodeRef]) {
+    fn lose(buses: &mut BusOutages, from: u64, to: u64, nodes: &[NodeRef]) {
         for at in (from..=to).step_by(250) {
             for node in nodes {
                 buses.report(Timestamp(at), node, false);
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn node_without_bus_for_a_second_gives_away_its_shards() {
-        let (mut cluster, mut buses) = (cluster(), Buses::default());
+        let (mut cluster, mut buses) = (cluster(), BusOutages::default());
         lose(&mut buses, 0, 750, &[node("b", 3)]);
         assert_eq!(buses.changes(Timestamp(999), &cluster), []);
         lose(&mut buses, 1_000, 1_000, &[node("b", 3)]);
@@ -149,13 +149,13 @@ mod tests {
 
     #[test]
     fn node_back_on_the_bus_is_trusted_after_a_delay() {
-        let (mut cluster, mut buses) = (cluster(), Buses::default());
+        let (mut cluster, mut buses) = (cluster(), BusOutages::default());
         cluster.apply(9, bus(node("b", 3), false));
         let mut changes = |at| buses.changes(Timestamp(at), &cluster);
         assert_eq!(changes(0), []);
         assert_eq!(changes(4_999), []);
         assert_eq!(changes(5_000), [(node("b", 3), true)]);
-        let mut buses = Buses::default();
+        let mut buses = BusOutages::default();
         buses.changes(Timestamp(0), &cluster);
         lose(&mut buses, 3_000, 3_000, &[node("b", 3)]);
         buses.changes(Timestamp(3_000), &cluster);
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn no_shard_moves_when_most_nodes_lose_the_bus() {
-        let (mut cluster, mut buses) = (cluster(), Buses::default());
+        let (mut cluster, mut buses) = (cluster(), BusOutages::default());
         lose(&mut buses, 0, 2_000, &[node("b", 3), node("a", 2)]);
         assert_eq!(buses.changes(Timestamp(2_000), &cluster), []);
         // Nodes that were off the bus are not trusted again in the meantime.
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn one_half_of_the_members_gives_its_shards_to_the_other() {
-        let (mut cluster, mut buses) = (cluster(), Buses::default());
+        let (mut cluster, mut buses) = (cluster(), BusOutages::default());
         cluster.apply(5, Command::Register(registration("d", 1)));
         let half = [node("c", 4), node("d", 5)];
         lose(&mut buses, 0, 1_000, &half);
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn slightly_late_reconnection_is_no_loss_of_the_bus() {
-        let (cluster, mut buses) = (cluster(), Buses::default());
+        let (cluster, mut buses) = (cluster(), BusOutages::default());
         let all = [node("a", 2), node("b", 3), node("c", 4)];
         for at in (0..=8_000).step_by(250) {
             lose(&mut buses, at, at, &all);
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn new_incarnation_inherits_no_loss_of_the_bus() {
-        let (mut cluster, mut buses) = (cluster(), Buses::default());
+        let (mut cluster, mut buses) = (cluster(), BusOutages::default());
         lose(&mut buses, 0, 2_000, &[node("b", 3)]);
         cluster.apply(9, Command::Register(registration("b", 2)));
         assert_eq!(buses.changes(Timestamp(2_000), &cluster), []);

@@ -17,7 +17,7 @@ pub const REPORT_LASTS: Duration = Duration::from_secs(1);
 
 /// The reports of the nodes about silent gateways, at the leader.
 #[derive(Debug, Default)]
-pub struct Judge {
+pub struct GatewayJudge {
     reports: BTreeMap<NodeId, Report>,
 }
 
@@ -28,7 +28,7 @@ struct Report {
     silent: BTreeSet<GatewayRef>,
 }
 
-impl Judge {
+impl GatewayJudge {
     /// Records a report. It replaces the previous one of that node.
     pub fn report(&mut self, now: Timestamp, from: NodeRef, silence: Silence) {
         let NodeRef { id, incarnation } = from;
@@ -76,7 +76,10 @@ impl Judge {
         if votes.is_empty() {
             return Vec::new();
         }
-        let dead = dead().iter().filter(|node| cluster.is_living(node)).count();
+        let dead = dead()
+            .iter()
+            .filter(|node| cluster.is_current(node))
+            .count();
         let majority = (members.len() - dead) / 2 + 1;
         let silent = votes.into_iter().filter(|(_, votes)| *votes >= majority);
         let silent = silent.map(|(gateway, _)| gateway);
@@ -124,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_majority_of_all_members_declares_a_gateway_gone_once() {
-        let (mut cluster, mut judge) = (cluster(), Judge::default());
+        let (mut cluster, mut judge) = (cluster(), GatewayJudge::default());
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(1), node("a", 2), silent());
         assert_eq!(
@@ -140,7 +143,7 @@ mod tests {
 
     #[test]
     fn dead_nodes_do_not_count_for_the_majority() {
-        let (mut cluster, mut judge) = (cluster(), Judge::default());
+        let (mut cluster, mut judge) = (cluster(), GatewayJudge::default());
         cluster.apply(5, Command::Register(registration("c", 1)));
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(0), node("w", 4), silent());
@@ -151,7 +154,7 @@ mod tests {
 
     #[test]
     fn report_of_a_node_without_bus_does_not_count() {
-        let (cluster, mut judge) = (cluster(), Judge::default());
+        let (cluster, mut judge) = (cluster(), GatewayJudge::default());
         judge.report(at(0), node("a", 2), silent());
         let deaf = Silence {
             hears_echo: false,
@@ -163,7 +166,7 @@ mod tests {
 
     #[test]
     fn expired_or_withdrawn_reports_do_not_count() {
-        let (cluster, mut judge) = (cluster(), Judge::default());
+        let (cluster, mut judge) = (cluster(), GatewayJudge::default());
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(1_000), node("b", 3), silent());
         assert_eq!(judge.gone(at(1_000), &cluster, BTreeSet::new), [gateway(1)]);
@@ -179,7 +182,7 @@ mod tests {
 
     #[test]
     fn only_reports_of_current_incarnations_count() {
-        let (mut cluster, mut judge) = (cluster(), Judge::default());
+        let (mut cluster, mut judge) = (cluster(), GatewayJudge::default());
         judge.report(at(0), node("a", 2), silent());
         judge.report(at(0), node("x", 1), silent());
         judge.report(at(0), node("b", 2), silent());

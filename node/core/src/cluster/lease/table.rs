@@ -121,7 +121,7 @@ impl LeaseTable {
         );
         let mut grants = Vec::new();
         for (node, Renewal { renewal, received }) in asking {
-            if !cluster.is_living(&node) {
+            if !cluster.is_current(&node) {
                 continue;
             }
             // The shards of such a node are being given away, because its leases have ended.
@@ -147,12 +147,12 @@ impl LeaseTable {
     /// Whether no lease of this incarnation can be valid any more, whichever leader granted
     /// it.
     pub fn lapsed(&self, now: Timestamp, node: &NodeRef) -> bool {
-        self.lapsed_unless_told(now, node, u64::MAX)
+        self.lapsed_below_index(now, node, u64::MAX)
     }
 
     /// Whether no lease of this incarnation can be valid any more, except leases whose
     /// holder must have applied the log up to `told` to use them.
-    pub fn lapsed_unless_told(&self, now: Timestamp, node: &NodeRef, told: u64) -> bool {
+    pub fn lapsed_below_index(&self, now: Timestamp, node: &NodeRef, told: u64) -> bool {
         let Some(elected) = self.elected else {
             return false;
         };
@@ -187,7 +187,7 @@ impl LeaseTable {
 
     /// Drops incarnations without valid leases.
     pub fn tidy(&mut self, now: Timestamp, cluster: &Cluster) {
-        self.waiting.retain(|node, _| cluster.is_living(node));
+        self.waiting.retain(|node, _| cluster.is_current(node));
         self.granted.retain(|_, all| {
             all.retain(|lease| now < lease.until);
             !all.is_empty()

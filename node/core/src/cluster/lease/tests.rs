@@ -95,8 +95,8 @@ fn the_leader_counts_from_receipt_and_longer() {
     assert!(!table.lapsed(at(8_049), &node("a", 2)));
     assert!(table.lapsed(at(8_050), &node("a", 2)));
     assert!(table.lapsed(at(5_401), &node("b", 3)));
-    assert!(table.lapsed_unless_told(at(5_401), &node("a", 2), 6));
-    assert!(!table.lapsed_unless_told(at(5_401), &node("a", 2), 7));
+    assert!(table.lapsed_below_index(at(5_401), &node("a", 2), 6));
+    assert!(!table.lapsed_below_index(at(5_401), &node("a", 2), 7));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_new_leader_treats_every_lease_as_just_granted() {
     assert!(!table.lapsed(at(9_000), &node("a", 2)), "it does not lead");
     table.elected(at(100));
     for node in [node("a", 2), node("forgotten", 1)] {
-        assert!(!table.lapsed_unless_told(at(3_149), &node, 0));
+        assert!(!table.lapsed_below_index(at(3_149), &node, 0));
         assert!(table.lapsed(at(3_150), &node));
     }
 }
@@ -168,7 +168,7 @@ proptest! {
                 prop_assert!(!lease.holds(holder, u64::MAX));
             }
             for told in [10_000, now / 2, now] {
-                if table.lapsed_unless_told(at(now), &a, told) {
+                if table.lapsed_below_index(at(now), &a, told) {
                     prop_assert!(!lease.holds(holder, told - 1));
                 }
             }

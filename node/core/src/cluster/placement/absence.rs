@@ -99,7 +99,7 @@ mod tests {
     use super::super::tests::{cluster, to_do};
     use super::*;
     use crate::cluster::Command;
-    use crate::cluster::placement::Voting;
+    use crate::cluster::placement::MissingVoters;
     use crate::cluster::tests::{node, registration};
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(first, node("d", 12));
         cluster.apply(30, Command::Remove(first));
         assert_eq!(absences.overdue(now, &cluster, &five), None, "d votes");
-        let four = Voting::default().next(now, &cluster, &five).unwrap();
+        let four = MissingVoters::default().next(now, &cluster, &five).unwrap();
         assert_eq!(four, ids(&["a", "b", "c", "e"]));
         let four = seen(&["a", "b", "c", "e"], &["d", "e"]);
         let second = absences.overdue(now, &cluster, &four);

@@ -18,12 +18,12 @@ const SHORT_WAIT: Duration = Duration::from_secs(60);
 
 /// How long the leader waits for a node.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct WaitLimits {
     stopped: Duration,
     crashed: Duration,
 }
 
-impl Patience {
+impl WaitLimits {
     /// For a cluster that waits at most `disk_wait`. A crash leaves only durable channels and
     /// webhook jobs on disk.
     pub fn new(disk_wait: Duration, has_durable: bool, has_webhooks: bool) -> Self {
@@ -39,7 +39,7 @@ impl Patience {
 
 /// What the leader knows about the other nodes.
 #[derive(Debug, Clone, Copy)]
-pub struct Sightings<'a> {
+pub struct NodeObservations<'a> {
     /// The nodes that do not serve.
     pub out: &'a Unavailable,
     /// The beats that the leader has received.
@@ -51,7 +51,7 @@ pub struct Sightings<'a> {
 
 /// The nodes that may still claim copies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Awaited {
+pub struct AwaitedNodes {
     /// They have stopped as planned, so their checkpoints have all channels.
     pub stopped: BTreeSet<NodeRef>,
     /// They may have a log.
@@ -70,10 +70,10 @@ impl Outages {
     pub fn awaited(
         &mut self,
         now: Timestamp,
-        patience: Patience,
+        patience: WaitLimits,
         cluster: &Cluster,
-        seen: Sightings<'_>,
-    ) -> Awaited {
+        seen: NodeObservations<'_>,
+    ) -> AwaitedNodes {
         let is_heard = |node: &NodeRef| seen.beats.silence(now, node).is_some();
         let may_claim =
             |node: &&NodeRef| match cluster.members().get(&node.id).and_then(super::owner) {
@@ -87,7 +87,7 @@ impl Outages {
                 .get(&node.id)
                 .is_some_and(|member| member.drains);
             let has_left = seen.beats.cause(cluster, node) == Cause::Farewell;
-            cluster.is_living(node)
+            cluster.is_current(node)
                 && (drains || has_left || (seen.follows_planned_stop && !is_heard(node)))
         };
         // Usually all nodes serve, and the set stays empty.
@@ -103,7 +103,7 @@ impl Outages {
                 .filter(move |(_, since)| now.since(**since) < patience);
             recent.map(|(node, _)| node.clone())
         };
-        Awaited {
+        AwaitedNodes {
             stopped: within(patience.stopped).filter(has_stopped).collect(),
             crashed: within(patience.crashed).collect(),
         }

@@ -23,7 +23,7 @@ pub enum PlacementRequest {
 
 /// Why a request cannot be fulfilled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unplaceable {
+pub enum PlacementRefusal {
     /// The number is too high.
     #[error("there is no shard {0}: this cluster has the shards 0 to {last}", last = .1 - 1)]
     NoShard(ShardId, usize),
@@ -38,20 +38,20 @@ pub enum Unplaceable {
 /// The decisions that fulfil a request. `given_up` are the nodes that gossip has given up.
 ///
 /// # Errors
-/// [`Unplaceable`].
+/// [`PlacementRefusal`].
 pub fn requested(
     cluster: &Cluster,
     given_up: &BTreeSet<RaftId>,
     shard: ShardId,
     request: &PlacementRequest,
-) -> Result<Vec<Placement>, Unplaceable> {
-    let refused = |why: String| Err(Unplaceable::Refused(why));
+) -> Result<Vec<Placement>, PlacementRefusal> {
+    let refused = |why: String| Err(PlacementRefusal::Refused(why));
     let count = cluster.rows().len();
     if count == 0 {
         return refused("the cluster has no shards yet".into());
     }
     let Some(row) = cluster.rows().get(usize::from(shard.0)) else {
-        return Err(Unplaceable::NoShard(shard, count));
+        return Err(PlacementRefusal::NoShard(shard, count));
     };
     let Some(row) = row else {
         return refused(format!("shard {shard} has no owner yet"));
@@ -93,9 +93,9 @@ fn available_node(
     cluster: &Cluster,
     given_up: &BTreeSet<RaftId>,
     name: &NodeId,
-) -> Result<NodeRef, Unplaceable> {
+) -> Result<NodeRef, PlacementRefusal> {
     let Some(member) = cluster.members().get(name) else {
-        return Err(Unplaceable::NoMember(name.clone()));
+        return Err(PlacementRefusal::NoMember(name.clone()));
     };
     let why = if member.registration.witness {
         "is a witness and owns no shards"
@@ -111,11 +111,11 @@ fn available_node(
         ""
     };
     if !why.is_empty() {
-        return Err(Unplaceable::Refused(format!("node {name} {why}")));
+        return Err(PlacementRefusal::Refused(format!("node {name} {why}")));
     }
     let able = eligible(cluster, given_up).count();
     if able < NODES_MIN {
-        return Err(Unplaceable::Refused(format!(
+        return Err(PlacementRefusal::Refused(format!(
             "a shard can move only while {NODES_MIN} nodes can own shards, because a third one has to be its standby; there are {able}"
         )));
     }

@@ -94,7 +94,7 @@ fn plan_with(cluster: &Cluster, dead: &[NodeRef], lapsed: &dyn Fn(&NodeRef, u64)
         &LeaderView {
             out,
             lapsed,
-            awaited: Awaited::default(),
+            awaited: AwaitedNodes::default(),
         },
     )
 }
@@ -481,7 +481,7 @@ fn shards_of_an_unreachable_node_go_to_a_standby_or_wait() {
             &LeaderView {
                 out,
                 lapsed,
-                awaited: Awaited::default(),
+                awaited: AwaitedNodes::default(),
             },
         )
     };

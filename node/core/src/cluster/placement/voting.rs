@@ -48,12 +48,12 @@ impl RaftNodes {
 
 /// The voters that do not answer, and since when. Only the leader counts.
 #[derive(Debug, Default)]
-pub struct Voting {
+pub struct MissingVoters {
     missing_since: BTreeMap<RaftId, Timestamp>,
     looked_at: Option<Timestamp>,
 }
 
-impl Voting {
+impl MissingVoters {
     /// The voters from now on. `None`: no change. Founders vote even before all of them have
     /// registered, which they have when all shards have owners.
     pub fn next(
@@ -160,7 +160,7 @@ mod tests {
     }
 
     fn voters(cluster: &Cluster, seen: &RaftNodes) -> Option<BTreeSet<RaftId>> {
-        Voting::default().next(Timestamp(0), cluster, seen)
+        MissingVoters::default().next(Timestamp(0), cluster, seen)
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
             given_up: set(&[]),
             silent: set(&[c]),
         };
-        let mut voting = Voting::default();
+        let mut voting = MissingVoters::default();
         let mut next = |second: u64| voting.next(Timestamp(second * 1_000), &cluster, &seen);
         assert_eq!((0..30).find_map(&mut next), None);
         assert_eq!((40..70).find_map(&mut next), None, "the leader was paused");

@@ -8,7 +8,7 @@ use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeRef};
 use proto::inspection::{Answer, ChannelState};
-use proto::message::{Publish, Published, Reply, Request, Sequenced};
+use proto::message::{Publish, Published, Reply, Request, SequenceNumber};
 use proto::namespace::{HistoryLimits, Namespace, Namespaces, Standby};
 use proto::shard::{Fence, Row as MapRow, ShardId, ShardMap, Sharding};
 use proto::time::{Timestamp, UnixTime};
@@ -306,7 +306,7 @@ impl TestCluster {
 
     fn ask_of(&mut self, name: &'static str, fence: u64, key: ChannelKey) {
         self.sequence += 1;
-        let place = Sequenced {
+        let place = SequenceNumber {
             shard: SHARD,
             fence: Fence(fence),
             sequence: self.sequence,
@@ -487,7 +487,7 @@ fn a_remaining_standby_with_other_records_is_dropped() {
     assert!(three.acts("b"));
     three.sent.clear();
     // A new owner continues from records that `c` does not have.
-    let held = crate::shard::record::Held {
+    let held = crate::shard::record::StandbyProgress {
         node: node("c"),
         fence: Fence(9),
         fill: 1,

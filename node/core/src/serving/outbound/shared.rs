@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayId, NodeRef};
-use proto::link::{Sender, Wanted};
+use proto::link::{RepairQueue, Sender};
 use proto::message::{Batch, Message, SharedBatch, Span};
 use proto::subject::Address;
 use proto::time::Timestamp;
@@ -32,7 +32,7 @@ pub(super) struct SharedLink {
     link: Sender,
     sent: Numbering,
     /// Gateways that have asked for repairs, and wait for the others.
-    asked: BTreeMap<GatewayId, Wanted>,
+    asked: BTreeMap<GatewayId, RepairQueue>,
     /// When the collected requests are answered.
     due: Option<Timestamp>,
     /// Repairs in progress; the next one first.
@@ -43,7 +43,7 @@ pub(super) struct SharedLink {
 #[derive(Debug)]
 struct Turn {
     to: Address,
-    wanted: Wanted,
+    wanted: RepairQueue,
 }
 
 impl SharedLink {
@@ -129,7 +129,7 @@ impl SharedLink {
         self.due = None;
         let asked = std::mem::take(&mut self.asked);
         if asked.len() > 1 && asked.len() * SHARE_OF_ALL >= gateways {
-            let mut wanted = Wanted::default();
+            let mut wanted = RepairQueue::default();
             asked.into_values().for_each(|one| wanted.merge(one));
             let to = Address::Shared;
             self.turns.push_back(Turn { to, wanted });

@@ -5,7 +5,7 @@ use crate::shard::interest::Interest;
 use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::ClusterUuid;
-use proto::message::{Batch, Entry, Joined, LinkKind, Missed, Span};
+use proto::message::{Batch, Entry, Joined, LinkKind, MissedPublications, Span};
 use proto::position::{Epoch, Offset, Position};
 use proto::publication::Body;
 use proto::publication::Publication;
@@ -67,7 +67,7 @@ fn joined(incarnation: u64, len: usize) -> ToEgress {
         epoch: Epoch(1),
         offset: Offset(1),
     };
-    let missed = Missed::Publications(vec![publication(len)]);
+    let missed = MissedPublications::Publications(vec![publication(len)]);
     let reply = Reply::Joined {
         version: 1,
         result: Ok(Joined {
@@ -572,7 +572,7 @@ fn waiting_effects_are_performed_before_later_ones() {
         Reply::Joined {
             result:
                 Ok(Joined {
-                    missed: Missed::Publications(missed),
+                    missed: MissedPublications::Publications(missed),
                     ..
                 }),
             ..

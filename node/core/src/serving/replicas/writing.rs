@@ -9,13 +9,13 @@ use super::{Replica, Replicas, Succession};
 use crate::cluster::agreed::Standbys;
 use crate::cluster::lease::may_serve_from;
 use crate::disk::Entry;
-use crate::disk::recovery::Recovered;
+use crate::disk::recovery::RecoveredShard;
 use crate::shard::{Input, Shard, Tenure};
 
 impl Replicas {
     /// Takes the shards of the log that the cluster has given back.
-    pub fn recover(&mut self, now: Timestamp, recovered: Vec<Recovered>) {
-        for Recovered {
+    pub fn recover(&mut self, now: Timestamp, recovered: Vec<RecoveredShard>) {
+        for RecoveredShard {
             label,
             is_on_disk,
             mut shard,

@@ -17,7 +17,7 @@ use crate::shard::{Input, Shard};
 impl Shards {
     /// The shards whose standbys differ from the targets, with the wanted standbys.
     /// Shards without any standby come first.
-    pub fn differing<'a>(
+    pub fn wanted_standbys<'a>(
         &'a self,
         targets: &'a Targets,
     ) -> impl Iterator<Item = (ShardId, Vec<NodeRef>)> + 'a {

@@ -10,8 +10,8 @@ use proto::content::Content;
 use proto::id::{ClusterUuid, Incarnation};
 use proto::inspection::{Answer, Question, ReplicaState, ShardState};
 use proto::message::{
-    InterestDigest, Join, JoinResult, Publish, Published, Refusal, Reply, RestateEnd, Sequenced,
-    Since,
+    InterestDigest, Join, JoinResult, Publish, Published, Refusal, Reply, RestateEnd,
+    SequenceNumber, Since,
 };
 use proto::position::Epoch;
 use proto::shard::{Row, ShardMap, Sharding};
@@ -149,7 +149,7 @@ fn joined(effects: &[Effect]) -> &JoinResult {
 }
 
 fn published(shards: &mut Shards, shard: u16, fence: u64) -> (Epoch, u64) {
-    let place = Sequenced {
+    let place = SequenceNumber {
         shard: ShardId(shard),
         fence: Fence(fence),
         sequence: 1,
@@ -736,7 +736,7 @@ fn owners_do_not_wait_for_a_gateway_without_members() {
 }
 
 #[test]
-fn a_shard_that_holds_too_much_reports_each_message_of_redis_that_it_drops() {
+fn full_shard_reports_each_dropped_message_of_the_feed() {
     let (me, mut shards) = (node("a", 1), shards(ALL));
     told(&mut shards, agreed(&map(1, [(&me, 1); 4])));
     let expired = Leases {
@@ -744,8 +744,12 @@ fn a_shard_that_holds_too_much_reports_each_message_of_redis_that_it_drops() {
         ..Leases::unlimited()
     };
     told(&mut shards, Input::Leases(Arc::new(expired)));
-    let message = crate::feed::envelope::Message::parse(br#"{"event":"e"}"#, UnixTime(0)).ok();
-    let fed = Fed {
+    let message = Some(crate::feed::Message {
+        event: "e".into(),
+        payload: "null".into(),
+        received_at: UnixTime(0),
+    });
+    let fed = FeedItem {
         shard: ShardId(0),
         key: key(),
         message,

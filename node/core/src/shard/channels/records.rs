@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::id::GatewayRef;
-use proto::message::Cached;
+use proto::message::CachedEvent;
 use proto::namespace::Standby;
 use proto::position::{Epoch, Position};
 use proto::publication::Publication;
@@ -108,7 +108,7 @@ impl Channels {
     }
 
     /// Adds the cached event of a channel that has arrived before.
-    pub(crate) fn restore_cached(&mut self, now: Timestamp, key: &ChannelKey, cached: Cached) {
+    pub(crate) fn restore_cached(&mut self, now: Timestamp, key: &ChannelKey, cached: CachedEvent) {
         if self.by_key.contains_key(key) {
             self.caches.restore(now, key.clone(), cached);
             self.schedule_at_standby(now, key);

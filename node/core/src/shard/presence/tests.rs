@@ -4,7 +4,7 @@ use proto::catalog::{Catalog, Entry};
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, ConnectionId, Incarnation, NodeRef};
 use proto::message::{
-    Enter, Exit, MembersComplete, PublishResult, Published, Refusal, Reply, Request, Sequenced,
+    Enter, Exit, MembersComplete, PublishResult, Published, Refusal, Reply, Request, SequenceNumber,
 };
 use proto::namespace::Namespaces;
 use proto::position::Offset;
@@ -79,10 +79,10 @@ impl World {
         }
     }
 
-    fn place(&mut self, from: &GatewayRef) -> Sequenced {
+    fn place(&mut self, from: &GatewayRef) -> SequenceNumber {
         let sequence = self.sequences.entry(from.clone()).or_insert(0);
         *sequence += 1;
-        Sequenced {
+        SequenceNumber {
             shard: SHARD,
             fence: self.shard.fence(),
             sequence: *sequence,
@@ -498,7 +498,7 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
 
 #[test]
 fn operators_see_members_and_the_age_of_changes_from_format_two_on() {
-    use proto::inspection::{Made, MembersInfo};
+    use proto::inspection::{MembersInfo, OwnerEvent};
 
     let mut world = World::new();
     let (first, second) = (gateway("g1", 1), gateway("g2", 1));
@@ -515,6 +515,6 @@ fn operators_see_members_and_the_age_of_changes_from_format_two_on() {
         connections: [(first.id, 2), (second.id, 1)].into(),
     };
     assert_eq!(world.shard.describe_members(&key()), Some(expected));
-    let made = Some((3_000, Made::Joined("ann".into())));
+    let made = Some((3_000, OwnerEvent::Joined("ann".into())));
     assert_eq!(world.shard.latest(later, &key())[0].made, made);
 }

@@ -9,8 +9,8 @@ use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
-    Digest, Idempotency, Join, Missed, Publish, PublishResult, Refusal, Reply, Request, Sequenced,
-    Since,
+    Digest, Idempotency, Join, MissedPublications, Publish, PublishResult, Refusal, Reply, Request,
+    SequenceNumber, Since,
 };
 use proto::namespace::{HistoryLimits, Namespace, Namespaces, Standby};
 use proto::position::{GapReason, Offset};
@@ -54,7 +54,7 @@ fn key(channel: u8) -> ChannelKey {
 }
 
 fn publish(
-    place: Sequenced,
+    place: SequenceNumber,
     key: ChannelKey,
     data: &str,
     idempotency: Option<Idempotency>,
@@ -255,8 +255,8 @@ impl Two {
         self.ask(request);
     }
 
-    fn place(&self, fence: u64, sequence: u64) -> Sequenced {
-        Sequenced {
+    fn place(&self, fence: u64, sequence: u64) -> SequenceNumber {
+        SequenceNumber {
             shard: SHARD,
             fence: Fence(fence),
             sequence,
@@ -674,8 +674,8 @@ fn is_same(next: &Shard, owner: &Shard, alone_too: bool) -> Result<(), TestCaseE
                 ..position(owner)?
             }));
             match since.1 {
-                Missed::Publications(all) => Some(all),
-                Missed::Gap(_) => None,
+                MissedPublications::Publications(all) => Some(all),
+                MissedPublications::Gap(_) => None,
             }
         };
         prop_assert_eq!(past(next), past(owner));

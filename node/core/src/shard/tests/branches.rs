@@ -19,10 +19,10 @@ fn resume(shard: &Shard, cursor: Position, offset: u64) -> Result<Vec<u64>, Posi
         ..cursor
     };
     match shard.since(&key("c"), Since::Delivered(cursor)).unwrap().1 {
-        Missed::Publications(all) => {
+        MissedPublications::Publications(all) => {
             Ok(all.iter().map(|publication| publication.offset.0).collect())
         }
-        Missed::Gap(gap) => Err(gap.latest),
+        MissedPublications::Gap(gap) => Err(gap.latest),
     }
 }
 

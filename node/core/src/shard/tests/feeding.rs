@@ -70,7 +70,8 @@ fn a_gap_of_the_feed_is_a_new_epoch_with_the_same_followers() {
         )
     );
 
-    let Missed::Gap(gap) = follow(&mut shard, 2, Since::Delivered(before)).missed else {
+    let MissedPublications::Gap(gap) = follow(&mut shard, 2, Since::Delivered(before)).missed
+    else {
         panic!("a gap expected")
     };
     assert_eq!(

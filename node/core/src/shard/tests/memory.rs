@@ -72,7 +72,7 @@ fn the_repair_log_is_evicted_only_where_no_gateway_follows() {
             .unwrap()
             .1
     };
-    assert!(matches!(missed(&shard), Missed::Publications(all) if all.len() == 1));
+    assert!(matches!(missed(&shard), MissedPublications::Publications(all) if all.len() == 1));
     assert_eq!(
         (shard.channels(), shard.channels.repair_log().count()),
         (1, 1)
@@ -80,7 +80,9 @@ fn the_repair_log_is_evicted_only_where_no_gateway_follows() {
 
     tick(&mut shard, 11_000);
     evict_all(&mut shard, 11_000);
-    assert!(matches!(missed(&shard), Missed::Gap(gap) if gap.reason == GapReason::Expired));
+    assert!(
+        matches!(missed(&shard), MissedPublications::Gap(gap) if gap.reason == GapReason::Expired)
+    );
 }
 
 #[test]

@@ -214,7 +214,12 @@ impl From<ChannelInfo> for Channel {
             offset: state.position.offset.0,
             earliest: state.earliest.0,
             kept: state.kept,
-            ack: if state.is_alone { "owner" } else { "standby" }.into(),
+            ack: if state.is_unreplicated {
+                "owner"
+            } else {
+                "standby"
+            }
+            .into(),
             followers: state
                 .followers
                 .into_iter()

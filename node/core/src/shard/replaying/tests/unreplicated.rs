@@ -49,7 +49,7 @@ fn unreplicated_publications_wait_for_no_standby_and_are_lost_with_the_owner() {
     let replies = two.replies();
     assert_eq!(copies(&replies), [1, 1], "at once, and in one process");
     two.settle();
-    assert!(two.owner.describe(&key(ALONE)).unwrap().is_alone);
+    assert!(two.owner.describe(&key(ALONE)).unwrap().is_unreplicated);
 
     let mut next = two.promote();
     assert_eq!(next.describe(&key(ALONE)), None);
@@ -97,8 +97,7 @@ fn unreplicated_publications_wait_for_no_standby_and_are_lost_with_the_owner() {
         panic!("{effects:?}");
     };
     assert_ne!(joined.position.epoch, position(&replies[1]).epoch);
-    let gap =
-        |missed: &Missed| matches!(missed, Missed::Gap(gap) if gap.reason == GapReason::NewEpoch);
+    let gap = |missed: &MissedPublications| matches!(missed, MissedPublications::Gap(gap) if gap.reason == GapReason::NewEpoch);
     assert!(gap(&joined.missed), "{joined:?}");
 }
 
@@ -162,7 +161,7 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
             standby.replay(two.now, record);
         }
         let tenure = next.tenure.clone();
-        let stays = Held {
+        let stays = StandbyProgress {
             node: node("b"),
             fence: Fence(1),
             fill: 1,
@@ -222,8 +221,8 @@ fn a_planned_move_keeps_positions_and_the_repair_log() {
         })
     };
     let given = |offset| match next.since(&key(ALONE), at(offset)).unwrap().1 {
-        Missed::Publications(all) => Some(all.len()),
-        Missed::Gap(_) => None,
+        MissedPublications::Publications(all) => Some(all.len()),
+        MissedPublications::Gap(_) => None,
     };
     assert_eq!((given(0), given(1), given(2)), (None, Some(1), Some(0)));
 }
