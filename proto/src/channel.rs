@@ -178,7 +178,7 @@ impl ChannelName {
 
     /// The name without the prefix of its kind, which namespaces match. For the channel of
     /// a user it is the whole name, because operators do not choose user ids.
-    pub fn base(&self) -> &str {
+    pub(crate) fn base(&self) -> &str {
         match self.kind() {
             ChannelKind::User => &self.0,
             kind => &self.0[kind.prefix().len()..],
@@ -187,7 +187,7 @@ impl ChannelName {
 
     /// Whether new subscribers receive the last event: the name has `cache-` directly after
     /// the prefix of its kind.
-    pub fn is_cache(&self) -> bool {
+    pub(crate) fn is_cache(&self) -> bool {
         self.base().starts_with("cache-")
     }
 }

@@ -27,7 +27,7 @@ pub fn app() -> AppId {
 }
 
 /// Whether this is the reserved app.
-pub fn is_app(id: &AppId) -> bool {
+pub(crate) fn is_app(id: &AppId) -> bool {
     id.as_str() == APP
 }
 
@@ -74,7 +74,7 @@ pub fn is_shared(channel: &ChannelName) -> bool {
 }
 
 /// Whether Rails publishes to a channel only while its key `subscribed:…` exists.
-pub fn needs_key(key: &ChannelKey) -> bool {
+pub(crate) fn needs_key(key: &ChannelKey) -> bool {
     is_app(&key.app) && !is_system(&key.channel) && !is_shared(&key.channel)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::channel::{ChannelKey, ChannelKind};
+use crate::channel::ChannelKey;
 use crate::id::AppId;
 
 /// How much history an owner keeps of a channel. All three limits apply.
@@ -145,12 +145,6 @@ impl Namespaces {
         self.is_durable_by_default
     }
 
-    /// Whether publications in a channel are acknowledged only when they are on disk.
-    pub fn is_durable(&self, key: &ChannelKey) -> bool {
-        self.rule(key)
-            .map_or(self.is_durable_by_default, |rule| self.makes_durable(rule))
-    }
-
     /// Whether any channel refuses publications without a standby.
     pub fn requires_standby(&self) -> bool {
         self.rules
@@ -186,36 +180,6 @@ impl Namespaces {
     pub fn digest(&self) -> u64 {
         let bytes = rmp_serde::to_vec(self).expect("our types always encode into memory");
         xxhash_rust::xxh3::xxh3_64(&bytes)
-    }
-
-    /// The history limits of a channel.
-    pub fn history(&self, key: &ChannelKey) -> &HistoryLimits {
-        self.rule(key).map_or(&self.rest, |rule| &rule.history)
-    }
-
-    /// Whether a channel is replicated.
-    pub fn standby(&self, key: &ChannelKey) -> Standby {
-        // Few configurations use this setting.
-        if self.rules.iter().all(|rule| rule.standby.is_default()) {
-            return Standby::default();
-        }
-        self.rule(key)
-            .map_or(Standby::default(), |rule| rule.standby)
-    }
-
-    /// What happens to slow clients of a channel.
-    pub fn slow(&self, key: &ChannelKey) -> Slow {
-        self.rule(key).map_or(Slow::default(), |rule| rule.slow)
-    }
-
-    /// What members of a channel learn about each other. [`Presence::List`] if it is not a
-    /// presence channel.
-    pub fn presence(&self, key: &ChannelKey) -> Presence {
-        if key.channel.kind() != ChannelKind::Presence {
-            return Presence::default();
-        }
-        self.rule(key)
-            .map_or(Presence::default(), |rule| rule.presence)
     }
 
     pub(crate) fn rule(&self, key: &ChannelKey) -> Option<&Namespace> {
@@ -308,9 +272,9 @@ mod tests {
                 channel: channel.parse().unwrap(),
             };
             (
-                namespaces.history(&key).publications,
-                namespaces.standby(&key),
-                namespaces.slow(&key),
+                namespaces.rules(&key).history.publications,
+                namespaces.rules(&key).standby,
+                namespaces.rules(&key).slow,
             )
         };
         assert_eq!(
@@ -369,14 +333,16 @@ mod tests {
         };
         let namespaces = Namespaces::new(vec![rule]);
         let presence = |channel: &str| {
-            namespaces.presence(&ChannelKey {
-                app: "a".parse().unwrap(),
-                channel: channel.parse().unwrap(),
-            })
+            namespaces
+                .rules(&ChannelKey {
+                    app: "a".parse().unwrap(),
+                    channel: channel.parse().unwrap(),
+                })
+                .presence
         };
-        assert_eq!(presence("presence-live-1"), Presence::Count);
-        assert_eq!(presence("presence-room"), Presence::List);
-        assert_eq!(presence("private-live-1"), Presence::List);
-        assert_eq!(presence("live-1"), Presence::List);
+        assert_eq!(presence("presence-live-1"), Some(Presence::Count));
+        assert_eq!(presence("presence-room"), Some(Presence::List));
+        assert_eq!(presence("private-live-1"), None);
+        assert_eq!(presence("live-1"), None);
     }
 }

@@ -219,10 +219,12 @@ fn contradictory_standby_settings_are_refused() {
         let namespaces = Dev::from_file(&file.expect("accepted"))
             .unwrap()
             .namespaces();
-        namespaces.standby(&proto::channel::ChannelKey {
-            app: "a".parse().unwrap(),
-            channel: "x-1".parse().unwrap(),
-        })
+        namespaces
+            .rules(&proto::channel::ChannelKey {
+                app: "a".parse().unwrap(),
+                channel: "x-1".parse().unwrap(),
+            })
+            .standby
     };
     assert_eq!(standby("ack = \"owner\""), Standby::None);
     assert_eq!(
@@ -240,13 +242,15 @@ fn a_namespace_can_count_members() {
     let presence = |value: &str| {
         let file = File::parse(&text(value)).expect("accepted");
         let namespaces = Dev::from_file(&file).unwrap().namespaces();
-        namespaces.presence(&proto::channel::ChannelKey {
-            app: "a".parse().unwrap(),
-            channel: "presence-live-1".parse().unwrap(),
-        })
+        namespaces
+            .rules(&proto::channel::ChannelKey {
+                app: "a".parse().unwrap(),
+                channel: "presence-live-1".parse().unwrap(),
+            })
+            .presence
     };
-    assert_eq!(presence("count"), Presence::Count);
-    assert_eq!(presence("list"), Presence::List);
+    assert_eq!(presence("count"), Some(Presence::Count));
+    assert_eq!(presence("list"), Some(Presence::List));
     let (line, message) = problem(&text("number"));
     assert_eq!(line, Some(3));
     assert!(message.contains("count"), "{message}");
@@ -597,11 +601,20 @@ fn namespaces_have_the_documented_defaults() {
         channel: channel.parse().unwrap(),
     };
     assert_eq!(
-        namespaces.history(&key("private-chat-1")).age,
+        namespaces.rules(&key("private-chat-1")).history.age,
         Duration::from_secs(60)
     );
-    assert_eq!(namespaces.history(&key("private-chat-1")).publications, 256);
-    assert_eq!(namespaces.history(&key("news")), &HistoryLimits::default());
+    assert_eq!(
+        namespaces
+            .rules(&key("private-chat-1"))
+            .history
+            .publications,
+        256
+    );
+    assert_eq!(
+        namespaces.rules(&key("news")).history,
+        &HistoryLimits::default()
+    );
 }
 
 #[test]

@@ -113,5 +113,5 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         | Record::Append { key, .. }
         | Record::Confirm { key, .. } => key,
     };
-    namespaces.is_durable(key).then(|| Arc::clone(record))
+    namespaces.rules(key).is_durable.then(|| Arc::clone(record))
 }
