@@ -13,7 +13,7 @@ use crate::namespace::Namespace;
 /// Bytes per write while filling the disk: one page, so that no space is left.
 const PAGE: [u8; 4_096] = [b'x'; 4_096];
 
-/// See the [module](self).
+/// A mounted file system of a fixed size.
 #[derive(Debug)]
 pub struct SmallDisk {
     namespace: Namespace,

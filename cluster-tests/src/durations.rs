@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-/// See the [module](self).
+/// The measurements, for medians and percentiles.
 #[derive(Debug, Default)]
 pub struct Durations(Vec<Duration>);
 

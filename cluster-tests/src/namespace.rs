@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::PATIENCE;
 
-/// See the [module](self).
+/// A Linux namespace that lives as long as this value.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     holder: Child,

@@ -12,7 +12,7 @@ const CLIENT: &str = "10.77.0.2";
 /// An address without a machine.
 const NOBODY: &str = "02:00:00:00:00:99";
 
-/// See the [module](self).
+/// Two network namespaces and the cable between them.
 #[derive(Debug)]
 pub struct Network {
     server: Namespace,
