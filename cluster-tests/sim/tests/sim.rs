@@ -46,7 +46,7 @@ const REVEALING: [(Mistake, u64); 22] = [
     (Mistake::EarlierNotWaited, 54),
     (Mistake::NoRound, 72),
     (Mistake::OutageIsSilence, 117),
-    (Mistake::GrantedMeanwhile, 1_310),
+    (Mistake::GrantedMeanwhile, 121),
 ];
 
 /// What a publication that is lost on a shared link can break.
@@ -125,32 +125,27 @@ fn breaks(mistake: Mistake, promises: &[&str]) {
     breaks_within(MISTAKE_SEEDS, mistake, promises);
 }
 
-/// Searches for a seed in which the mistake breaks one of these promises first.
+/// The first seed that reveals the mistake must break one of these promises.
 fn breaks_within(seeds: u64, mistake: Mistake, promises: &[&str]) {
     let options = Options {
         mistake: Some(mistake),
         ..Options::default()
     };
-    let is_named = |report: &str| {
-        promises
-            .iter()
-            .any(|promise| report.contains(&format!("breaks {promise} ")))
+    let search = |first, count| {
+        let failures = sweep(first, count, &options, false).failures;
+        failures.into_iter().next()
     };
     let known = REVEALING.iter().find(|(known, _)| *known == mistake);
-    let known = known.map(|(_, seed)| *seed..seed + 1);
-    for mut range in known.into_iter().chain(std::iter::once(0..seeds)) {
-        while !range.is_empty() {
-            let swept = sweep(range.start, range.end - range.start, &options, false);
-            for (seed, report) in &swept.failures {
-                if is_named(report) {
-                    return println!("{mistake:?}: seed {seed}");
-                }
-                println!("{mistake:?} breaks something else: {report}");
-            }
-            range.start += swept.seeds;
-        }
-    }
-    panic!("{mistake:?} breaks none of {promises:?} in {seeds} seeds");
+    let (seed, report) = known
+        .and_then(|(_, seed)| search(*seed, 1))
+        .or_else(|| search(0, seeds))
+        .unwrap_or_else(|| panic!("{mistake:?} is not found"));
+    println!("{mistake:?}: seed {seed}");
+    let is_named = |promise: &&str| report.contains(&format!("breaks {promise} "));
+    assert!(
+        promises.iter().any(is_named),
+        "{mistake:?} breaks something else: {report}"
+    );
 }
 
 #[test]

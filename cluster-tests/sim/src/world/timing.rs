@@ -9,6 +9,7 @@ use proto::id::NodeRef;
 
 use super::{Event, FAULTS_END, World};
 use crate::faults::Profile;
+use crate::mistakes::Mistake;
 use crate::random::Random;
 
 /// The rates of these faults, per thousand moments.
@@ -53,6 +54,9 @@ impl World {
         let is_promotion =
             |a: &&Assignment| matches!(a.how, AssignmentKind::Promote { keep: None });
         let promoted = assignments.iter().filter(is_promotion);
+        if self.options.mistake == Some(Mistake::GrantedMeanwhile) {
+            return promoted.for_each(|assignment| self.pause_beyond_lease(&assignment.owner));
+        }
         let promoted = promoted.filter(|assignment| owner_lives(assignment));
         let promoted: BTreeSet<&NodeRef> = promoted.map(|a| &a.owner).collect();
         for owner in promoted {
@@ -62,6 +66,20 @@ impl World {
                 let soon = self.soon(0, 10_000);
                 self.schedule(soon, Event::Blink(at, self.slots[at].life));
             }
+        }
+    }
+
+    /// Pauses a new owner before it has a standby, so that its shards are given up. Only then can
+    /// a lease be granted during a reassignment, and few seeds have such a pause by chance.
+    fn pause_beyond_lease(&mut self, owner: &NodeRef) {
+        let later = self.soon(5_000_000, 6_000_000);
+        let has_pause = self.slots.iter().any(|slot| slot.pause.is_some());
+        if let Some(at) = self.place_of(owner)
+            && !has_pause
+            && later < FAULTS_END
+        {
+            self.pause(at);
+            self.schedule(later, Event::Wake(at, self.slots[at].life));
         }
     }
 
