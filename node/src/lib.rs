@@ -202,7 +202,7 @@ pub struct Workers {
 impl Workers {
     /// Announces that the node leaves, so that it gets no more shards, and stops serving.
     /// Returns the state of all shards that it served or was about to serve, for
-    /// [`Membership::keep`].
+    /// [`Membership::save_shards`].
     pub async fn rest(&self) -> Vec<ShardCheckpoint> {
         self.leaves.send_replace(true);
         let mut kept = Vec::new();

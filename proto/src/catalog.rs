@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 8 * 1_024 * 1_024;
 /// A batch takes no further changes beyond this size, so that it does not delay the beats of Raft.
 const BATCH_BYTES: usize = 64 * 1_024;
 
-/// See the [module](self).
+/// The stored apps and the webhooks of other apps, with a version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     /// The number of changes.

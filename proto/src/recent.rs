@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::position::Offset;
 use crate::time::Timestamp;
 
-/// See the [module](self). `K` identifies a channel and is cheap to clone.
+/// Publications by age, with their sizes. `K` identifies a channel and is cheap to clone.
 #[derive(Debug)]
 pub struct RecentPublications<K> {
     entries: VecDeque<Entry<K>>,

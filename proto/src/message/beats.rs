@@ -16,7 +16,7 @@ pub struct NodeBeat {
     pub cluster: ClusterUuid,
     /// The version of its map.
     pub map_version: u64,
-    /// [`Namespaces::digest`] of its configuration.
+    /// [`Namespaces::digest`](crate::namespace::Namespaces::digest) of its configuration.
     pub namespaces: u64,
     /// The format of its cluster. On the wire, this is the version byte of the message.
     #[serde(skip)]
@@ -33,7 +33,7 @@ pub struct GatewayBeat {
     pub cluster: ClusterUuid,
     /// The version of its map.
     pub map_version: u64,
-    /// [`Namespaces::digest`] of the namespaces that it received.
+    /// [`Namespaces::digest`](crate::namespace::Namespaces::digest) of the namespaces that it received.
     pub namespaces: u64,
     /// Number of connected clients.
     pub connections: u32,
@@ -50,7 +50,7 @@ pub struct ShardInterest {
     pub digest: InterestDigest,
 }
 
-/// [`GatewayDeliveries`] in format 1.
+/// [`GatewayDeliveries`](crate::deliveries::GatewayDeliveries) in format 1.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GatewayCounts {
     /// The gateway.

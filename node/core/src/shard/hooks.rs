@@ -1,4 +1,4 @@
-//! Turns the [changes of channels](super::change) into the events of webhooks.
+//! Turns the changes of channels into the events of webhooks.
 //!
 //! The owner compares each channel with what it has reported to receivers. A channel is vacated
 //! when its last gateway has left. If subscribers may only be out of sight, because the owner is
