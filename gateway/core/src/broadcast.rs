@@ -223,4 +223,9 @@ impl Broadcast {
             Content::Gap(_) | Content::Count(_) => None,
         }
     }
+
+    /// Whether it changes the member list without being a publication.
+    pub fn changes_members(&self) -> bool {
+        matches!(self.content, Content::Members { .. })
+    }
 }

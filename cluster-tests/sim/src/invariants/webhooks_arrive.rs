@@ -1,7 +1,7 @@
 //! Each event that an owner has decided reaches the endpoint at least once, in the order of its
 //! channel. In the end the endpoint knows which channels are occupied, and by which users.
 //!
-//! Nodes have no log on disk here, so a shard that starts empty has lost its jobs.
+//! A shard that starts empty, or from a log without its end, has lost jobs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

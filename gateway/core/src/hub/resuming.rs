@@ -280,7 +280,7 @@ impl Hub {
 
     /// The position of the channel here; `None`: the answer does not belong to the last
     /// question.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &mut self,
         key: &ChannelKey,
         cursor: Position,

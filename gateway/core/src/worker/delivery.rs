@@ -15,7 +15,7 @@ use super::client::Stage;
 use super::clients::Clients;
 use super::watching::Watchlists;
 use super::{Count, Counts};
-use crate::broadcast::{Broadcast, Content};
+use crate::broadcast::Broadcast;
 use crate::fanout::Slice;
 use crate::hub::Recipient;
 use crate::outbox::Outbox;
@@ -169,7 +169,7 @@ impl<S: io::Write> Delivery<'_, S> {
     /// Sends changes of the member list to members that wait for missed publications. These
     /// changes are not publications, so the members would not receive them later.
     pub(super) fn inform_waiting_members(&mut self, broadcast: &Broadcast) {
-        if matches!(broadcast.content, Content::Members { .. })
+        if broadcast.changes_members()
             && let Some(channel) = self.channels.hub.index(&broadcast.key)
         {
             for recipient in self.channels.hub.told_and_waiting(channel) {
@@ -256,8 +256,7 @@ impl<S: io::Write> Delivery<'_, S> {
         counts.left_out += rest.len() as u64;
         // Changes of the member list that are on their way will not be among the missed publications.
         let queued = rest.iter().chain(self.channels.fanout.waiting(channel));
-        let changes =
-            queued.filter(|broadcast| matches!(broadcast.content, Content::Members { .. }));
+        let changes = queued.filter(|broadcast| broadcast.changes_members());
         for broadcast in changes.cloned().collect::<Vec<_>>() {
             self.forward(recipient, &broadcast);
         }

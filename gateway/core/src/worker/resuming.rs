@@ -53,6 +53,13 @@ impl<S: io::Write> Delivery<'_, S> {
     /// The edge returns what was missed by clients at `cursor` or, in the same epoch, after it.
     pub(super) fn resume(&mut self, key: &ChannelKey, cursor: Position, resumption: &Resumption) {
         let Channels { hub, fanout, .. } = &mut *self.channels;
+        // A waiting member has these changes already, and the sweep would repeat them. The edge is
+        // asked again after it.
+        let has_changes = |channel| fanout.waiting(channel).any(|one| one.changes_members());
+        if hub.index(key).is_some_and(has_changes) {
+            hub.answered(key, cursor);
+            return;
+        }
         let sweeps = |channel| fanout.is_busy(channel);
         let Some(ResumeBatch {
             back,

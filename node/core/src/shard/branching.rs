@@ -40,6 +40,7 @@ impl Shard {
     /// continue no other, so that every client gets a gap. `seed` is a random number.
     pub fn replace_epochs(&mut self, now: Timestamp, format: Format, seed: u64) {
         self.mint_from(seed);
+        self.hooks.distrust_reported();
         self.channels.tombstones = Tombstones::default();
         for key in self.channels.keys(|_, _| true) {
             let unknown = self.channels.epochs.mint(&self.tenure);

@@ -8,6 +8,9 @@
 //! An owner that starts without members learns them from one gateway after another. A user who
 //! leaves meanwhile may still be at the next gateway, so that removal is *deferred* until all
 //! gateways have stated their members.
+//!
+//! After a log has lost its end, nobody knows what receivers were told. The owner reports all that
+//! it finds again, and later removes what the log has and it has not found.
 
 pub mod outbox;
 
@@ -59,6 +62,15 @@ pub(super) struct Hooks {
     deferred: BTreeMap<ChannelKey, BTreeSet<Arc<str>>>,
     /// Cache channels with a miss since the last tick.
     missed: BTreeSet<ChannelKey>,
+    /// The channels and users that a log without its end has as reported.
+    maybe_reported: BTreeMap<ChannelKey, BTreeSet<Arc<str>>>,
+}
+
+impl Hooks {
+    /// Receivers may have been told more than the outbox says.
+    pub(super) fn distrust_reported(&mut self) {
+        self.maybe_reported.extend(self.outbox.reported.drain());
+    }
 }
 
 /// Decides the events of webhooks. It reads channels and gateways, and changes neither.
@@ -162,7 +174,8 @@ impl<'a> Webhooks<'a> {
                 self.remove_absent(&key, users);
             }
         }
-        if self.hooks.doubted.is_empty() || !has_listened || self.gateways.is_any_restating() {
+        let is_certain = self.hooks.doubted.is_empty() && self.hooks.maybe_reported.is_empty();
+        if is_certain || !has_listened || self.gateways.is_any_restating() {
             return;
         }
         let doubted = &mut self.hooks.doubted;
@@ -171,6 +184,27 @@ impl<'a> Webhooks<'a> {
             // The roster may have been lost, while the outbox was not.
             let reported = self.hooks.outbox.reported.get(&key).cloned();
             self.remove_absent(&key, reported.unwrap_or_default());
+        }
+        self.remove_maybe_reported();
+    }
+
+    /// Reports the end of the channels and users that have not been found again.
+    fn remove_maybe_reported(&mut self) {
+        let Hooks {
+            maybe_reported,
+            doubted,
+            ..
+        } = &mut *self.hooks;
+        let certain = maybe_reported.extract_if(.., |key, _| !doubted.contains_key(key));
+        for (key, users) in certain.collect::<Vec<_>>() {
+            let found = self.hooks.outbox.reported.get(&key).cloned();
+            let is_found = |user: &Arc<str>| found.as_ref().is_some_and(|all| all.contains(user));
+            for user in users.into_iter().filter(|user| !is_found(user)) {
+                self.emit_webhook(&key, ChannelEvent::Removed(user));
+            }
+            if found.is_none() {
+                self.emit_webhook(&key, ChannelEvent::Vacated);
+            }
         }
     }
 

@@ -7,6 +7,7 @@ use proto::publication::Body;
 use super::*;
 use crate::protocol::{Encoding, Recover, Subscription};
 use crate::step::Resumption;
+use crate::workers::Workers;
 
 fn room() -> ChannelKey {
     ChannelKey {
@@ -177,4 +178,43 @@ fn a_member_stays_connected_after_a_gap() {
     bench.run();
     assert!(socket.take(usize::MAX).contains("dunlin:gap"));
     assert!(!bench.effects.contains(&Effect::Count(Count::CutOff)));
+}
+
+/// The change reaches the member at once, and also waits for a sweep.
+#[test]
+fn a_member_that_catches_up_is_notified_once_of_a_change_of_the_list() {
+    let (mut bench, client, socket) = with_member(Slow::Gap);
+    socket.take(0);
+    for offset in 1..=5 {
+        bench.publish_to(room(), offset, "x".repeat(500));
+    }
+    socket.take(usize::MAX);
+    bench.worker.writable(client, &mut bench.effects);
+    let change = Step::Members {
+        workers: Workers::only(WorkerId(0)),
+        position: at(5),
+        came: Vec::new(),
+        went: vec!["other".into()],
+    };
+    bench.step_of(room(), change);
+    for _ in 0..2 {
+        let Some(edge::Input::Resume { cursor, .. }) = bench.worker.next_for_edge() else {
+            break;
+        };
+        let gap = Gap {
+            reason: GapReason::Expired,
+            earliest: Offset(5),
+            latest: at(5),
+        };
+        let resumed = Step::Resumed {
+            worker: WorkerId(0),
+            cursor,
+            resumption: Resumption::Gap(gap),
+        };
+        bench.step_of(room(), resumed);
+        bench.run();
+    }
+    let written = socket.take(usize::MAX);
+    assert_eq!(written.matches("member_removed").count(), 1, "{written}");
+    assert!(written.contains("dunlin:gap"), "{written}");
 }

@@ -18,6 +18,7 @@ use super::super::{Input, Shard, Tenure};
 use super::*;
 use crate::cluster::gateways::LiveGateways;
 use crate::cluster::gone::Gone;
+use crate::shard::hooks::DOUBT;
 use crate::webhooks::ChannelEvent;
 use crate::webhooks::endpoints::Endpoints;
 
@@ -444,12 +445,12 @@ fn a_gateway_may_set_a_lower_limit_of_users() {
     assert!(world.enter_if(&one, 5, "c", None).is_ok());
 }
 
-fn endpoint_for_removals() -> Input {
+fn endpoint_for(events: &[Kind]) -> Input {
     let endpoint = Endpoint {
         name: "backend".into(),
         url: "url".into(),
         headers: Default::default(),
-        events: vec![Kind::MemberRemoved],
+        events: events.to_vec(),
         channel_prefix: String::new(),
         channel_suffix: String::new(),
         channel_pattern: String::new(),
@@ -476,7 +477,7 @@ fn endpoint_for_removals() -> Input {
 #[test]
 fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated() {
     let (mut world, first, second) = (World::new(), gateway("a", 1), gateway("b", 1));
-    world.tell(endpoint_for_removals());
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
     world.hear(&[&first, &second]);
     for (number, user) in [(1, "stays"), (2, "is_selected")] {
         world.enter(&first, number, user).unwrap();
@@ -493,6 +494,36 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     assert_eq!(
         world.webhooks,
         [ChannelEvent::Removed("is_selected".into())]
+    );
+}
+
+/// The lost end may have had the removal of a user who is present again.
+#[test]
+fn members_are_reported_again_after_the_log_has_lost_its_end() {
+    let endpoint = || endpoint_for(&[Kind::MemberAdded, Kind::MemberRemoved]);
+    let (mut before, one) = (World::new(), gateway("a", 1));
+    before.tell(endpoint());
+    before.enter(&one, 1, "stays").unwrap();
+    before.enter(&one, 2, "leaves").unwrap();
+
+    let mut world = World::new();
+    world.shard.hooks.outbox = std::mem::take(&mut before.shard.hooks.outbox);
+    world
+        .shard
+        .replace_epochs(world.now, proto::format::Format::Two, 7);
+    world.tell(endpoint());
+    world.webhooks.clear();
+    world.hear(&[&one]);
+    world.enter(&one, 1, "stays").unwrap();
+    world.stated(&one, 1);
+    assert_eq!(world.webhooks, [ChannelEvent::Added("stays".into())]);
+    for _ in 0..=DOUBT.as_secs() {
+        world.hear(&[&one]);
+        world.pass(1_000);
+    }
+    assert_eq!(
+        world.webhooks[1..],
+        [ChannelEvent::Removed("leaves".into())]
     );
 }
 
