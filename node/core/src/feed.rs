@@ -318,9 +318,12 @@ impl Feed {
             .keys
             .extend(((self.source.has_key)(key)).then(|| name.clone()));
         if self.leaving.remove(&name).is_some() {
-            self.channels
-                .entry(name.clone())
-                .and_modify(|channel| channel.coverage.come_back(&demand));
+            if let Some(channel) = self.channels.get_mut(&name)
+                && !channel.coverage.come_back(&demand)
+            {
+                let held = channel.held.drain(..);
+                self.held_bytes -= held.map(|message| message.bytes()).sum::<usize>();
+            }
             self.release(&name, None, fed);
         } else if self.of_shards.insert((shard, name.clone())) {
             let is_new = self

@@ -25,6 +25,9 @@ pub(super) struct Rooms {
     pub(super) members: BTreeMap<(Channel, Connection), Member>,
     /// How often the last certain connection of a user left a channel.
     pub(super) absences: BTreeMap<(Channel, User), usize>,
+    /// Connections that left without an acknowledgement while their user was present. Their join
+    /// may still be on its way, and arrive when the user has gone.
+    late_visits: BTreeMap<(Channel, User), usize>,
     /// How often a gateway was declared gone.
     pub(super) gone: usize,
     at: BTreeMap<Connection, u8>,
@@ -196,8 +199,12 @@ impl Rooms {
         // gateway was declared gone.
         let is_surely_in = |other: &Member| other.view.is_some() && !other.is_lost;
         let is_other = |other: &Member| other.user == member.user && is_surely_in(other);
+        let key = (channel, member.user);
         if !self.of(channel).any(is_other) {
-            *self.absences.entry((channel, member.user)).or_default() += 1;
+            let late = self.late_visits.remove(&key).unwrap_or_default();
+            *self.absences.entry(key).or_default() += 1 + late;
+        } else if member.view.is_none() {
+            *self.late_visits.entry(key).or_default() += 1;
         }
     }
 }

@@ -26,7 +26,11 @@ impl Feed {
                 number,
                 mut channels,
             } => {
-                channels.retain(|name| self.leaving.contains_key(name));
+                for name in channels.extract_if(.., |name| !self.leaving.contains_key(name)) {
+                    self.channels
+                        .entry(name)
+                        .and_modify(|channel| channel.coverage.is_taken = true);
+                }
                 let mut held = Vec::new();
                 for name in channels {
                     // The next owner announces a gap in channels that no answer contains.

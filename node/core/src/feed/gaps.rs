@@ -58,6 +58,8 @@ pub(super) struct Coverage {
     /// has been announced since.
     began_at: Option<Offset>,
     is_released: bool,
+    /// Another node has claimed the channel before this one knew that it had lost the shard.
+    pub(super) is_taken: bool,
 }
 
 impl Coverage {
@@ -66,13 +68,16 @@ impl Coverage {
             asked_at: Some(now),
             began_at: Some(demand.head),
             is_released: demand.is_released,
+            is_taken: false,
         }
     }
 
-    /// The shard is back at this node, which has not stopped listening.
-    pub(super) fn come_back(&mut self, demand: &Demand) {
-        self.is_released = demand.is_released;
-        self.began_at = (!demand.is_released).then_some(demand.head);
+    /// The shard is back at this node, which has not stopped listening. Returns whether the node
+    /// can continue with what it holds. Otherwise another owner may have published some of it.
+    pub(super) fn come_back(&mut self, demand: &Demand) -> bool {
+        self.is_released = !take(&mut self.is_taken) && demand.is_released;
+        self.began_at = (!self.is_released).then_some(demand.head);
+        self.is_released
     }
 }
 

@@ -105,3 +105,17 @@ fn a_dropped_message_is_counted_and_its_gap_is_repeated_until_the_shard_takes_it
     assert_eq!([work(&mut feed, NOW), work(&mut feed, NOW)], ["_", ""]);
     assert_eq!(feed.dropped, 1);
 }
+
+/// The owner in between may have published the same message.
+#[test]
+fn a_shard_that_comes_back_from_another_owner_has_a_gap_and_no_repetition() {
+    let claim = || Input::Notice(claiming(demand("1")).1);
+    for (early_claim, is_released) in [(None, false), (Some(claim()), true)] {
+        let mut feed = listening();
+        run(&mut feed, early_claim);
+        let inputs = [Input::Stopped(SHARD), message(1), resume(7, is_released)];
+        assert_eq!(run(&mut feed, inputs), []);
+        assert_eq!(numbers(run(&mut feed, [message(2)])), "_2");
+        assert_eq!(feed.held_bytes, 0);
+    }
+}
