@@ -120,6 +120,8 @@ async fn begin_gateway_of(
         activity_timeout: Duration::from_secs(120),
         http_idle_timeout: Duration::from_secs(620),
         tls: None,
+        http2: gateway::Http2::All,
+        compression: false,
         limits: Limits::default(),
         // Large enough that no client is too slow.
         outbox: OutboxLimits {

@@ -18,6 +18,8 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("trusted-proxies", "none"),
         ("url", "http://a:1"),
         ("witness", "yes"),
+        ("compression", "yes"),
+        ("http2", "requests"),
         ("durable", "yes"),
         ("mastodon", "yes"),
         ("metrics-listen", "127.0.0.1:1"),

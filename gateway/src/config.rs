@@ -27,6 +27,10 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The certificate for clients and backends. `None`: without TLS, or with a proxy for it.
     pub tls: Option<tls::Files>,
+    /// For what clients may use HTTP/2.
+    pub http2: Http2,
+    /// Whether WebSocket clients that offer permessage-deflate get it.
+    pub compression: bool,
     /// The apps that it serves. A new snapshot applies to all requests, and to connected clients
     /// as well. If the app of a client was removed or disabled, the gateway closes the connection
     /// with the code 4001 or 4003, after which clients do not reconnect.
@@ -57,6 +61,17 @@ pub struct Config {
     /// The Mastodon instance that is served instead of the apps. Only the registration of
     /// protocols reads it.
     pub mastodon: Option<Arc<Mastodon>>,
+}
+
+/// For what clients may use HTTP/2.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Http2 {
+    /// Requests, event streams and WebSockets (RFC 8441).
+    All,
+    /// Requests and event streams. Browsers then open WebSockets over HTTP/1.1.
+    Requests,
+    /// Nothing.
+    Off,
 }
 
 /// How a gateway starts and stops.

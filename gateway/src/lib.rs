@@ -82,7 +82,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub use admission::SharedAdmission;
-pub use config::{Config, Limits, Mode, OutboxLimits};
+pub use config::{Config, Http2, Limits, Mode, OutboxLimits};
 pub use error::Error;
 pub use gateway_core as core;
 pub use gateway_core::websocket;

@@ -39,7 +39,8 @@ pub async fn start(
         None => server::BoundSocket::tcp(config.listen)?,
     };
     let address = bound.address().unwrap_or(config.listen);
-    let tls = config.tls.clone().map(tls::Tls::load).transpose()?;
+    let load = |files| tls::Tls::load(files, config.http2);
+    let tls = config.tls.clone().map(load).transpose()?;
     if config.mode == Mode::Server {
         bound.queue_connections()?;
     }

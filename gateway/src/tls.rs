@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::Http2;
 use crate::metrics::Metrics;
 
 /// Timeout of a handshake.
@@ -29,6 +30,9 @@ pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 /// The name of HTTP/2 in TLS (RFC 9113, 3.2).
 pub(crate) const HTTP2: &[u8] = b"h2";
+/// The protocol with which a certificate authority checks a domain (RFC 8737). Such a connection
+/// ends after its handshake.
+pub const ACME: &[u8] = b"acme-tls/1";
 
 /// An encrypted connection.
 pub(crate) type Stream = TlsStream<TcpStream>;
@@ -126,7 +130,7 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Loads the certificate.
-    pub(crate) fn load(files: Files) -> Result<Self, Error> {
+    pub(crate) fn load(files: Files, http2: Http2) -> Result<Self, Error> {
         let watched = WatchedFiles::new([files.certificate.clone(), files.key.clone()]);
         let current = Arc::new(Current(RwLock::new(Arc::new(files.read()?))));
         let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -134,7 +138,10 @@ impl Tls {
             .map_err(|why| files.unusable(&why))?
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(&current) as Arc<dyn ResolvesServerCert>);
-        config.alpn_protocols = vec![HTTP2.to_vec(), b"http/1.1".to_vec()];
+        if http2 != Http2::Off {
+            config.alpn_protocols.push(HTTP2.to_vec());
+        }
+        config.alpn_protocols.push(b"http/1.1".to_vec());
         Ok(Self {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             current,

@@ -19,6 +19,7 @@ use super::{
     BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, bus_login, written,
 };
 use crate::host_name::HostName;
+use crate::http2::Http2;
 use crate::metric_names::Names;
 use crate::rebalance::Rebalance;
 
@@ -166,6 +167,19 @@ pub(crate) struct ClientKeys {
     #[arg(long, env = "DUNLIN_TLS_KEY", value_name = "FILE", value_parser = values::path())]
     #[serde(deserialize_with = "written::optional")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// For what clients may use HTTP/2: `all`, `requests` or `off` [default: all].
+    ///
+    /// With `requests`, browsers open WebSockets over HTTP/1.1, which takes less CPU and memory. `all` suits a proxy that sends WebSockets over HTTP/2. With `off`, a browser opens at most six event streams.
+    #[arg(long, env = "DUNLIN_HTTP2", value_name = "USE", value_parser = values::word::<Http2>(), ignore_case = true)]
+    #[serde(deserialize_with = "crate::http2::read")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) http2: Option<Http2>,
+    /// Compress large messages for WebSocket clients that offer permessage-deflate [default: false].
+    ///
+    /// A publication is compressed once for all its subscribers.
+    #[arg(long, env = "DUNLIN_COMPRESSION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = values::by(values::boolean))]
+    #[serde(deserialize_with = "written::boolean")]
+    pub(crate) compression: Option<bool>,
     /// Proxies in front of the gateway: addresses or networks such as `10.0.0.0/8,fd00::1`, or `none` [default: not set].
     ///
     /// The gateway trusts the `X-Forwarded-For` header of these proxies and applies the limits per address. Without this setting, limits per address are off.

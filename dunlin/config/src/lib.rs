@@ -53,6 +53,7 @@ pub mod file;
 pub mod flags;
 pub mod foreign;
 pub mod host_name;
+mod http2;
 mod indirect;
 mod keys;
 mod mastodon;
@@ -108,6 +109,9 @@ pub struct Clients {
     pub(crate) tls_cert: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls_key: Option<PathBuf>,
+    #[schemars(with = "String")]
+    pub(crate) http2: http2::Http2,
+    pub compression: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub(crate) trusted_proxies: Option<TrustedProxies>,
@@ -320,6 +324,8 @@ impl Clients {
                 .unwrap_or(shares.send_buffer_bytes),
             tls_cert: file.clients.tls_cert.clone(),
             tls_key: file.clients.tls_key.clone(),
+            http2: file.clients.http2.unwrap_or_default(),
+            compression: file.clients.compression.unwrap_or_default(),
             trusted_proxies: file.clients.trusted_proxies.clone(),
             apps_database: file
                 .clients

@@ -82,6 +82,8 @@ pub(crate) async fn start<C: AppsConfig>(
         activity_timeout: clients.activity_timeout(),
         http_idle_timeout: clients.http_idle_timeout(),
         tls: clients.tls(),
+        http2: clients.http2(),
+        compression: clients.compression,
         limits,
         outbox,
         namespaces: options.namespaces,

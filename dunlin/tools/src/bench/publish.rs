@@ -171,6 +171,8 @@ async fn join(
         activity_timeout: Duration::ZERO,
         http_idle_timeout: Duration::from_secs(620),
         tls: None,
+        http2: gateway::Http2::All,
+        compression: false,
         limits: Limits::default(),
         outbox: OutboxLimits::default(),
         namespaces: Namespaces::default(),

@@ -95,6 +95,8 @@ fn config(limits: Limits) -> Config {
         },
         listen: (Ipv4Addr::LOCALHOST, 0).into(),
         tls: None,
+        http2: crate::Http2::All,
+        compression: false,
         apps: watch::channel(Arc::new(Apps::new([app]))).1,
         workers: 1,
         activity_timeout: 2 * TIMEOUT,
