@@ -17,7 +17,6 @@ mod beats;
     reason = "shell: reads the wall clock and files"
 )]
 mod checkpoint;
-mod directory;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: writes the log from a thread"
@@ -94,12 +93,13 @@ use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::subject::{Address, ClusterName, Subject};
 use proto_bus::BusHandle;
+use proto_bus::directory;
+pub use proto_bus::outgoing::http::Proxies;
 pub use raft::store;
 pub use saved::SavedShards;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 pub use view::View;
-pub use webhooks::Proxies;
 
 use crate::beats::{Beats, Progress};
 use crate::core::cluster::gateways::Silence;

@@ -2,8 +2,6 @@
 
 mod answer;
 mod conditions;
-mod connector;
-mod proxy;
 mod sender;
 
 use std::collections::BTreeMap;
@@ -13,6 +11,7 @@ use std::time::Duration;
 use proto::inspection::Answer;
 use proto::time::Timestamp;
 use proto::webhook::{JobAction, JobFilter};
+use proto_bus::outgoing::http::Proxies;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -20,7 +19,6 @@ use crate::core::serving::shards;
 use crate::core::webhooks::dispatcher::{Dispatcher, Effect, Input, Loss};
 use crate::metrics::Metrics;
 use crate::replicator::ShardAssignment;
-pub use proxy::Proxies;
 use sender::Sender;
 
 /// The shortest time between two rounds. A round for each event would cost more than the events.
@@ -57,7 +55,7 @@ impl Webhooks {
     /// Runs until shutdown.
     pub(crate) async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
         let mut dispatcher = Dispatcher::within(self.memory_budget);
-        self.proxies.log();
+        self.proxies.log("webhooks");
         let sender = Arc::new(Sender::new(self.proxies.clone()));
         let (mut requests, mut mail, mut effects) = (JoinSet::new(), Vec::new(), Vec::new());
         let mut measured_at = Timestamp(0);

@@ -1,6 +1,5 @@
 //! The HTTP client for webhooks. It keeps connections open, and follows no redirects.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +13,11 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use proto::time::UnixTime;
 use proto::webhook::Response;
-use proto_bus::outgoing::explain;
+use proto_bus::outgoing::Tls;
+use proto_bus::outgoing::http::{Connector, Proxies, cause, refusal_of_proxy, retry_after};
 use tokio::time::{Instant, timeout_at};
 
 use super::answer;
-use super::connector::Connector;
-use super::proxy::Proxies;
 use crate::core::webhooks::dispatcher::Request;
 use crate::core::webhooks::payload;
 
@@ -44,7 +42,7 @@ impl Sender {
             .pool_idle_timeout(IDLE)
             // Pusher's SDK for PHP finds `X-Pusher-Key` only in this spelling.
             .http1_title_case_headers(true)
-            .build(Connector::new(Arc::clone(&proxies)));
+            .build(Connector::new(Arc::clone(&proxies), Tls::default()));
         Self { client, proxies }
     }
 
@@ -69,7 +67,7 @@ impl Sender {
         let answer = answer.map_err(|_| failed(format!("no answer within {seconds} s")))?;
         let (head, mut body) = answer.map_err(|error| failed(cause(&error)))?.into_parts();
         if forwarder.is_some() && head.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
-            return Err(failed(answer::of_proxy(head.status)));
+            return Err(failed(refusal_of_proxy(head.status)));
         }
         let mut text = Vec::new();
         while text.len() < ANSWER_BYTES
@@ -88,10 +86,7 @@ impl Sender {
         }
         let text = String::from_utf8_lossy(&text);
         let response = answer::of_endpoint(endpoint.url.0.expose(), &head, &text);
-        Err((
-            response,
-            answer::retry_after(&head.headers, UnixTime::now()),
-        ))
+        Err((response, retry_after(&head.headers, UnixTime::now())))
     }
 }
 
@@ -122,15 +117,4 @@ fn signed(
 
 fn unanswered(text: String) -> Failure {
     (Response { status: None, text }, None)
-}
-
-/// Unless TLS has failed, the innermost error names the cause.
-fn cause(mut error: &(dyn Error + 'static)) -> String {
-    if let Some(explained) = explain(error) {
-        return explained;
-    }
-    while let Some(cause) = error.source() {
-        error = cause;
-    }
-    error.to_string()
 }

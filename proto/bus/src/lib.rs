@@ -7,8 +7,8 @@
 //! process. A [`Switcher`] takes a process to another server when the bus is split.
 //!
 //! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
-//! [`outgoing`] TLS, watched [`files`], [`conditions`] and timers ([`ticks`]). No core
-//! depends on it.
+//! [`outgoing`] TLS and HTTP, watched [`files`], the data [`directory`], [`conditions`] and
+//! timers ([`ticks`]). No core depends on it.
 #![warn(missing_docs)]
 
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use proto::subject::Subject;
 pub mod conditions;
 #[expect(clippy::disallowed_methods, reason = "shell: paces a flood")]
 pub mod conformance;
+pub mod directory;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: waits for changes of files"

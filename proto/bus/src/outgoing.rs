@@ -21,6 +21,7 @@ use tokio_rustls::TlsConnector;
 mod authorities;
 mod client_certificate;
 mod failure;
+pub mod http;
 mod refusal;
 mod review;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which proxy a webhook goes through, by the variables that curl and Node.js programs read.
+//! Which proxy a request goes through, by the variables that curl and Node.js programs read.
 //!
 //! A proxy is often what keeps the URLs of tenants away from internal addresses. So if its
 //! variable cannot be used, requests fail instead of going directly. The matcher of hyper-util
@@ -15,7 +15,7 @@ use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
-/// The proxies for webhooks. By default, there is none.
+/// The proxies of the environment. By default, there is none.
 #[derive(Debug, Clone, Default)]
 pub struct Proxies {
     http: Option<Result<Proxy, String>>,
@@ -25,13 +25,14 @@ pub struct Proxies {
     warnings: Vec<String>,
 }
 
+/// One proxy. It is displayed without its credentials.
 #[derive(Debug, Clone)]
-pub(super) struct Proxy {
+pub struct Proxy {
     variable: String,
     /// Scheme, host and port.
     pub(super) address: Uri,
     /// The value of `Proxy-Authorization`.
-    pub(super) credentials: Option<HeaderValue>,
+    pub credentials: Option<HeaderValue>,
 }
 
 /// An entry of `NO_PROXY`.
@@ -88,14 +89,15 @@ impl Proxies {
         }
     }
 
-    pub(super) fn log(&self) {
+    /// Logs the way of `requests`, such as "webhooks", and what is set and has no effect.
+    pub fn log(&self, requests: &str) {
         for (scheme, proxy) in [("http", &self.http), ("https", &self.https)] {
             match proxy {
                 Some(Ok(proxy)) => tracing::info!(
-                    "webhooks to {scheme}:// go through {proxy}, except to the hosts in NO_PROXY"
+                    "{requests} to {scheme}:// go through {proxy}, except to the hosts in NO_PROXY"
                 ),
                 Some(Err(problem)) => {
-                    tracing::warn!("webhooks to {scheme}:// will fail: {problem}")
+                    tracing::warn!("{requests} to {scheme}:// will fail: {problem}")
                 }
                 None => {}
             }
@@ -108,7 +110,7 @@ impl Proxies {
     }
 
     /// The proxy for a URL, or why it cannot be used.
-    pub(super) fn to(&self, url: &Uri) -> Result<Option<&Proxy>, String> {
+    pub fn to(&self, url: &Uri) -> Result<Option<&Proxy>, String> {
         let proxy = if is_tls(url) { &self.https } else { &self.http };
         let host = url.host().unwrap_or_default().trim_matches(['[', ']', '.']);
         let is_direct = || {
@@ -136,7 +138,7 @@ impl Proxy {
     fn parse(variable: &str, value: &str) -> Result<Self, String> {
         let unusable = || {
             format!(
-                "{variable} cannot be used: expected http://HOST:PORT or https://HOST:PORT, optionally with USER:PASSWORD@ and special characters as %XX; SOCKS is not supported. NO_PROXY=* sends all webhooks directly"
+                "{variable} cannot be used: expected http://HOST:PORT or https://HOST:PORT, optionally with USER:PASSWORD@ and special characters as %XX; SOCKS is not supported. NO_PROXY=* sends all requests directly"
             )
         };
         let scheme = if value.contains("://") { "" } else { "http://" };

@@ -1,4 +1,4 @@
-//! Opens the connections for webhooks. With a proxy, a request for `http://` is sent to the
+//! Opens the connections of an HTTP client. With a proxy, a request for `http://` is sent to the
 //! proxy, and one for `https://` through a tunnel (`CONNECT`).
 
 use std::io;
@@ -14,12 +14,12 @@ use hyper::client::conn::http1;
 use hyper::header::{HOST, PROXY_AUTHORIZATION};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
-use proto_bus::outgoing::Tls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tower_service::Service;
 
-use super::answer;
 use super::proxy::{Proxies, Proxy, is_tls, port};
+use super::refusal_of_proxy;
+use crate::outgoing::Tls;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -27,50 +27,59 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-#[derive(Clone)]
-pub(super) struct Connector {
+/// The connector for hyper's client.
+#[derive(Debug, Clone)]
+pub struct Connector {
     tcp: HttpConnector,
     tls: Tls,
+    proxy_tls: Tls,
     proxies: Arc<Proxies>,
 }
 
 /// An open connection.
-pub(super) struct Link {
+pub struct Link {
     stream: Box<dyn Stream>,
     /// Whether a proxy reads the requests, which then have the whole URL.
     is_forwarded: bool,
 }
 
 impl Connector {
-    pub(super) fn new(proxies: Arc<Proxies>) -> Self {
+    /// `tls` applies to the servers. A proxy is verified with the authorities of the process.
+    pub fn new(proxies: Arc<Proxies>, tls: Tls) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let tls = Tls::default();
-        Self { tcp, tls, proxies }
+        let proxy_tls = Tls::default();
+        Self {
+            tcp,
+            tls,
+            proxy_tls,
+            proxies,
+        }
     }
 
     async fn open(self, url: Uri) -> Result<TokioIo<Link>, Error> {
         let proxy = self.proxies.to(&url)?;
         let first = proxy.map_or(&url, |proxy| &proxy.address);
         let tcp = self.tcp.clone().call(first.clone()).await?.into_inner();
-        let mut link = self.secure(first, Link::new(tcp)).await?;
+        let tls = proxy.map_or(&self.tls, |_| &self.proxy_tls);
+        let mut link = secure(tls, first, Link::new(tcp)).await?;
         if let Some(proxy) = proxy.filter(|_| is_tls(&url)) {
             let tunnel = tunnel(link, proxy, &url).await?;
-            link = self.secure(&url, tunnel).await?;
+            link = secure(&self.tls, &url, tunnel).await?;
         }
         link.is_forwarded = proxy.is_some() && !is_tls(&url);
         Ok(TokioIo::new(link))
     }
+}
 
-    /// Starts TLS if the URL asks for it.
-    async fn secure(&self, url: &Uri, link: Link) -> io::Result<Link> {
-        if !is_tls(url) {
-            return Ok(link);
-        }
-        let host = url.host().unwrap_or_default();
-        Ok(Link::new(self.tls.connect(host, link).await?))
+/// Starts TLS if the URL asks for it.
+async fn secure(tls: &Tls, url: &Uri, link: Link) -> io::Result<Link> {
+    if !is_tls(url) {
+        return Ok(link);
     }
+    let host = url.host().unwrap_or_default();
+    Ok(Link::new(tls.connect(host, link).await?))
 }
 
 /// Asks a proxy for a tunnel. The one of hyper-util would not report the status of a refusal.
@@ -88,7 +97,7 @@ async fn tunnel(link: Link, proxy: &Proxy, url: &Uri) -> Result<Link, Error> {
     let asking = async move {
         let answer = sender.send_request(request).await?;
         if !answer.status().is_success() {
-            return Err(Error::from(answer::of_proxy(answer.status())));
+            return Err(Error::from(refusal_of_proxy(answer.status())));
         }
         Ok(hyper::upgrade::on(answer).await?)
     };
@@ -116,6 +125,12 @@ impl Link {
             stream: Box::new(stream),
             is_forwarded: false,
         }
+    }
+}
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Link").finish_non_exhaustive()
     }
 }
 

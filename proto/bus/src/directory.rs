@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Result};
 use std::path::Path;
 
 /// Creates a directory and its parents, unless they exist.
-pub(crate) fn create(directory: &Path) -> Result<()> {
+pub fn create(directory: &Path) -> Result<()> {
     if directory.is_dir() {
         return Ok(());
     }
@@ -30,13 +30,13 @@ pub(crate) fn create(directory: &Path) -> Result<()> {
 }
 
 /// Renames a synced file within its directory, and replaces the existing file.
-pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
+pub fn rename(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to)?;
     to.parent().map_or(Ok(()), sync)
 }
 
 /// Deletes a file, unless it is gone already.
-pub(crate) fn remove(file: &Path) -> Result<()> {
+pub fn remove(file: &Path) -> Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => file.parent().map_or(Ok(()), sync),
