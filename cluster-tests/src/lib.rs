@@ -17,6 +17,7 @@
     reason = "shell: tests start processes and wait for them"
 )]
 
+pub mod authority;
 pub mod bad_disk;
 pub mod bar;
 pub mod bus_messages;

@@ -8,8 +8,9 @@ use std::path::Path;
 use proto_bus::conditions::{self, of_processes::FILE_NOT_PRIVATE};
 use rustix::fs::Mode;
 
-/// What earlier versions have created in a data directory.
-const OWN_NAMES: [&str; 6] = [
+/// What a server creates in a data directory.
+const OWN_NAMES: [&str; 7] = [
+    "acme",
     "dunlin.redb",
     "checkpoint",
     "checkpoint.partial",

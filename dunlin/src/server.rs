@@ -36,9 +36,17 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
                 node::Single::open(data, first_format()).map_err(crate::roles::node::failed)?,
             ),
         };
+        let domains = config
+            .clients
+            .acme
+            .as_ref()
+            .map_or_else(String::new, |acme| {
+                let domains = acme.scope.domains.join(", ");
+                format!("  domains   {domains}   `dunlin status` reports a missing certificate\n")
+            });
         let greet = |clients, admin| {
             crate::output::greet(&format!(
-                "Dunlin {} is running.\n\n  clients   {}\n  admin     http://{admin}\n  data      {}   {kept}\n",
+                "Dunlin {} is running.\n\n  clients   {}\n{domains}  admin     http://{admin}\n  data      {}   {kept}\n",
                 env!("CARGO_PKG_VERSION"),
                 crate::roles::gateway::place(&config.server, &config.clients, clients),
                 data.display(),

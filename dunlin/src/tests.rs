@@ -6,6 +6,9 @@ use crate::Cli;
 #[test]
 fn flags_and_variables_are_read_without_what_stands_around_them() {
     let samples = [
+        ("acme", "a.example"),
+        ("acme-directory", "https://127.0.0.1:1/dir"),
+        ("acme-email", "a@b.example"),
         ("admin", "9601"),
         ("app", "a:b:c"),
         ("bootstrap-expect", "3"),

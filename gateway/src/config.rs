@@ -26,7 +26,7 @@ pub struct Config {
     /// The address for clients and backends.
     pub listen: SocketAddr,
     /// The certificate for clients and backends. `None`: without TLS, or with a proxy for it.
-    pub tls: Option<tls::Files>,
+    pub tls: Option<tls::Source>,
     /// For what clients may use HTTP/2.
     pub http2: Http2,
     /// Whether WebSocket clients that offer permessage-deflate get it.

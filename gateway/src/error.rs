@@ -10,7 +10,10 @@ use crate::tls;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The address is in use, or does not belong to this machine.
-    #[error("could not listen on {address}: {error}; choose another address with --listen")]
+    #[error(
+        "could not listen on {address}: {error}; {}choose another address with --listen",
+        privilege(address, error)
+    )]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -23,6 +26,9 @@ pub enum Error {
     /// The certificate is not usable.
     #[error("the certificate for clients cannot be used; see --tls-cert and --tls-key")]
     Tls(#[from] tls::Error),
+    /// No certificate can be ordered.
+    #[error(transparent)]
+    Acme(#[from] tls::acme::Error),
     /// The gateway could not subscribe on the bus.
     #[error("could not subscribe to {subject} on the bus: {error}")]
     Subscribe {
@@ -44,4 +50,13 @@ pub enum Error {
     /// A task panicked: a bug.
     #[error("a task of the gateway panicked: {0}")]
     Panicked(tokio::task::JoinError),
+}
+
+/// How to get a port that only root may use.
+fn privilege(address: &SocketAddr, error: &std::io::Error) -> &'static str {
+    if address.port() < 1_024 && error.kind() == std::io::ErrorKind::PermissionDenied {
+        "allow ports below 1024 with `sudo setcap cap_net_bind_service=+ep PROGRAM` or systemd's AmbientCapabilities=CAP_NET_BIND_SERVICE, or "
+    } else {
+        ""
+    }
 }

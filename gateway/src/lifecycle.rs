@@ -39,7 +39,7 @@ pub async fn start(
         None => server::BoundSocket::tcp(config.listen)?,
     };
     let address = bound.address().unwrap_or(config.listen);
-    let load = |files| tls::Tls::load(files, config.http2);
+    let load = |source| tls::Tls::load(source, config.http2, address);
     let tls = config.tls.clone().map(load).transpose()?;
     if config.mode == Mode::Server {
         bound.queue_connections()?;

@@ -20,7 +20,7 @@ use toml::de::DeTable;
 use super::address::LISTEN;
 use super::app::AppConfig;
 use super::keys::{
-    BusKeys, ClientKeys, GatewayKeys, MemoryKeys, NodeKeys, ServerKeys, StorageKeys,
+    AcmeKeys, BusKeys, ClientKeys, GatewayKeys, MemoryKeys, NodeKeys, ServerKeys, StorageKeys,
 };
 use super::{indirect, written};
 use crate::exit::{Exit, Failure};
@@ -32,6 +32,8 @@ pub struct File {
     pub(crate) server: ServerKeys,
     #[schemars(flatten)]
     pub(crate) clients: ClientKeys,
+    #[schemars(flatten)]
+    pub(crate) acme: AcmeKeys,
     #[schemars(flatten)]
     pub(crate) bus: BusKeys,
     #[schemars(flatten)]
@@ -263,6 +265,7 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
         let file = Self {
             server: read_keys(text, &table, &mut problems),
             clients: read_keys(text, &table, &mut problems),
+            acme: read_keys(text, &table, &mut problems),
             bus: read_keys(text, &table, &mut problems),
             gateway: read_keys(text, &table, &mut problems),
             node: read_keys(text, &table, &mut problems),

@@ -27,14 +27,16 @@ impl File {
         let (_, other) = to_file(&import)
             .map_err(|why| format!("the variables of {server:?} cannot be used: {why}"))?;
         let (own, theirs) = (&mut self.clients, other.clients);
-        own.listen = own.listen.or(theirs.listen);
+        if !self.acme.has_domains() {
+            own.listen = own.listen.or(theirs.listen);
+        }
         own.metrics_listen = own.metrics_listen.or(theirs.metrics_listen);
         own.activity_timeout_s = own.activity_timeout_s.or(theirs.activity_timeout_s);
         (own.apps_database, own.apps_table) = (theirs.apps_database, theirs.apps_table);
         if own.metrics_names.is_empty() {
             own.metrics_names = theirs.metrics_names;
         }
-        if own.tls_cert.is_none() && own.tls_key.is_none() {
+        if own.tls_cert.is_none() && own.tls_key.is_none() && !self.acme.has_domains() {
             (own.tls_cert, own.tls_key) = (theirs.tls_cert, theirs.tls_key);
         }
         if self.sections.limits.connections_max == 0 {

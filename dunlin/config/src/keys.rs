@@ -18,6 +18,7 @@ use super::values::{self, List, LogFormat};
 use super::{
     BusServers, HostPort, InvalidServers, LISTEN, TrustedProxies, admin_address, bus_login, written,
 };
+use crate::acme::{Directory, Domain, Email};
 use crate::host_name::HostName;
 use crate::http2::Http2;
 use crate::metric_names::Names;
@@ -82,7 +83,7 @@ pub(crate) struct ServerKeys {
 pub(crate) struct ClientKeys {
     /// Address for clients and backends [default: 0.0.0.0:6001; of `dev` 127.0.0.1:6001].
     ///
-    /// Port 0 takes any free port.
+    /// Port 0 takes any free port. With `acme`, the default port is 443.
     #[arg(long, env = "DUNLIN_LISTEN", value_name = "IP:PORT", value_parser = values::by(listen_address))]
     #[serde(deserialize_with = "written::optional")]
     #[schemars(with = "Option<String>")]
@@ -169,7 +170,7 @@ pub(crate) struct ClientKeys {
     pub(crate) tls_key: Option<PathBuf>,
     /// For what clients may use HTTP/2: `all`, `requests` or `off` [default: all].
     ///
-    /// With `requests`, browsers open WebSockets over HTTP/1.1, which takes less CPU and memory. `all` suits a proxy that sends WebSockets over HTTP/2. With `off`, a browser opens at most six event streams.
+    /// With `requests`, browsers open WebSockets over HTTP/1.1, which takes less CPU and memory. `all` suits a proxy that sends WebSockets over HTTP/2. With `off`, a browser opens at most six event streams. With `acme`, the default is `requests`.
     #[arg(long, env = "DUNLIN_HTTP2", value_name = "USE", value_parser = values::word::<Http2>(), ignore_case = true)]
     #[serde(deserialize_with = "crate::http2::read")]
     #[schemars(with = "Option<String>")]
@@ -187,6 +188,33 @@ pub(crate) struct ClientKeys {
     #[serde(deserialize_with = "written::joined")]
     #[schemars(with = "Option<String>")]
     pub(crate) trusted_proxies: Option<TrustedProxies>,
+}
+
+/// Keys of a server that orders its certificate.
+#[derive(Debug, Clone, Default, Args, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct AcmeKeys {
+    /// Domains for which the server gets and renews a certificate, such as `ws.example.com`; this accepts the terms of service of the authority.
+    ///
+    /// Port 443 of each domain must lead to this server. Clients and backends then connect with TLS.
+    #[arg(long, env = "DUNLIN_ACME", value_name = "DOMAINS", value_parser = values::by(crate::acme::domains))]
+    #[serde(deserialize_with = "written::lists")]
+    #[schemars(with = "Vec<String>")]
+    pub(crate) acme: Vec<List<Domain>>,
+    /// E-mail address at which the certificate authority can reach you [default: not set].
+    #[arg(long, env = "DUNLIN_ACME_EMAIL", value_name = "ADDRESS", value_parser = values::text::<Email>())]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) acme_email: Option<Email>,
+    /// URL of the ACME directory of the certificate authority [default: that of Let's Encrypt].
+    #[arg(long, env = "DUNLIN_ACME_DIRECTORY", value_name = "URL", value_parser = values::text::<Directory>())]
+    #[serde(deserialize_with = "written::optional")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) acme_directory: Option<Directory>,
+    /// Certificate authorities for the connection to `acme_directory` (PEM), instead of the ones of the system.
+    #[arg(long, env = "DUNLIN_ACME_CA", value_name = "FILE", value_parser = values::path())]
+    #[serde(deserialize_with = "written::optional")]
+    pub(crate) acme_ca: Option<PathBuf>,
 }
 
 /// Keys of servers in a cluster.

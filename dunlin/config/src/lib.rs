@@ -41,6 +41,7 @@ use webhook::SecretUrl;
 use crate::exit::{Exit, Failure};
 use crate::metric_names::Names;
 
+mod acme;
 mod address;
 pub mod app;
 pub mod app_argument;
@@ -109,6 +110,9 @@ pub struct Clients {
     pub(crate) tls_cert: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// Only `dunlin server` has it, and shows its keys itself.
+    #[serde(skip)]
+    pub acme: Option<tls::acme::Config>,
     #[schemars(with = "String")]
     pub(crate) http2: http2::Http2,
     pub compression: bool,
@@ -324,6 +328,7 @@ impl Clients {
                 .unwrap_or(shares.send_buffer_bytes),
             tls_cert: file.clients.tls_cert.clone(),
             tls_key: file.clients.tls_key.clone(),
+            acme: None,
             http2: file.clients.http2.unwrap_or_default(),
             compression: file.clients.compression.unwrap_or_default(),
             trusted_proxies: file.clients.trusted_proxies.clone(),
@@ -351,19 +356,22 @@ impl Clients {
         })
     }
 
-    /// The certificate and key files, if clients connect with TLS.
-    pub fn tls(&self) -> Option<tls::Files> {
+    /// The source of the certificate, if clients connect with TLS.
+    pub fn tls(&self) -> Option<tls::Source> {
+        if let Some(acme) = &self.acme {
+            return Some(tls::Source::Acme(Box::new(acme.clone())));
+        }
         let (certificate, key) = self.tls_cert.clone().zip(self.tls_key.clone())?;
-        Some(tls::Files { certificate, key })
+        Some(tls::Source::Files(tls::Files { certificate, key }))
+    }
+
+    fn has_tls(&self) -> bool {
+        self.tls_cert.is_some() || self.acme.is_some()
     }
 
     /// The scheme of the client address.
     pub fn scheme(&self) -> &'static str {
-        if self.tls_cert.is_some() {
-            "https"
-        } else {
-            "http"
-        }
+        if self.has_tls() { "https" } else { "http" }
     }
 
     /// The connections that are possible with a limit of open files.
@@ -572,6 +580,9 @@ impl Gateway {
         let server = Server::from_file(file, 9601)?;
         let shares = memory::gateway_shares(file);
         let clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server, shares)?;
+        if file.acme.has_domains() && !clients.has_tls() {
+            return Err("acme: only `dunlin server` orders certificates; give a gateway tls_cert and tls_key, or remove the key to serve without TLS".into());
+        }
         let name = file.bus.name.clone().or_else(|| {
             // Several gateways on one machine can have port 0; the process id
             // distinguishes them.

@@ -36,7 +36,7 @@ pub fn install_trust(server: Option<&Server>) -> Vec<String> {
     problems.chain(unverified).collect()
 }
 
-/// The proxies for webhooks.
+/// The proxies for webhooks and ACME.
 pub fn proxies() -> Proxies {
     Proxies::of(&environment::all())
 }

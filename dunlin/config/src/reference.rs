@@ -10,7 +10,8 @@ use super::file::File;
 use super::{Dev, Gateway, Node, Single};
 
 /// Defaults that are described in words: command, key, description.
-const IN_WORDS: [(&str, &str, &str); 15] = [
+const IN_WORDS: [(&str, &str, &str); 16] = [
+    ("server", "acme_directory", "that of Let's Encrypt"),
     (
         "dev",
         "memory_budget",

@@ -7,6 +7,7 @@ use proto::namespace::Namespaces;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::acme::Acme;
 use super::file::{File, NamespaceConfig, StandbyConfig};
 use super::flags::{Config, Flags, Group};
 use super::{Clients, Memory, Server, checked, namespaces};
@@ -28,6 +29,8 @@ pub struct Single {
     pub server: Server,
     #[serde(flatten)]
     pub clients: Clients,
+    #[serde(flatten)]
+    acme: Acme,
     #[serde(flatten)]
     pub memory: Memory,
     namespaces: Vec<NamespaceConfig>,
@@ -58,6 +61,7 @@ impl Config for Single {
             &mut file.storage,
             &mut file.server,
             &mut file.clients,
+            &mut file.acme,
             &mut file.memory,
         ]
     }
@@ -85,14 +89,14 @@ impl Single {
         }
         let server = Server::from_file(file, 9601)?;
         let memory = Memory::of_combined(file);
+        let shares = memory.gateway_shares();
+        let mut clients = Clients::from_file(file, Ipv4Addr::UNSPECIFIED, &server, shares)?;
+        let acme = Acme::from_file(file)?;
+        acme.apply(file, &storage.data, &mut clients);
         Ok(Self {
             storage,
-            clients: Clients::from_file(
-                file,
-                Ipv4Addr::UNSPECIFIED,
-                &server,
-                memory.gateway_shares(),
-            )?,
+            clients,
+            acme,
             memory,
             server,
             namespaces,

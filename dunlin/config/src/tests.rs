@@ -141,7 +141,7 @@ fn tls_needs_certificate_and_key() {
     let clients = dev(both).unwrap().clients;
     assert_eq!((clients.tls().is_some(), clients.scheme()), (true, "https"));
     let plain = dev("").unwrap().clients;
-    assert_eq!((plain.tls(), plain.scheme()), (None, "http"));
+    assert_eq!((plain.tls().is_some(), plain.scheme()), (false, "http"));
     for (clients, of_a_client) in [(&plain, 1), (&clients, 3)] {
         let limits = clients.limits(Some(3_000)).admission;
         let of_clients = of_a_client * (limits.connections_max + limits.refusals_max);

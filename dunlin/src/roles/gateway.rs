@@ -173,6 +173,8 @@ pub(crate) fn place(server: &Server, clients: &Clients, address: SocketAddr) -> 
 pub(crate) fn failed(error: gateway::Error) -> Failure {
     let exit = match error {
         gateway::Error::Listen { .. } | gateway::Error::Socket(..) => Exit::Io,
+        gateway::Error::Acme(gateway::tls::acme::Error::Store { .. }) => Exit::Io,
+        gateway::Error::Acme(_) => Exit::Config,
         // A restart would end the other gateway of this name, which would restart too.
         gateway::Error::Tls(_) | gateway::Error::Superseded(_) => Exit::Config,
         gateway::Error::WorkerPanicked | gateway::Error::Panicked(_) => Exit::Software,

@@ -17,6 +17,7 @@
 //! to them. It follows a channel when the first client subscribes, and unfollows it after the
 //! last. Before all this, **discovery** requests the first shard map from a node.
 
+pub mod acme;
 pub mod address;
 pub mod admission;
 pub mod attachment;

@@ -73,6 +73,39 @@ kinds! {
     )
     .alert("DunlinCertificateRejected");
 
+    /// No order has failed yet. The grace is the usual time of an order.
+    ACME_CERTIFICATE_PENDING = Kind::new(
+        "acme_certificate_pending",
+        Impact::Outage,
+        "The server waits for a valid certificate",
+        "Wait for the result of the order, and check the clock of this machine.",
+    )
+    .grace_s(15);
+
+    /// The order has failed, and a domain has no valid certificate.
+    ACME_CERTIFICATE_MISSING = Kind::new(
+        "acme_certificate_missing",
+        Impact::Outage,
+        "The server cannot get a certificate",
+        "Remove the cause. The server tries again by itself, and at once after a restart.",
+    );
+
+    /// The order has failed, but the previous certificate is still valid.
+    ACME_RENEWAL_FAILS = Kind::new(
+        "acme_renewal_fails",
+        Impact::Risk,
+        "The server cannot renew its certificate",
+        "Remove the cause before the certificate expires. The server tries again by itself.",
+    );
+
+    /// It is used from memory. The subject is the file.
+    ACME_FILE_NOT_STORED = Kind::new(
+        "acme_file_not_stored",
+        Impact::Risk,
+        "The server cannot store its certificate or its account",
+        "Make the folder writable, or free some space, before the next restart.",
+    );
+
     /// No source has an app.
     NO_APPS = Kind::new(
         "no_apps",
