@@ -89,6 +89,10 @@ gateway:
   tls:
     # Secret with `tls.crt` and `tls.key`, for gateways that terminate TLS.
     existingSecret: ""
+  # For what clients may use HTTP/2: `all`, `requests` or `off`. Empty means `all`. Choose `requests` if gateways terminate TLS for browsers.
+  http2: ""
+  # Compress large messages for WebSocket clients that offer permessage-deflate.
+  compression: false
   service:
     # Type of the Service.
     type: ClusterIP

@@ -245,6 +245,7 @@ const CHANGED = {
   "metrics.interval": "1m",
   openshift: true,
   "gateway.rebalance": "all",
+  "gateway.http2": false,
   "gateway.service.nodePort": 30080,
   "gateway.ingress.path": "/app",
   "gateway.ingress.pathType": "Exact",

@@ -3,6 +3,7 @@ cluster: prod
 gateway:
   existingSecret: my-gateway
   tls: { existingSecret: my-tls }
+  http2: requests
   service: { type: LoadBalancer, port: 443, externalTrafficPolicy: Local }
   trustedProxies: none
 node:

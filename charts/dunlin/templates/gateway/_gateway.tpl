@@ -72,4 +72,11 @@ path: (list VALUE FOUND). Prints nothing.
 - { name: DUNLIN_TLS_CERT, value: /tls/tls.crt }
 - { name: DUNLIN_TLS_KEY, value: /tls/tls.key }
 {{- end }}
+{{- /* Variables, because an older image refuses unknown keys and flags. YAML reads `off` as false. */}}
+{{- with kindIs "bool" $gateway.http2 | ternary "off" $gateway.http2 }}
+- { name: DUNLIN_HTTP2, value: {{ quote . }} }
+{{- end }}
+{{- if $gateway.compression }}
+- { name: DUNLIN_COMPRESSION, value: "true" }
+{{- end }}
 {{- end }}
