@@ -13,7 +13,9 @@ mod flood;
 mod floor;
 mod frames;
 mod idle;
+mod own_server;
 mod pace;
+mod payload;
 mod process;
 mod publish;
 mod report;
@@ -21,6 +23,7 @@ mod setup;
 mod slow;
 mod storm;
 mod subscribers;
+mod subscription;
 mod victim;
 mod wide;
 

@@ -63,24 +63,36 @@ impl Server {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
         stream.set_nodelay(true)?;
         if self.is_tls {
-            return Ok(Box::new(tls::secure(stream, &self.host).await?));
+            return Ok(Box::new(tls::secure(stream, self).await?));
         }
         Ok(Box::new(stream))
     }
 
-    /// Looks up the address, for callers that open plain TCP connections themselves.
+    /// Looks up the address, for callers that open TCP connections themselves.
     pub(crate) async fn address(&self) -> anyhow::Result<SocketAddr> {
-        if self.is_tls {
-            return Err(PermanentError(format!(
-                "{self}: the benchmark's subscribers cannot use TLS; give the http:// address of the server"
-            ))
-            .into());
-        }
         let looked_up = tokio::net::lookup_host((self.host.as_str(), self.port)).await;
-        let mut addresses = looked_up.with_context(|| format!("could not look {self} up"))?;
-        addresses
-            .next()
-            .with_context(|| format!("{self} has no address"))
+        let addresses = looked_up.with_context(|| format!("could not look {self} up"))?;
+        let addresses: Vec<SocketAddr> = addresses.collect();
+        if let [only] = addresses[..] {
+            return Ok(only);
+        }
+        // A name such as `localhost` has several, and the server may listen at only one.
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&addresses[..]));
+        let failed = || format!("could not connect to {self}");
+        let stream = connected.await.with_context(failed)?.with_context(failed)?;
+        Ok(stream.peer_addr()?)
+    }
+
+    /// Starts TLS on a connection to [`Self::address`] if the URL asks for it, always with the
+    /// same handshake.
+    pub(crate) async fn secure_for_benchmark(
+        &self,
+        stream: impl Stream + 'static,
+    ) -> anyhow::Result<Box<dyn Stream>> {
+        if self.is_tls {
+            return Ok(Box::new(tls::secure_for_benchmark(stream, self).await?));
+        }
+        Ok(Box::new(stream))
     }
 
     pub(crate) fn port(&self) -> u16 {

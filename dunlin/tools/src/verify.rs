@@ -13,7 +13,6 @@
 mod followers;
 mod ledger;
 mod publishers;
-mod random;
 mod report;
 mod wire;
 

@@ -26,6 +26,11 @@ pub(super) struct Followers<'a> {
     pub(super) stalled: bool,
 }
 
+/// The name of a channel of a run.
+pub(super) fn channel(run: &str, number: u32) -> String {
+    format!("bench-{run}-{number}")
+}
+
 /// A process with subscribers, whose connections close when this is dropped.
 pub(super) struct Crowd {
     helper: Helper,
@@ -56,9 +61,14 @@ impl Crowd {
         if followers.stalled {
             arguments.push("--stalled".into());
         }
+        if setup.compression {
+            arguments.push("--compression".into());
+        }
         // In the environment, because every user of the machine can read arguments.
         let app = ("DUNLIN_APP", format!("{id}:{key}:{}", secret.expose()));
-        let mut helper = Helper::start(&arguments, [app])?;
+        let trusted = setup.subscribe_at.trusted.as_ref();
+        let trusted = trusted.map(|file| ("SSL_CERT_FILE", file.display().to_string()));
+        let mut helper = Helper::start(&arguments, [app].into_iter().chain(trusted))?;
         let opened = serde_json::from_str(&helper.line()?);
         Ok(Self {
             helper,
@@ -71,9 +81,13 @@ impl Crowd {
         self.helper.line()
     }
 
-    /// The figures so far.
+    /// The figures so far. Fails if a subscriber has received something invalid.
     pub(super) fn received(&mut self) -> anyhow::Result<DeliveryTotals> {
-        Ok(serde_json::from_str(&self.ask("report")?)?)
+        let received: DeliveryTotals = serde_json::from_str(&self.ask("report")?)?;
+        match received.problem {
+            Some(problem) => Err(anyhow::Error::msg(problem)),
+            None => Ok(received),
+        }
     }
 
     /// The number of deliveries so far, which is cheaper than all figures.
@@ -84,6 +98,16 @@ impl Crowd {
     /// Resets the figures.
     pub(super) fn reset(&mut self) -> anyhow::Result<()> {
         self.ask("reset").map(drop)
+    }
+
+    /// Leaves what is published from now on out of the latencies.
+    pub(super) fn pause_latencies(&mut self) -> anyhow::Result<()> {
+        self.ask("pause").map(drop)
+    }
+
+    /// Ends a pause.
+    pub(super) fn resume_latencies(&mut self) -> anyhow::Result<()> {
+        self.ask("resume").map(drop)
     }
 
     /// Resets all connections at once.

@@ -8,7 +8,6 @@ use dunlin_config::exit::{Exit, Failure};
 
 use super::crowd::{Crowd, Followers};
 use super::floor::{self, Rounds};
-use super::frames::{self, channel};
 use super::pace::{self, Pace, Progress};
 use super::process::{check_file_limit, now_ns};
 use super::report::Report;
@@ -115,7 +114,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         let publications = u64::from(load.rate) * u64::from(common.seconds);
 
         let bar = progress("connect", 1);
-        let before = setup.usage()?;
+        let (before, files_before) = (setup.usage()?, setup.open_files());
         let followers = Followers {
             run: &run,
             channels: load.channels,
@@ -124,7 +123,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         };
         let mut crowd = Crowd::start(&setup, followers)?;
         std::thread::sleep(REST);
-        let idle = setup.usage()?;
+        let (idle, files) = (setup.usage()?, setup.open_files());
         bar.finish_and_clear();
 
         let bar = progress("publish", publications);
@@ -145,6 +144,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         let received = crowd.wait_for(expected)?;
         let loaded = setup.usage()?;
         bar.finish_and_clear();
+        let mut report = Report::of_clients(load.bench, &setup);
         drop(crowd);
         drop(setup);
 
@@ -155,7 +155,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
             let rounds = Rounds {
                 sockets: load.subscribers,
                 groups: load.channels as usize,
-                size: frames::frame_bytes(&channel(&run, 0), common.size),
+                size: received.wire_bytes_each().unwrap_or_default() as usize,
                 rounds: publications,
                 interval: Duration::from_secs(1) / load.rate,
             };
@@ -164,7 +164,6 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
             Some(floor)
         };
 
-        let mut report = Report::new(load.bench);
         report.count("subscribers", "subscribers", load.subscribers as u64);
         report.count("channels", "channels", load.channels.into());
         report.value("rate", load.rate);
@@ -185,6 +184,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         };
         report.per_s("deliveries_per_s", "deliveries/s", per_s);
         report.latencies(&received);
+        report.traffic(&received);
         report.cpu(idle, loaded, received.deliveries);
         report.floor(floor);
         let grown = before.zip(idle).map(|(before, idle)| {
@@ -192,6 +192,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         });
         let label = "server RSS per idle connection";
         report.bytes("server_rss_bytes_per_connection", label, grown);
+        report.files(files_before, files, load.subscribers);
         report.count("connections_lost", "connections lost", received.lost);
         Ok(report)
     };

@@ -11,10 +11,9 @@ use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use futures_util::future::try_join_all;
 
-use super::crowd::{Crowd, Followers};
+use super::crowd::{Crowd, Followers, channel};
 use super::dialect::Publisher;
 use super::floor::{self, Rounds};
-use super::frames::{self, channel};
 use super::pace::{self, Progress};
 use super::process::{Usage, check_file_limit, now_ns};
 use super::report::Report;
@@ -117,6 +116,7 @@ fn measure(options: &Options, setup: Setup) -> anyhow::Result<Report> {
     let expected = published.published() * followers;
     let received = crowd.wait_for(expected)?;
     let loaded = setup.usage()?;
+    let mut report = Report::of_clients("flood", &setup);
     drop(crowd);
     drop(setup);
 
@@ -127,7 +127,7 @@ fn measure(options: &Options, setup: Setup) -> anyhow::Result<Report> {
         let rounds = Rounds {
             sockets: options.subscribers,
             groups: 1,
-            size: frames::frame_bytes(&channel(&run, 0), options.size),
+            size: received.wire_bytes_each().unwrap_or_default() as usize,
             rounds: 200,
             interval: Duration::ZERO,
         };
@@ -136,7 +136,6 @@ fn measure(options: &Options, setup: Setup) -> anyhow::Result<Report> {
         Some(floor)
     };
 
-    let mut report = Report::new("flood");
     report.count("subscribers", "subscribers", followers);
     report.count("window", "pending publications", options.window);
     report.value("size_bytes", options.size);
@@ -148,6 +147,7 @@ fn measure(options: &Options, setup: Setup) -> anyhow::Result<Report> {
     let per_s = received.deliveries as f64 / elapsed_s.max(1e-9);
     report.per_s("deliveries_per_s", "deliveries/s", per_s);
     report.latencies(&received);
+    report.traffic(&received);
     report.cpu(idle, loaded, received.deliveries);
     report.floor(floor);
     if let Some(floor) = floor {

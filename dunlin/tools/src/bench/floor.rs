@@ -1,6 +1,7 @@
-//! The floor: the cost of sending the same frames to as many sockets with a bare loop of
-//! `send(2)`, on the same machine in the same run. The difference to the measured cost
-//! is the overhead of the server.
+//! The floor: the cost of sending as many bytes to as many sockets with a bare loop of
+//! `send(2)`, on the same machine in the same run. Like the server, the loop wakes once for each
+//! publication, and writes to the sockets of one channel. The difference to the measured cost
+//! is the overhead of the server, which includes TLS and compression.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -20,6 +21,7 @@ const OPENING: usize = 64;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Floor {
     pub(super) sends: u64,
+    pub(super) rounds: u64,
     pub(super) cpu_s: f64,
     pub(super) elapsed_s: f64,
 }
@@ -39,7 +41,7 @@ impl Floor {
 pub(super) struct Rounds {
     pub(super) sockets: usize,
     pub(super) groups: usize,
-    /// Bytes of a frame.
+    /// Bytes of a delivery on the wire.
     pub(super) size: usize,
     pub(super) rounds: u64,
     pub(super) interval: Duration,
@@ -94,6 +96,7 @@ pub(super) fn measure(rounds: Rounds, mut progress: impl FnMut(u64)) -> anyhow::
     let after = Usage::of(pid)?;
     Ok(Floor {
         sends,
+        rounds: rounds.rounds,
         cpu_s: after.cpu_since(&before),
         elapsed_s: began.elapsed().as_secs_f64(),
     })

@@ -40,7 +40,7 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
 
 fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
     let rss = || anyhow::Ok(setup.usage()?.map(|usage| usage.rss_bytes as f64));
-    let before = rss()?;
+    let (before, files_before) = (rss()?, setup.open_files());
     let bar = progress("connect", 1);
     let run = now_ns().to_string();
     let crowd = Crowd::start(
@@ -53,7 +53,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
         },
     )?;
     std::thread::sleep(REST);
-    let idle = rss()?;
+    let (idle, files) = (rss()?, setup.open_files());
     drop(crowd);
     bar.finish_and_clear();
     let bar = progress("wait", options.wait.into());
@@ -68,7 +68,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
 
     let grown = before.zip(idle).map(|(before, idle)| idle - before);
     let freed = idle.zip(after).map(|(idle, after)| idle - after);
-    let mut report = Report::new("idle");
+    let mut report = Report::of_clients("idle", setup);
     report.count("connections", "connections", options.connections as u64);
     report.count("channels", "channels", options.channels.into());
     report.value("wait_s", options.wait);
@@ -86,6 +86,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
     let each = grown.map(|grown| grown / options.connections as f64);
     let label = "server RSS per idle connection";
     report.bytes("server_rss_bytes_per_connection", label, each);
+    report.files(files_before, files, options.connections);
     let percent = freed.zip(grown).map(|(freed, grown)| 100.0 * freed / grown);
     report.figure("given_back_percent", "  freed after closing", percent, "%");
     Ok(report)

@@ -9,8 +9,8 @@ use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use tokio::time::Instant;
 
+use super::crowd::channel;
 use super::dialect::Publisher;
-use super::frames::{self, channel};
 use super::process::now_ns;
 use super::setup::Setup;
 use crate::client::problem;
@@ -69,7 +69,7 @@ impl Progress {
         channel: &str,
         size: u32,
     ) -> anyhow::Result<()> {
-        let data = frames::data(now_ns(), size as usize);
+        let data = setup.payload.data(now_ns(), size as usize);
         let (status, body) = connection.publish(setup, channel, &data).await?;
         match status {
             StatusCode::OK => self.published.fetch_add(1, Ordering::Relaxed),

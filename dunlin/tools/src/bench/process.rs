@@ -127,6 +127,12 @@ impl Drop for Helper {
     }
 }
 
+/// The number of open files of a process, or `None` if this user may not count them.
+pub(super) fn open_files(pid: u32) -> Option<usize> {
+    let process = procfs::process::Process::new(pid as i32).ok()?;
+    process.fd_count().ok()
+}
+
 /// The number of established connections to a local port from the network
 /// `127.0.NETWORK.0/24`.
 pub(super) fn established_from(network: u8, port: u16) -> anyhow::Result<usize> {

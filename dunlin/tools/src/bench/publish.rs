@@ -28,8 +28,9 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 
 use super::bus::BusOptions;
+use super::own_server::{Features, OwnServer};
+use super::payload::Payload;
 use super::process::{Processes, check_file_limit, now_ns};
-use super::{frames, setup};
 use crate::cli::AppOption;
 use crate::client::{Connection, Server, code, problem};
 
@@ -102,11 +103,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 
 async fn over_http(options: &Options, app: &AppArgument) -> anyhow::Result<Report> {
     let own_server = match &options.url {
-        None => Some(setup::start_server(app)?),
+        None => Some(OwnServer::start(app, Features::default())?),
         Some(_) => None,
     };
     let (server, pids) = match (&own_server, &options.url) {
-        (Some((helper, server)), _) => (server, vec![helper.pid()]),
+        (Some(own), _) => (&own.address, vec![own.pid()]),
         (None, url) => (url.as_ref().context("a server")?, options.pid.clone()),
     };
     let mut publishers = Vec::new();
@@ -325,7 +326,7 @@ async fn measure(
     let channels = (0..options.channels).map(|number| format!("bench-{run}-{number}").parse());
     let work = Rc::new(RefCell::new(Work {
         channels: channels.collect::<Result<_, _>>()?,
-        data: frames::data(run, options.size as usize).into(),
+        data: Payload::Filler.data(run, options.size as usize).into(),
         batch: options.batch as usize,
         next: 0,
         left: Some(options.channels as usize),

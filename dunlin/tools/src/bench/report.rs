@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::floor::Floor;
 use super::process::Usage;
+use super::setup::Setup;
 use super::subscribers::DeliveryTotals;
 
 /// The figures of one run, in the order of the output.
@@ -117,6 +118,19 @@ impl Report {
 
 /// Rows that several scenarios share.
 impl Report {
+    /// A report that begins with how the subscribers are connected.
+    pub(super) fn of_clients(bench: &'static str, setup: &Setup) -> Self {
+        let mut report = Self::new(bench);
+        for (key, label, is_used) in [
+            ("tls", "TLS", setup.subscribe_at.is_tls),
+            ("compression", "permessage-deflate", setup.compression),
+        ] {
+            let shown = if is_used { "yes" } else { "no" };
+            report.push(key, is_used.into(), label, shown.to_owned());
+        }
+        report
+    }
+
     /// Deliveries, and how many were expected.
     pub(super) fn deliveries(&mut self, received: &DeliveryTotals, expected: u64) {
         self.value("deliveries", received.deliveries);
@@ -133,6 +147,22 @@ impl Report {
         self.latency("latency_us.max", "latency max", received.max_us);
     }
 
+    /// The bytes that TCP has carried to the subscribers.
+    pub(super) fn traffic(&mut self, received: &DeliveryTotals) {
+        let (label, each) = ("bytes per delivery on the wire", received.wire_bytes_each());
+        self.figure("wire_bytes_per_delivery", label, each, "B");
+        let label = "  compressed deliveries";
+        self.count("deliveries_compressed", label, received.compressed);
+    }
+
+    /// The files that the server has opened between two moments, per connection.
+    pub(super) fn files(&mut self, from: Option<usize>, to: Option<usize>, connections: usize) {
+        let opened = from.zip(to).map(|(from, to)| to as f64 - from as f64);
+        let each = opened.map(|opened| opened / connections as f64);
+        let label = "server files per idle connection";
+        self.figure("server_files_per_connection", label, each, "");
+    }
+
     /// CPU time of the server between two moments, per delivery.
     pub(super) fn cpu(&mut self, from: Option<Usage>, to: Option<Usage>, deliveries: u64) {
         let each = |seconds: f64| (deliveries > 0).then(|| seconds * 1e6 / deliveries as f64);
@@ -147,9 +177,16 @@ impl Report {
 
     /// The floor, and the ratio of the server's cost to it.
     pub(super) fn floor(&mut self, floor: Option<Floor>) {
+        let sockets = floor.map(|floor| floor.sends as f64 / floor.rounds as f64);
         let floor = floor.and_then(|floor| floor.us_per_send());
         let label = "floor: CPU per bare send(2)";
         self.figure("floor_cpu_us_per_send", label, floor, "us");
+        self.figure(
+            "floor_sockets_at_a_time",
+            "  sockets at a time",
+            sockets,
+            "",
+        );
         let cpu = self
             .rows
             .iter()

@@ -1,20 +1,23 @@
 //! The measured server: a running one, or a `dunlin dev` that is started for the run.
 
-use anyhow::Context;
 use clap::Args;
 use dunlin_config::app_argument::AppArgument;
 use dunlin_config::exit::{Exit, Failure};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::dialect::Dialect;
-use super::process::{Helper, Usage};
+use super::own_server::{Features, OwnServer};
+use super::payload::Payload;
+use super::process::{Usage, open_files};
 use crate::cli::AppOption;
 use crate::client::Server;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServerOptions {
-    /// Client address of the server to measure. By
-    /// default the benchmark starts a `dunlin dev`.
+    /// Client address of the server to measure. By default the benchmark starts a `dunlin dev`.
+    ///
+    /// With https:// or wss://, clients use TLS; subscribers make full handshakes with X25519. For a
+    /// certificate authority that this machine does not trust, set SSL_CERT_FILE to its file.
     #[arg(long)]
     url: Option<Server>,
     /// Client address for the subscribers, to use another gateway of the same cluster.
@@ -30,6 +33,20 @@ pub(super) struct ServerOptions {
     /// Redis of a Mastodon server, for publishing.
     #[arg(long, requires = "protocol", value_name = "URL")]
     redis: Option<String>,
+    /// Start the `dunlin dev` with TLS, and a P-256 certificate that is made for the run.
+    #[arg(long, conflicts_with = "url")]
+    tls: bool,
+    /// Offer permessage-deflate, and fail if the server declines it. A `dunlin dev` that the
+    /// benchmark starts accepts it.
+    #[arg(long)]
+    compression: bool,
+    /// Data of the publications. With --compression, the default is json.
+    #[arg(
+        long,
+        default_value = "filler",
+        default_value_if("compression", "true", "json")
+    )]
+    payload: Payload,
     #[command(flatten)]
     app: AppOption,
 }
@@ -43,36 +60,39 @@ pub(super) struct Setup {
     pub(super) app: AppArgument,
     pub(super) dialect: Dialect,
     pub(super) redis: Option<String>,
+    /// Whether subscribers offer permessage-deflate.
+    pub(super) compression: bool,
+    pub(super) payload: Payload,
     pids: Vec<u32>,
     /// The server that was started for the run. It ends when this is dropped.
-    _own: Option<Helper>,
+    _own: Option<OwnServer>,
 }
 
 impl ServerOptions {
     pub(super) fn setup(&self) -> Result<Setup, Failure> {
         let app = self.app.parse()?;
-        let (dialect, redis) = (self.protocol.unwrap_or(Dialect::Pusher), self.redis.clone());
-        let Some(server) = self.url.clone() else {
-            let started = start_server(&app);
-            let (own, server) = started.map_err(|error| Exit::Unavailable.with(error))?;
-            return Ok(Setup {
-                dialect,
-                redis,
-                subscribe_at: server.clone(),
-                server,
-                app,
-                pids: vec![own.pid()],
-                _own: Some(own),
-            });
+        let (server, pids, own) = match &self.url {
+            Some(url) => (url.clone(), self.pid.clone(), None),
+            None => {
+                let features = Features {
+                    tls: self.tls,
+                    compression: self.compression,
+                };
+                let own = OwnServer::start(&app, features);
+                let own = own.map_err(|error| Exit::Unavailable.with(error))?;
+                (own.address.clone(), vec![own.pid()], Some(own))
+            }
         };
         Ok(Setup {
-            dialect,
-            redis,
             subscribe_at: self.subscribe_url.clone().unwrap_or_else(|| server.clone()),
             server,
             app,
-            pids: self.pid.clone(),
-            _own: None,
+            dialect: self.protocol.unwrap_or(Dialect::Pusher),
+            redis: self.redis.clone(),
+            compression: self.compression,
+            payload: self.payload,
+            pids,
+            _own: own,
         })
     }
 }
@@ -83,29 +103,14 @@ impl Setup {
         Usage::of_all(&self.pids)
     }
 
+    /// The open files of the server, or `None` if they cannot be counted.
+    pub(super) fn open_files(&self) -> Option<usize> {
+        let counts = self.pids.iter().map(|pid| open_files(*pid));
+        counts.reduce(|sum, count| Some(sum? + count?))?
+    }
+
     pub(super) fn pids(&self) -> Vec<u32> {
         self.pids.clone()
-    }
-}
-
-/// Starts a `dunlin dev` with this app on free ports. Returns its client address.
-pub(super) fn start_server(app: &AppArgument) -> anyhow::Result<(Helper, Server)> {
-    let arguments = ["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
-    let AppArgument { id, key, secret } = app;
-    let apps = ("DUNLIN_APPS", format!("{id}:{key}:{}", secret.expose()));
-    let mut helper = Helper::start(&arguments.map(str::to_owned), [apps])?;
-    loop {
-        let line = helper
-            .line()
-            .context("could not start a server to measure")?;
-        if let Some(url) = line
-            .trim_start()
-            .strip_prefix("clients")
-            .and_then(|rest| rest.split_whitespace().next())
-        {
-            let server = url.parse().map_err(anyhow::Error::msg)?;
-            return Ok((helper, server));
-        }
     }
 }
 

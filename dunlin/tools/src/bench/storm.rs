@@ -1,5 +1,5 @@
 //! `dunlin bench storm`: drops all connections at once and opens them again. Measures the
-//! reconnects, and the latency of some clients that stay connected.
+//! reconnects, and meanwhile the latency of some clients that stay connected.
 
 use std::time::Duration;
 
@@ -64,6 +64,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
             stalled: false,
         },
     )?;
+    stayed.pause_latencies()?;
     let first = crowd.opened;
     let published = Progress::default();
     let idle = setup.usage()?;
@@ -81,8 +82,10 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
         let mut storms = || -> anyhow::Result<()> {
             for number in 1..=options.times {
                 std::thread::sleep(REST);
+                stayed.resume_latencies()?;
                 crowd.drop_all()?;
                 again.push(crowd.open_all()?);
+                stayed.pause_latencies()?;
                 bar.set_position(number.into());
             }
             Ok(())
@@ -100,7 +103,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
     again.sort_by(|a, b| a.seconds.total_cmp(&b.seconds));
     let median = again[again.len() / 2];
     let per_s = |seconds: f64| options.connections as f64 / seconds.max(1e-9);
-    let mut report = Report::new("storm");
+    let mut report = Report::of_clients("storm", setup);
     report.count("connections", "connections", options.connections as u64);
     report.count("channels", "channels", options.channels.into());
     report.count("times", "drops and reconnects", options.times.into());

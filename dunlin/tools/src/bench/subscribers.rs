@@ -2,32 +2,36 @@
 //! them when all have subscribed, and then answers each line on stdin with one line.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Poll, ready};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
-use futures_util::{SinkExt, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, ReadBuf};
 use tokio::task::JoinSet;
-use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
+use super::crowd::channel;
 use super::dialect::{Dialect, Redirect};
-use super::frames::{Frames, channel, published_ns};
+use super::frames::{Inflater, Message};
+use super::payload::Checker;
 use super::process::{check_file_limit, now_ns};
+use super::subscription::{Opener, Subscription};
 use crate::cli::{ServerArguments, Target};
-use crate::client::CONNECT_TIMEOUT;
+use crate::client::is_permanent;
 
 /// Number of connections that are opened concurrently.
 const OPENING: usize = 128;
-/// Maximum time for one client to subscribe.
-const PATIENCE: Duration = Duration::from_secs(20);
 const READ_BYTES: usize = 64 * 1_024;
 /// Maximum attempts for each connection.
 const ATTEMPTS: u32 = 5;
@@ -46,6 +50,8 @@ pub(crate) struct Options {
     count: usize,
     #[arg(long)]
     stalled: bool,
+    #[arg(long)]
+    compression: bool,
     #[arg(long, default_value = "pusher")]
     protocol: Dialect,
     #[command(flatten)]
@@ -58,13 +64,17 @@ pub(super) const STALLED_NETWORK: u8 = 2;
 const NETWORK: u8 = 1;
 /// Connections from one address, which has about 28,000 ports.
 const PER_ADDRESS: usize = 1_000;
-/// Receive buffer of a stalled subscriber, in bytes.
-const STALLED_RECEIVE_BUFFER: u32 = 4_096;
 
 /// The deliveries to all subscribers together.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct DeliveryTotals {
     pub(super) deliveries: u64,
+    /// Deliveries in compressed messages.
+    pub(super) compressed: u64,
+    /// Bytes that TCP has carried since all clients subscribed.
+    pub(super) wire_bytes: u64,
+    /// What was wrong with the first invalid message.
+    pub(super) problem: Option<String>,
     /// Lost connections.
     pub(super) lost: u64,
     /// Time of the last delivery, on the monotonic clock.
@@ -76,6 +86,13 @@ pub(super) struct DeliveryTotals {
     pub(super) max_us: u64,
 }
 
+impl DeliveryTotals {
+    /// `None` without deliveries.
+    pub(super) fn wire_bytes_each(&self) -> Option<f64> {
+        (self.deliveries > 0).then(|| self.wire_bytes as f64 / self.deliveries as f64)
+    }
+}
+
 /// Figures of opening all connections.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct OpeningTotals {
@@ -85,11 +102,21 @@ pub(super) struct OpeningTotals {
     pub(super) retried: u64,
 }
 
+/// What the readers of all connections share.
+struct Shared {
+    tally: RefCell<Tally>,
+    buffer: RefCell<Vec<u8>>,
+    inflater: RefCell<Inflater>,
+    wire_bytes: Arc<AtomicU64>,
+}
+
 struct Tally {
     received: DeliveryTotals,
     /// Microseconds.
     latencies: Histogram<u64>,
-    buffer: Vec<u8>,
+    /// The times of publishing whose deliveries count for the latencies.
+    timed_ns: Range<u64>,
+    checker: Checker,
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
@@ -105,13 +132,20 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
     let latencies =
         Histogram::new_with_bounds(1, 60_000_000, 3).context("could not create a histogram")?;
-    let tally = Rc::new(RefCell::new(Tally {
-        received: DeliveryTotals::default(),
-        latencies,
-        buffer: vec![0; READ_BYTES],
-    }));
+    let shared = Rc::new(Shared {
+        tally: RefCell::new(Tally {
+            received: DeliveryTotals::default(),
+            latencies,
+            timed_ns: 0..u64::MAX,
+            checker: Checker::default(),
+        }),
+        buffer: RefCell::new(vec![0; READ_BYTES]),
+        inflater: RefCell::default(),
+        wire_bytes: Arc::default(),
+    });
+    let tally = &shared.tally;
     let mut readers = JoinSet::new();
-    let opened = open_all(options, target, &tally, &mut readers).await?;
+    let opened = open_all(options, target, &shared, &mut readers).await?;
     println!("{}", serde_json::to_string(&opened)?);
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await.context("could not read stdin")? {
@@ -119,6 +153,15 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
             "count" => tally.borrow().received.deliveries.to_string(),
             "reset" => {
                 tally.borrow_mut().reset();
+                shared.wire_bytes.store(0, Ordering::Relaxed);
+                "done".to_owned()
+            }
+            "pause" => {
+                tally.borrow_mut().timed_ns.end = now_ns();
+                "done".to_owned()
+            }
+            "resume" => {
+                tally.borrow_mut().timed_ns = now_ns()..u64::MAX;
                 "done".to_owned()
             }
             "drop" => {
@@ -126,10 +169,13 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
                 "done".to_owned()
             }
             "open" => {
-                let opened = open_all(options, target, &tally, &mut readers).await?;
+                let opened = open_all(options, target, &shared, &mut readers).await?;
                 serde_json::to_string(&opened)?
             }
-            _ => serde_json::to_string(&tally.borrow().report())?,
+            _ => {
+                let wire_bytes = shared.wire_bytes.load(Ordering::Relaxed);
+                serde_json::to_string(&tally.borrow().report(wire_bytes))?
+            }
         };
         println!("{answer}");
     }
@@ -140,80 +186,69 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
 async fn open_all(
     options: &Options,
     target: &Target,
-    tally: &Rc<RefCell<Tally>>,
+    shared: &Rc<Shared>,
     readers: &mut JoinSet<()>,
 ) -> anyhow::Result<OpeningTotals> {
     let began = now_ns();
-    let address = target.url.address().await?;
+    let opener = Opener {
+        server: &target.url,
+        address: target.url.address().await?,
+        dialect: options.protocol,
+        offers_compression: options.compression,
+        is_stalled: options.stalled,
+        inflater: &shared.inflater,
+        wire_bytes: &shared.wire_bytes,
+    };
     let retried = Cell::new(0);
     let mut opening = stream::iter(0..options.count)
         .map(|number| {
             let channel = channel(&options.run, number as u32 % options.channels);
-            open_at_last(
-                options.protocol,
-                options.protocol.opening(&target.app.key, &channel, number),
-                target,
-                address,
-                source(options, address, number),
-                &retried,
-            )
+            let opening = options.protocol.opening(&target.app.key, &channel, number);
+            open_at_last(&opener, source(&opener, number), opening, &retried)
         })
         .buffer_unordered(OPENING);
-    while let Some(stream) = opening.next().await {
-        let stream = stream?;
-        let tally = Rc::clone(tally);
+    while let Some(subscription) = opening.next().await {
+        let subscription = subscription?;
         if options.stalled {
             readers.spawn_local(async move {
                 // Keep the connection without reading.
-                let _stream = stream;
+                let _subscription = subscription;
                 std::future::pending().await
             });
         } else {
-            readers.spawn_local(receive(stream, tally));
+            readers.spawn_local(receive(subscription, Rc::clone(shared)));
         }
     }
+    shared.wire_bytes.store(0, Ordering::Relaxed);
     Ok(OpeningTotals {
         seconds: (now_ns() - began) as f64 / 1e9,
         retried: retried.get(),
     })
 }
 
-/// The local side of a connection.
-#[derive(Debug, Clone, Copy)]
-struct Source {
-    /// `None` lets the kernel choose.
-    address: Option<SocketAddr>,
-    stalled: bool,
-}
-
 /// Distributes connections over loopback addresses, so that there are enough ports.
-fn source(options: &Options, server: SocketAddr, number: usize) -> Source {
-    let network = if options.stalled {
+fn source(opener: &Opener<'_>, number: usize) -> Option<SocketAddr> {
+    let network = if opener.is_stalled {
         STALLED_NETWORK
     } else {
         NETWORK
     };
     let last = 1 + (number / PER_ADDRESS % 250) as u8;
     let address = SocketAddr::from((Ipv4Addr::new(127, 0, network, last), 0));
-    Source {
-        address: (server.is_ipv4() && server.ip().is_loopback()).then_some(address),
-        stalled: options.stalled,
-    }
+    (opener.address.is_ipv4() && opener.address.ip().is_loopback()).then_some(address)
 }
 
 /// Opens a connection with several attempts, because a busy server may refuse it.
 async fn open_at_last(
-    dialect: Dialect,
+    opener: &Opener<'_>,
+    source: Option<SocketAddr>,
     opening: (String, Option<String>),
-    target: &Target,
-    server: SocketAddr,
-    source: Source,
     retried: &Cell<u64>,
-) -> anyhow::Result<TcpStream> {
+) -> anyhow::Result<Subscription> {
     let (mut failed, mut sent_on) = (0, 0);
     loop {
-        let error = match open(dialect, &opening, target, server, source).await {
-            Ok(stream) => return Ok(stream),
+        let error = match opener.open(source, &opening).await {
+            Ok(subscription) => return Ok(subscription),
             Err(error) => error,
         };
         if error.is::<Redirect>() {
@@ -221,7 +256,7 @@ async fn open_at_last(
         } else {
             failed += 1;
         }
-        if failed == ATTEMPTS || sent_on == ATTEMPTS_IF_SENT_ON {
+        if is_permanent(&error) || failed == ATTEMPTS || sent_on == ATTEMPTS_IF_SENT_ON {
             return Err(error);
         }
         retried.set(retried.get() + 1);
@@ -229,119 +264,70 @@ async fn open_at_last(
     }
 }
 
-async fn connect(server: SocketAddr, source: Source) -> anyhow::Result<TcpStream> {
-    let socket = match server {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
-    if source.stalled {
-        socket.set_recv_buffer_size(STALLED_RECEIVE_BUFFER)?;
-    }
-    if let Some(address) = source.address {
-        socket.bind(address)?;
-    }
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(server)).await;
-    let stream = connected.map_err(|_| anyhow!("no answer from {server}"))??;
-    stream.set_nodelay(true)?;
-    // Close with a reset, so that no ports stay in TIME_WAIT for the next run.
-    stream.set_zero_linger()?;
-    Ok(stream)
-}
-
-/// Connects and subscribes with the WebSocket library. Afterwards the benchmark reads the
-/// socket itself, which is cheaper and leaves more CPU time to the server.
-async fn open(
-    dialect: Dialect,
-    (path, subscribe): &(String, Option<String>),
-    target: &Target,
-    server: SocketAddr,
-    source: Source,
-) -> anyhow::Result<TcpStream> {
-    let stream = connect(server, source).await?;
-    let url = target.url.websocket(path);
-    // A small buffer, because data after the confirmation would be dropped with it.
-    let config = WebSocketConfig::default()
-        .read_buffer_size(1_024)
-        .write_buffer_size(0);
-    let opening = async {
-        let (mut socket, _) =
-            tokio_tungstenite::client_async_with_config(url, stream, Some(config)).await?;
-        let Some(subscribe) = subscribe else {
-            return Ok(socket.into_inner());
-        };
-        socket.send(Message::text(subscribe)).await?;
+async fn receive(
+    Subscription {
+        mut stream,
+        mut frames,
+    }: Subscription,
+    shared: Rc<Shared>,
+) {
+    let reading = poll_fn(|context| {
+        let (mut buffer, mut tally) = (shared.buffer.borrow_mut(), shared.tally.borrow_mut());
         loop {
-            let Message::Text(text) = socket
-                .next()
-                .await
-                .context("the server closed a connection before the subscription")??
-            else {
-                continue;
-            };
-            if dialect.confirms(&text)? {
-                return Ok(socket.into_inner());
+            let mut buffer = ReadBuf::new(&mut buffer);
+            let read = ready!(Pin::new(&mut stream).poll_read(context, &mut buffer));
+            if read.is_err() || buffer.filled().is_empty() {
+                return Poll::Ready(anyhow::Ok(()));
             }
+            let (now, mut inflater) = (now_ns(), shared.inflater.borrow_mut());
+            frames.feed(buffer.filled(), &mut inflater, |message| {
+                tally.count(now, message)
+            })?;
         }
-    };
-    tokio::time::timeout(PATIENCE, opening).await.map_err(|_| {
-        anyhow!(
-            "no confirmation of a subscription within {} s",
-            PATIENCE.as_secs()
-        )
-    })?
-}
-
-async fn receive(stream: TcpStream, tally: Rc<RefCell<Tally>>) {
-    let mut frames = Frames::default();
-    while stream.readable().await.is_ok() {
-        if tally.borrow_mut().read(&stream, &mut frames).is_err() {
-            break;
-        }
+    });
+    let ended = reading.await;
+    let received = &mut shared.tally.borrow_mut().received;
+    received.lost += 1;
+    if let Err(problem) = ended {
+        received
+            .problem
+            .get_or_insert_with(|| format!("{problem:#}"));
     }
-    tally.borrow_mut().received.lost += 1;
 }
 
 impl Tally {
-    fn read(&mut self, stream: &TcpStream, frames: &mut Frames) -> Result<(), ()> {
-        let Self {
-            received,
-            latencies,
-            buffer,
-        } = self;
-        let count = match stream.try_read(buffer) {
-            Ok(0) => return Err(()),
-            Ok(count) => count,
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Ok(()),
-            Err(_) => return Err(()),
+    fn count(&mut self, now_ns: u64, message: Message<'_>) -> anyhow::Result<()> {
+        // Centrifugo puts several publications into one message.
+        let most = if message.bytes.starts_with(b"{\"push\"") {
+            usize::MAX
+        } else {
+            1
         };
-        let now = now_ns();
-        let result = frames.feed(&buffer[..count], |payload| {
-            // Centrifugo puts several publications into one frame.
-            let most = if payload.starts_with(b"{\"push\"") {
-                usize::MAX
-            } else {
-                1
+        for line in message.bytes.splitn(most, |byte| *byte == b'\n') {
+            let Some(published_ns) = self.checker.published_ns(line)? else {
+                continue;
             };
-            for published in payload
-                .splitn(most, |byte| *byte == b'\n')
-                .filter_map(published_ns)
-            {
-                received.deliveries += 1;
-                received.last_ns = now;
-                latencies.saturating_record(now.saturating_sub(published) / 1_000);
+            self.received.deliveries += 1;
+            self.received.compressed += u64::from(message.was_compressed);
+            self.received.last_ns = now_ns;
+            if self.timed_ns.contains(&published_ns) {
+                let latency_us = now_ns.saturating_sub(published_ns) / 1_000;
+                self.latencies.saturating_record(latency_us);
             }
-        });
-        result.map_err(|_| ())
+        }
+        Ok(())
     }
 
     fn reset(&mut self) {
         self.received.deliveries = 0;
+        self.received.compressed = 0;
         self.latencies.reset();
     }
 
-    fn report(&self) -> DeliveryTotals {
+    fn report(&self, wire_bytes: u64) -> DeliveryTotals {
         let at = |quantile| self.latencies.value_at_quantile(quantile);
         DeliveryTotals {
+            wire_bytes,
             p50_us: at(0.5),
             p90_us: at(0.9),
             p99_us: at(0.99),

@@ -104,7 +104,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
     let loaded = setup.usage()?;
     bar.finish_and_clear();
 
-    let mut report = Report::new("victim");
+    let mut report = Report::of_clients("victim", setup);
     report.count("channels", "small channels", options.channels.into());
     report.count("rate", "  publications/s", options.rate.into());
     report.count(

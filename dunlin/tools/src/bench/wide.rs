@@ -29,9 +29,10 @@ use proto::time::{Timestamp, UnixTime};
 use proto_bus::{BusHandle, Subscription};
 use tokio::task::{JoinSet, LocalSet};
 
+use super::Report;
 use super::bus::BusOptions;
+use super::payload::Payload;
 use super::process::{Processes, check_file_limit, now_ns};
-use super::{Report, frames};
 
 /// How often time passes for a gateway.
 const TICK: Duration = Duration::from_millis(20);
@@ -350,7 +351,10 @@ impl Follower {
             *published += 1;
             let order = Order {
                 key: self.key.clone(),
-                action: Action::Publish(Content::new("b", frames::data(now_ns(), size as usize))),
+                action: Action::Publish(Content::new(
+                    "b",
+                    Payload::Filler.data(now_ns(), size as usize),
+                )),
                 accepted_at: UnixTime::now(),
                 idempotency: None,
             };

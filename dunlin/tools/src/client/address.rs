@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::builder::{TypedValueParser, ValueParserFactory};
@@ -20,7 +21,9 @@ pub(crate) struct Server {
     pub(super) host: String,
     pub(super) port: u16,
 
-    pub(super) is_tls: bool,
+    pub(crate) is_tls: bool,
+    /// A file with the only certificate to trust, instead of the authorities of the process.
+    pub(crate) trusted: Option<PathBuf>,
 }
 
 impl FromStr for Server {
@@ -73,6 +76,7 @@ impl FromStr for Server {
             authority: rest,
             port,
             is_tls,
+            trusted: None,
         })
     }
 }

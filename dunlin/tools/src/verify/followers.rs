@@ -10,10 +10,10 @@ use proto::position::Position;
 use tokio::time::Instant;
 
 use super::ledger::Reader;
-use super::random::Random;
 use super::wire::{self, StepKind};
 use super::{Run, Tasks};
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
+use crate::random::Random;
 use crate::wire::event_stream::Parser;
 use crate::wire::pusher::{self, Frame};
 use crate::wire::{Gap, InvalidMessage, text};

@@ -569,7 +569,7 @@ enum Mistake {
 }
 
 fn run_model(seed: u64, mistake: Option<Mistake>) -> Findings {
-    use super::super::random::Random;
+    use crate::random::Random;
 
     const CLIENTS: usize = 3;
     const PUBLICATIONS: usize = 40;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 /// SplitMix64, which hashes a counter.
 #[derive(Debug)]
-pub(super) struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
     /// An independent stream for each client.
-    pub(super) fn new(seed: u64, stream: u64) -> Self {
+    pub(crate) fn new(seed: u64, stream: u64) -> Self {
         let mut random = Self(seed ^ stream.wrapping_mul(0xd134_2543_de82_ef95));
         random.next();
         random
@@ -23,12 +23,12 @@ impl Random {
     }
 
     /// A number from zero to `bound`, excluding the bound.
-    pub(super) fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         (self.next() % bound.max(1) as u64) as usize
     }
 
     /// The time until the next event of a Poisson process with this mean interval.
-    pub(super) fn until(&mut self, mean: Duration) -> Duration {
+    pub(crate) fn until(&mut self, mean: Duration) -> Duration {
         const FINENESS: f64 = 9_007_199_254_740_992.0;
         let fraction = (self.next() >> 11) as f64 / FINENESS;
         // The fraction is below 1, so ln(0) cannot occur. Waits are cut at ten means.
