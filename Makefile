@@ -10,7 +10,7 @@ MAKEFLAGS += --no-print-directory
 OLDER ?= 631c208
 
 .PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest
-.PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars bars-wss compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
@@ -28,6 +28,7 @@ help:
 	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults'
 	@echo 'make fuzz    fuzz each parser for ten minutes'
 	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
+	@echo 'make bars-wss CENTRIFUGO=program   measure TLS and compression, beside Centrifugo'
 	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
 	@echo 'make release   make all files of a release, for both architectures, in target/packages'
@@ -145,15 +146,22 @@ day:
 fuzz:
 	scripts/fuzz
 
+# Seconds of publishing in each run, if DURATION is set.
+duration = $(if $(DURATION),--seconds $(DURATION))
+
 # Measures one process first, then the same load through a cluster.
 bars:
 	status=0 && for where in '' --cluster; do \
-	  cargo run --release -p cluster-tests --example bars -- $$where $(SCENARIOS) || status=1; \
+	  cargo run --release -p cluster-tests --example bars -- $$where $(duration) $(SCENARIOS) || status=1; \
 	done && exit $$status
+
+# CENTRIFUGO and OLDER_BINARY name the programs to compare with. Bars that need a missing one are listed.
+bars-wss:
+	cargo run --release -p cluster-tests --example bars -- --wss --runs $(or $(RUNS),5) $(duration) $(SCENARIOS)
 
 # Fails if a delivery figure is worse than at commit SINCE.
 compare:
-	older=$$(scripts/older $(SINCE)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example bars -- --pairs $(or $(PAIRS),5) $(SCENARIOS)
+	older=$$(scripts/older $(SINCE)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example bars -- --pairs $(or $(PAIRS),5) $(duration) $(SCENARIOS)
 
 bench:
 	cargo run --release -- bench fanout

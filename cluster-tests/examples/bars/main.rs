@@ -3,7 +3,10 @@
 //!
 //! - `cargo run --release -p cluster-tests --example bars`: one process
 //! - `… -- --cluster`: the same load through three nodes and two gateways
+//! - `… -- --wss`: TLS and compression, beside the Centrifugo in `CENTRIFUGO` and the binary in
+//!   `OLDER_BINARY`; `--runs` and `--clients` change the size
 //! - `… -- fanout slow`: only these scenarios
+//! - `… -- --seconds 3`: a shorter time of publishing
 //!
 //! The reports are kept for `dunlin bench --compare`.
 //!
@@ -12,6 +15,10 @@
 //! in turn, five times each, under the load of this version. A median may be 5 percent
 //! worse, or as much worse as two runs of one binary differ.
 
+mod arguments;
+mod wss;
+
+use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
@@ -21,6 +28,8 @@ use cluster_tests::bar;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, binary, command_of, older_binary};
 use serde_json::Value;
+
+use crate::arguments::Arguments;
 
 /// The limit of a figure.
 enum Bar {
@@ -43,6 +52,8 @@ const OUTBOX_BYTES: f64 = (1_024 + 64) as f64 * 1_024.0;
 struct Scenario {
     name: &'static str,
     arguments: &'static [&'static str],
+    /// The time of publishing, if the scenario has one.
+    seconds: Option<usize>,
     /// More arguments for comparisons of two servers, which repeat the scenario anyway.
     in_turns: &'static [&'static str],
     bars: &'static [Bar],
@@ -52,7 +63,8 @@ struct Scenario {
 const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "fanout",
-        arguments: &["--subscribers", "10000", "--rate", "5", "--seconds", "20"],
+        arguments: &["--subscribers", "10000", "--rate", "5"],
+        seconds: Some(20),
         in_turns: &[],
         bars: &[Most("/server_to_floor", 1.2)],
         in_cluster: &[],
@@ -60,6 +72,7 @@ const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "flood",
         arguments: &[],
+        seconds: Some(10),
         in_turns: &[],
         bars: &[
             Least("/deliveries_per_s", 500_000.0),
@@ -70,6 +83,7 @@ const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "victim",
         arguments: &[],
+        seconds: Some(20),
         in_turns: &[],
         bars: &[
             Most("/latency_us/p99", 5_000.0),
@@ -80,6 +94,7 @@ const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "many",
         arguments: &[],
+        seconds: Some(10),
         in_turns: &[],
         bars: &[MostByFloor("/server_cpu_us_per_delivery", 15.0)],
         in_cluster: &[MostByFloor("/server_cpu_us_per_delivery", 30.0)],
@@ -87,6 +102,7 @@ const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "idle",
         arguments: &[],
+        seconds: None,
         in_turns: &[],
         bars: &[
             Size("/server_rss_bytes_per_connection", 4_096.0),
@@ -97,6 +113,7 @@ const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "storm",
         arguments: &[],
+        seconds: None,
         in_turns: &[],
         bars: &[
             Least("/subscribed_per_s", 6_000.0),
@@ -107,6 +124,7 @@ const SCENARIOS: [Scenario; 7] = [
     Scenario {
         name: "slow",
         arguments: &[],
+        seconds: None,
         in_turns: &["--pairs", "1"],
         bars: &[
             Most("/p99_ratio", 1.2),
@@ -169,6 +187,9 @@ fn run(scenario: &Scenario, measured: Option<&Target>, more: &[&str]) -> Result<
         .args(["bench", scenario.name])
         .args(scenario.arguments)
         .args(more);
+    if let Some(seconds) = scenario.seconds {
+        command.args(["--seconds", &seconds.to_string()]);
+    }
     if let Some(measured) = measured {
         command.args(&measured.arguments);
     }
@@ -300,34 +321,20 @@ fn is_whole(report: &Value) -> bool {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 1)]
 async fn main() -> Result<ExitCode> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let in_cluster = arguments.iter().any(|argument| argument == "--cluster");
-    let count_at = arguments.iter().position(|argument| argument == "--pairs");
-    let count_at = count_at.map(|at| at + 1);
-    let pairs = match count_at {
-        Some(at) => {
-            let pairs = arguments.get(at).context("--pairs needs a number")?;
-            let pairs: usize = pairs.parse().context("--pairs needs a number")?;
-            ensure!(
-                pairs > 1,
-                "--pairs must be at least 2, to see how much the runs of one binary differ"
-            );
-            Some(pairs)
-        }
-        None => None,
-    };
-    let named = arguments.iter().enumerate();
-    let named = named.filter(|(at, argument)| Some(*at) != count_at && !argument.starts_with("--"));
-    let named: Vec<&String> = named.map(|(_, name)| name).collect();
-    let known = |name: &&String| SCENARIOS.iter().any(|scenario| scenario.name == **name);
-    ensure!(
-        named.iter().all(known),
-        "scenarios are fanout, flood, victim, many, idle, storm, slow"
-    );
-    let wanted =
-        |scenario: &&Scenario| named.is_empty() || named.iter().any(|name| *name == scenario.name);
-    let scenarios = SCENARIOS.iter().filter(wanted);
-    if let Some(pairs) = pairs {
+    let arguments = Arguments::read()?;
+    if arguments.wss {
+        return Ok(exit_code(wss::run(&arguments).await?));
+    }
+    arguments.check_names(&SCENARIOS.map(|scenario| scenario.name))?;
+    let in_cluster = arguments.in_cluster;
+    let scenarios = SCENARIOS.map(|scenario| Scenario {
+        seconds: scenario.seconds.map(|own| arguments.seconds.unwrap_or(own)),
+        ..scenario
+    });
+    let scenarios = scenarios
+        .iter()
+        .filter(|scenario| arguments.wants(scenario.name));
+    if let Some(pairs) = arguments.pairs {
         let older = older_binary().context("OLDER_BINARY is not set")?;
         let mut all_hold = true;
         println!("scenario, figure: older, newer, factor by which the newer is worse");
@@ -348,10 +355,7 @@ async fn main() -> Result<ExitCode> {
     } else {
         "target/bars.json"
     };
-    let mut kept = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(file)?;
+    let mut kept = keep_in(file)?;
     let mut rows = Vec::new();
     let mut all_hold = true;
     for scenario in scenarios {
@@ -383,6 +387,12 @@ async fn main() -> Result<ExitCode> {
     println!("{}", rows.join("\n"));
     println!("The reports are in {file}.");
     Ok(exit_code(all_hold))
+}
+
+/// Opens a file to which reports are added.
+fn keep_in(file: &str) -> Result<File> {
+    let opened = File::options().create(true).append(true).open(file);
+    opened.with_context(|| format!("could not open {file}"))
 }
 
 fn exit_code(all_hold: bool) -> ExitCode {
