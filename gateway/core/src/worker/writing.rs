@@ -68,7 +68,8 @@ impl<S: io::Write> Writer<'_, S> {
                 .is_some_and(|websocket| websocket.awaits_close())
         };
         match &mut client.stage {
-            Stage::Open(open) if open.is_behind => {
+            // Behind a held head, the outbox is still as full as it was.
+            Stage::Open(open) if open.is_behind && !client.output.is_held() => {
                 open.is_behind = false;
                 self.clients.queue(index, Task::CatchUp);
             }
@@ -120,5 +121,58 @@ impl<S: io::Write> Writer<'_, S> {
                 format!("the server has no room for the {bytes} bytes that wait for this client");
             self.clients.cut_off(self.hub, index, message);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proto::namespace::Slow;
+    use proto::position::{Epoch, Offset, Position};
+
+    use crate::edge;
+    use crate::protocol::sse;
+    use crate::step::Step;
+    use crate::worker::Input;
+    use crate::worker::tests::{Bench, NOW, app, key};
+
+    #[test]
+    fn a_stream_does_not_catch_up_while_its_head_is_held() {
+        let mut bench = Bench::new(Slow::Gap);
+        let request = sse::Request {
+            channels: vec![key().channel, "without-owner".parse().unwrap()],
+            cursor: vec![None, None],
+            envelope: false,
+            valid_for: None,
+            restores_retry: false,
+        };
+        let (_, socket) = bench.admit(app(), sse::session(request));
+        let Some(edge::Input::Follow { worker, follow, .. }) = bench.worker.next_for_edge() else {
+            panic!("the edge follows the first channel");
+        };
+        let attached = Step::Attached {
+            worker,
+            follow,
+            position: Position {
+                epoch: Epoch(1),
+                offset: Offset::ZERO,
+            },
+            kept: None,
+        };
+        let input = Input::Step(key(), attached);
+        bench.worker.handle(NOW, input, &mut bench.effects);
+        (1..=5).for_each(|offset| bench.publish_to(key(), offset, "x".repeat(500).as_str()));
+        assert!(socket.take_bytes(usize::MAX).is_empty());
+        let asks_to_resume = |bench: &mut Bench| {
+            let mut inputs = std::iter::from_fn(|| bench.worker.next_for_edge());
+            inputs.any(|input| matches!(input, edge::Input::Resume { .. }))
+        };
+        assert!(!asks_to_resume(&mut bench), "the answer would not fit");
+        // The head is released when the other channel takes too long.
+        bench.tick(NOW + Duration::from_secs(10));
+        bench.run();
+        assert!(socket.take_bytes(usize::MAX).len() > 500);
+        assert!(asks_to_resume(&mut bench));
     }
 }
