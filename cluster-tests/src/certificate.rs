@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -54,9 +54,23 @@ impl Certificate {
         Dev::start_with(tls.chain(arguments.iter().copied())).await
     }
 
+    /// Starts a server that uses the certificate, with a limit on open files.
+    pub async fn serve_with_files(&self, most: u32) -> Result<Dev> {
+        Dev::start_with_files_and(most, &self.arguments()?).await
+    }
+
     /// Connects to such a server and negotiates a protocol (ALPN).
     pub async fn connect(&self, server: &Dev, protocol: &str) -> Result<TlsStream<TcpStream>> {
         handshake(server, self.authority.clone(), protocol).await
+    }
+
+    /// Does a handshake for HTTP/1.1 on this socket, with one version of TLS.
+    pub async fn encrypt(
+        &self,
+        socket: TcpStream,
+        version: &'static SupportedProtocolVersion,
+    ) -> Result<TlsStream<TcpStream>> {
+        encrypt(socket, self.authority.clone(), "http/1.1", &[version]).await
     }
 }
 
@@ -66,15 +80,25 @@ pub async fn handshake(
     authority: CertificateDer<'static>,
     protocol: &str,
 ) -> Result<TlsStream<TcpStream>> {
+    let socket = TcpStream::connect(&server.clients).await?;
+    encrypt(socket, authority, protocol, rustls::DEFAULT_VERSIONS).await
+}
+
+async fn encrypt(
+    stream: TcpStream,
+    authority: CertificateDer<'static>,
+    protocol: &str,
+    versions: &[&'static SupportedProtocolVersion],
+) -> Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(authority)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
+        .with_protocol_versions(versions)?
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
-    let stream = TcpStream::connect(&server.clients).await?;
+    stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::new(config));
     let name = ServerName::try_from("localhost")?;
     Ok(timeout(PATIENCE, connector.connect(name, stream)).await??)

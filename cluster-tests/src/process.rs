@@ -255,11 +255,17 @@ impl Dev {
 
     /// Starts `dunlin dev` with a limit on open files.
     pub async fn start_with_files(most: u32) -> Result<Self> {
+        Self::start_with_files_and(most, &[]).await
+    }
+
+    /// Starts `dunlin dev` with a limit on open files, and more arguments.
+    pub async fn start_with_files_and(most: u32, arguments: &[String]) -> Result<Self> {
         let limited = format!("ulimit -n {most} && exec \"$0\" \"$@\"");
         let mut command = command_of("bash".as_ref(), ["-c", &limited]);
         command
             .arg(binary())
-            .args(["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+            .args(["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
+            .args(arguments);
         Self::start_command(command).await
     }
 

@@ -29,6 +29,8 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
+use crate::tls::node_test_over_tls;
+
 /// An HTTP/2 connection.
 #[derive(Clone)]
 struct Client(SendRequest<Full<Bytes>>);
@@ -164,7 +166,7 @@ impl EventStream {
     }
 }
 
-fn open_files(server: &Dev) -> Result<usize> {
+pub(crate) fn open_files(server: &Dev) -> Result<usize> {
     let files = format!("/proc/{}/fd", server.pid());
     Ok(std::fs::read_dir(files)?.count())
 }
@@ -226,6 +228,49 @@ async fn http2_is_negotiated_by_tls() -> Result<()> {
     let stream = certificate.connect(&server, "h2").await?;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     all_on_one_connection(&server, &Client::on(stream).await?).await
+}
+
+#[tokio::test]
+async fn chromium_opens_websockets_over_http2_by_default() -> Result<()> {
+    node_test_over_tls("http2.test.mjs", "all").await
+}
+
+#[tokio::test]
+async fn chromium_opens_websockets_over_http1_if_http2_is_for_requests() -> Result<()> {
+    node_test_over_tls("http2.test.mjs", "requests").await
+}
+
+#[tokio::test]
+async fn chromium_uses_only_http1_if_http2_is_off() -> Result<()> {
+    node_test_over_tls("http2.test.mjs", "off").await
+}
+
+#[tokio::test]
+async fn http2_for_requests_has_event_streams_and_no_websockets() -> Result<()> {
+    let server = Dev::start_with(["--http2", "requests"]).await?;
+    let client = Client::connect(&server.clients).await?;
+    let mut stream = client.stream("channel=news").await?;
+    let path = format!("/app/{KEY}?protocol=7");
+    assert!(client.handshake(&path, "13").await.is_err());
+    client.publish("news", "still").await?;
+    stream.until("data: still\n").await
+}
+
+#[tokio::test]
+async fn prior_knowledge_is_refused_with_a_reason_if_http2_is_off() -> Result<()> {
+    let server = Dev::start_with(["--http2", "off"]).await?;
+    let mut stream = TcpStream::connect(&server.clients).await?;
+    stream
+        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        .await?;
+    let mut answer = Vec::new();
+    timeout(PATIENCE, stream.read_to_end(&mut answer)).await??;
+    // Empty settings, then GOAWAY with HTTP_1_1_REQUIRED and a text.
+    assert_eq!([answer[3], answer[12], answer[25]], [4, 7, 0x0d]);
+    assert_eq!(usize::from(answer[11]), answer.len() - 18);
+    assert!(std::str::from_utf8(&answer[26..])?.contains("--http2 all"));
+    assert!(server.log().contains("--http2 all"), "{}", server.log());
+    publish(&server, "news", "e", "over HTTP/1.1").await
 }
 
 #[tokio::test]
@@ -341,10 +386,25 @@ async fn an_unread_stream_ends_alone() -> Result<()> {
 #[tokio::test]
 async fn streams_do_not_use_up_all_files() -> Result<()> {
     let server = Dev::start_with_files(1_024).await?;
+    streams_leave_files(&server, async || Client::connect(&server.clients).await).await
+}
+
+#[tokio::test]
+async fn streams_with_tls_do_not_use_up_all_files() -> Result<()> {
+    let certificate = Certificate::new()?;
+    let server = certificate.serve_with_files(1_024).await?;
+    let connect = async || Client::on(certificate.connect(&server, "h2").await?).await;
+    streams_leave_files(&server, connect).await
+}
+
+async fn streams_leave_files(
+    server: &Dev,
+    connect: impl AsyncFn() -> Result<Client>,
+) -> Result<()> {
     let mut held = Vec::new();
     let refused = 'full: loop {
         ensure!(held.len() < 1_000, "the server never refuses a stream");
-        let client = Client::connect(&server.clients).await?;
+        let client = connect().await?;
         for _ in 0..100 {
             let answer = client.get(&format!("/app/{KEY}/sse?channel=news")).await?;
             if answer.status() != 200 {
@@ -356,14 +416,14 @@ async fn streams_do_not_use_up_all_files() -> Result<()> {
     assert_eq!(refused.status(), 503);
     assert!(refused.headers().contains_key("retry-after"));
     let limited = ["limiter=\"connections\""];
-    let limited = metric(&server, "dunlin_rate_limit_triggered_total", &limited).await?;
+    let limited = metric(server, "dunlin_rate_limit_triggered_total", &limited).await?;
     assert_eq!(limited, 1.0);
     assert!(held.len() > 200, "{} streams", held.len());
-    assert!(open_files(&server)? < 1_000);
-    publish(&server, "news", "e", "x").await?;
+    assert!(open_files(server)? < 1_000);
+    connect().await?.publish("news", "x").await?;
     held.clear();
     eventually("the server accepts streams again", async || {
-        let client = Client::connect(&server.clients).await.ok()?;
+        let client = connect().await.ok()?;
         client.stream("channel=news").await.ok()
     })
     .await;

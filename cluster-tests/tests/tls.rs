@@ -5,6 +5,9 @@
     reason = "shell: signatures contain the time"
 )]
 
+mod crowds;
+mod records;
+
 use std::fs;
 use std::path::PathBuf;
 
@@ -28,6 +31,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 
+use crate::clients::run_node_test;
 use crate::process_conditions::{has_subjects, status_names};
 
 type Client = WebSocketStream<TlsStream<TcpStream>>;
@@ -46,7 +50,11 @@ async fn follow(stream: TlsStream<TcpStream>, channel: &str) -> Result<Client> {
 }
 
 async fn frame(client: &mut Client) -> Result<Value> {
-    match timeout(PATIENCE, client.next()).await.context("no frame")? {
+    let mut message = timeout(PATIENCE, client.next()).await.context("no frame")?;
+    if let Some(Ok(Message::Ping(_))) = message {
+        message = timeout(PATIENCE, client.next()).await.context("no frame")?;
+    }
+    match message {
         Some(Ok(Message::Text(text))) => Ok(serde_json::from_str(&text)?),
         other => bail!("a frame expected: {other:?}"),
     }
@@ -61,6 +69,10 @@ async fn ask(mut stream: TlsStream<TcpStream>, request: &str) -> Result<String> 
 }
 
 async fn publish(certificate: &Certificate, server: &Dev, data: &str) -> Result<()> {
+    publish_on(certificate.connect(server, "http/1.1").await?, data).await
+}
+
+async fn publish_on(stream: TlsStream<TcpStream>, data: &str) -> Result<()> {
     let path = "/apps/app-id/events";
     let body = json!({ "name": "e", "channel": "news", "data": data }).to_string();
     let query = signed_query("POST", path, &body, "app-secret", UnixTime::now());
@@ -68,9 +80,36 @@ async fn publish(certificate: &Certificate, server: &Dev, data: &str) -> Result<
     let request = format!(
         "POST {path}?{query} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
     );
-    let answer = ask(certificate.connect(server, "http/1.1").await?, &request).await?;
+    let answer = ask(stream, &request).await?;
     anyhow::ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     Ok(())
+}
+
+/// Waits until a metric has this value.
+async fn reaches(server: &Dev, name: &str, label: &str, value: u32) {
+    eventually(&format!("{name} of {label} is {value}"), async || {
+        (metric(server, name, &[label]).await.ok()? == f64::from(value)).then_some(())
+    })
+    .await;
+}
+
+/// Runs a test file of `clients/` against a server with TLS and this value of `http2`.
+pub(crate) async fn node_test_over_tls(file: &str, http2: &str) -> Result<()> {
+    let certificate = Certificate::new()?;
+    let server = certificate.serve(&["--http2", http2]).await?;
+    let [_, authority, ..] = certificate.arguments()?;
+    let address = server.clients.replace("127.0.0.1", "localhost");
+    let places = [
+        ("DUNLIN_URL", format!("https://{address}")),
+        ("NODE_EXTRA_CA_CERTS", authority),
+        ("HTTP2", http2.to_owned()),
+    ];
+    run_node_test(file, &places, || server.log()).await
+}
+
+#[tokio::test]
+async fn client_libraries_and_curl() -> Result<()> {
+    node_test_over_tls("tls.test.mjs", "all").await
 }
 
 #[tokio::test]
@@ -103,13 +142,7 @@ async fn clients_and_backends_connect_by_tls() -> Result<()> {
     publish(&certificate, &server, "after").await?;
     assert_eq!(frame(&mut client).await?["data"], "after");
     client.close(None).await?;
-    eventually("the connection is no longer counted", async || {
-        let clients = metric(&server, "dunlin_connected_clients", &["websocket"])
-            .await
-            .ok()?;
-        (clients == 0.0).then_some(())
-    })
-    .await;
+    reaches(&server, "dunlin_connected_clients", "websocket", 0).await;
     Ok(())
 }
 

@@ -211,7 +211,7 @@ const CLIENTS_WANTED: usize = 10_000;
 /// ask for more, because a small server may never reach it.
 pub(crate) fn warn_about_file_limit(config: &dunlin_config::Clients) {
     if let Some(limit) = open_files::raise_limit() {
-        let clients = config.room(limit as usize).clients;
+        let clients = open_files::FileQuota::of(limit as usize).clients;
         let wanted = config.limits.connections_max as usize;
         if clients < wanted {
             let cause = format!(

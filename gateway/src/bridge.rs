@@ -1,7 +1,6 @@
-//! Shell: pairs of local sockets. A worker writes directly to kernel sockets. For an encrypted
-//! connection or a stream over HTTP/2 it gets one end of a pair, and a task copies the data between
-//! the other end and the client. This costs a copy and a task switch for each delivery, but keeps
-//! the path of plain connections short.
+//! Shell: pairs of local sockets. A worker writes directly to kernel sockets. For a stream of HTTP/2
+//! it gets one end of a pair, and a task copies the data between the other end and the stream. This
+//! costs a copy and a task switch for each delivery, but keeps HTTP/2 out of the workers.
 
 use std::io;
 use std::os::fd::OwnedFd;

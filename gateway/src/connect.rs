@@ -105,7 +105,7 @@ impl Attempt {
     /// Admits the client, unless it exceeds a limit or another gateway should have it.
     pub(crate) fn admit(&self, app: &Arc<App>) -> Result<ConnectionPermit, Denial> {
         let further_files = match self.request.version {
-            Version::HTTP_2 if self.context.config.tls.is_none() => PAIR_FILES,
+            Version::HTTP_2 => PAIR_FILES,
             _ => 0,
         };
         let admitted = self

@@ -42,8 +42,13 @@ impl Load {
     }
 
     pub(crate) fn request(self: &Arc<Self>) -> LoadGuard {
-        self.requests.fetch_add(1, Ordering::Relaxed);
         self.served.fetch_add(1, Ordering::Relaxed);
+        self.work()
+    }
+
+    /// The client waits for the server, so its connection is not idle.
+    pub(crate) fn work(self: &Arc<Self>) -> LoadGuard {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         LoadGuard {
             load: Arc::clone(self),
             is_stream: false,

@@ -10,6 +10,7 @@
 
 mod connection;
 mod eviction;
+mod handshakes;
 mod http2;
 mod idle_timer;
 mod listener;
@@ -27,7 +28,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::config::{Config, Http2};
 #[cfg(doc)]
 use crate::context::Slot;
 use crate::core::limits::Limiter;
@@ -38,17 +39,18 @@ use crate::tls::{self, Tls};
 use crate::worker;
 use connection::{Connection, RoundRobin};
 use eviction::EvictionTable;
+use handshakes::Handshakes;
 pub(crate) use http2::{GoAway, PAIR_FILES};
 pub(crate) use listener::BoundSocket;
 use listener::Listener;
-use preface::{MismatchReporter, Preface};
+use preface::{Mismatch, MismatchReporter, Preface};
 pub(crate) use routes::{Routes, counted};
 
 /// How long a client can take to send the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a request's head.
 const HEAD_BYTES_MAX: usize = 16 * 1_024;
-/// How long the server phase when no file descriptors are left.
+/// How long the server pauses when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepting works again after this time without a failure.
 const ACCEPT_RECOVERS: Duration = Duration::from_secs(2);
@@ -76,13 +78,15 @@ pub(crate) async fn run(
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), Error> {
     let requests_max = parts.config.limits.requests_max;
+    let start = |tls| Handshakes::start(tls, parts.workers.len()).map(Arc::new);
+    let handshakes = parts.tls.map(start).transpose().map_err(Error::Thread)?;
     let mut server = Server {
         workers: Arc::new(RoundRobin {
             workers: parts.workers,
             next: AtomicUsize::new(0),
         }),
         routes: parts.routes,
-        tls: parts.tls,
+        handshakes,
         config: parts.config,
         metrics: parts.metrics,
         draining: parts.draining,
@@ -148,7 +152,8 @@ pub(crate) async fn run(
 struct Server {
     routes: Arc<Routes>,
     workers: Arc<RoundRobin>,
-    tls: Option<Tls>,
+    /// `None`: the port has no TLS.
+    handshakes: Option<Arc<Handshakes>>,
     config: Arc<Config>,
     metrics: Arc<Metrics>,
     draining: watch::Receiver<bool>,
@@ -182,10 +187,10 @@ impl Server {
             draining: self.draining.clone(),
             shutdown: self.shutdown.clone(),
         };
-        let (tls, mismatches) = (self.tls.clone(), Arc::clone(&self.mismatches));
+        let (handshakes, mismatches) = (self.handshakes.clone(), Arc::clone(&self.mismatches));
         let mut shutdown = self.shutdown.clone();
         let serve = async move {
-            let time_limit = match &tls {
+            let time_limit = match &handshakes {
                 Some(_) => tls::HANDSHAKE,
                 None => connection.config.http_idle_timeout,
             };
@@ -197,21 +202,24 @@ impl Server {
                 } => None,
             };
             let Some(preface) = preface else { return };
-            match (tls, preface) {
-                (None, Preface::Http1) => connection.serve(stream).await,
-                (None, Preface::Http2) => {
-                    connection.serve_streams(stream, PAIR_FILES).await;
+            let mismatch = match (handshakes, preface) {
+                (None, Preface::Http1) => return connection.serve(stream).await,
+                (None, Preface::Http2) if connection.config.http2 == Http2::Off => Mismatch::Http2,
+                (None, Preface::Http2) => return connection.serve_streams(stream).await,
+                (None, Preface::Tls) => Mismatch::Tls,
+                (Some(handshakes), Preface::Tls) => {
+                    return match handshakes.accept(stream, &connection.load).await {
+                        Some(stream) if http2::is_agreed(&stream) => {
+                            connection.serve_streams(stream).await
+                        }
+                        Some(stream) => connection.serve(stream).await,
+                        None => {}
+                    };
                 }
-                (Some(tls), Preface::Tls) => match tls.accept(stream).await {
-                    Some(stream) if http2::is_agreed(&stream) => {
-                        // With TLS each client has a pair of sockets anyway.
-                        connection.serve_streams(stream, 0).await;
-                    }
-                    Some(stream) => connection.serve(stream).await,
-                    None => {}
-                },
-                (_, preface) => mismatches.answer(stream, peer, preface).await,
-            }
+                (Some(_), Preface::Http1 | Preface::Http2) => Mismatch::Plaintext,
+                (_, Preface::ProxyProtocol) => Mismatch::ProxyProtocol,
+            };
+            mismatches.answer(stream, peer, mismatch).await;
         };
         self.eviction.add(self.connections.spawn(serve), load);
     }

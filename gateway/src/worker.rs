@@ -1,7 +1,8 @@
 //! Shell: one thread per core, which owns its connections. The decisions are those of
 //! [`core::worker`](crate::core::worker). No recipient costs a lock or a wake-up: a
-//! publication is encoded once, and the bytes are written directly to the sockets. If a
-//! socket is full, or if several publications wait, pointers are queued and written together.
+//! publication is encoded once, and the bytes are written directly to the sockets, with TLS
+//! encrypted for each. If a socket is full, or if several publications wait, pointers are queued
+//! and written together.
 //!
 //! Each connection has a small task that waits for input. All of them share one read
 //! buffer. While a socket is full, a second task waits for room.
@@ -10,6 +11,7 @@ mod mailbox;
 mod recording;
 mod socket;
 mod tasks;
+mod tls;
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use mailbox::Inbox;
 pub(crate) use mailbox::Mailbox;
 pub(crate) use socket::{tune, write_timeout};
 use tasks::Worker;
+pub(crate) use tls::Encryption;
 
 /// Connections that may wait for a worker.
 const ACCEPTS: usize = 1_024;
@@ -48,6 +51,8 @@ const LINGER: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Takeover {
     pub(crate) stream: TcpStream,
+    /// `None`: the worker writes plaintext to the socket.
+    pub(crate) tls: Option<Encryption>,
     /// The head of the response, to be written first. For a stream of HTTP/2 it is empty, or
     /// a marker that the stream has begun.
     pub(crate) head: Bytes,

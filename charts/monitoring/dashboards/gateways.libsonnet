@@ -182,7 +182,7 @@ function(config)
           },
           {
             title: 'Open files',
-            about: 'Share of the limit of open files. A client needs one, with TLS up to three.',
+            about: 'Share of the limit of open files. A client needs one, over HTTP/2 up to three.',
             unit: 'percentunit',
             queries: [[q.each, '%s / %s' % [q.select('process_open_fds', q.gateways), q.select('process_max_fds', q.gateways)]]],
           },

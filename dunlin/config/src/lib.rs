@@ -20,7 +20,7 @@ use flags::{Config, Flags, Group};
 use gateway::core::admission::{self, AddressLimits};
 use gateway::core::connection;
 use gateway::core::leaving::Pace;
-use gateway::core::memory::{CLIENT_BYTES, Shares, TLS_CLIENT_BYTES};
+use gateway::core::memory::{CLIENT_BYTES, Shares, TLS_BYTES};
 use gateway::core::workers::WORKERS_MAX;
 use gateway::{OutboxLimits, tls};
 pub use memory::{Memory, read_limit as memory_limit};
@@ -374,27 +374,20 @@ impl Clients {
         if self.has_tls() { "https" } else { "http" }
     }
 
-    /// The connections that are possible with a limit of open files.
-    pub fn room(&self, files: usize) -> FileQuota {
-        FileQuota::of(
-            files,
-            match self.tls_cert {
-                // One for the client, and a socket pair to the worker.
-                Some(_) => 3,
-                None => 1,
-            },
-        )
-    }
-
     /// The limits for clients in a process with this limit of open files, or none.
     pub fn limits(&self, files: Option<u64>) -> gateway::Limits {
         let files = files.map_or(usize::MAX, |files| files as usize);
         let limits = &self.limits;
-        let room = self.room(files);
+        let room = FileQuota::of(files);
         // Without free files the kernel would refuse connections without a message.
         let most = match limits.connections_max as usize {
             0 => room.clients.min(self.clients_in_memory()),
             most => most.min(room.clients),
+        };
+        // With TLS, a stream of HTTP/2 takes the files of three clients, and their memory too.
+        let files_max = match limits.connections_max {
+            0 if self.scheme() == "https" => most,
+            _ => room.clients,
         };
         let connects = Rate {
             burst: limits.connects_per_ip_per_s.saturating_mul(10),
@@ -408,7 +401,7 @@ impl Clients {
         gateway::Limits {
             admission: admission::Limits {
                 connections_max: most,
-                files_max: room.clients,
+                files_max,
                 refusals_max: room.refusals,
                 of_address,
             },
@@ -425,11 +418,14 @@ impl Clients {
 
     /// How many clients fit into the memory.
     fn clients_in_memory(&self) -> usize {
-        let client_bytes = match (&self.tls_cert, self.mastodon) {
-            (Some(_), _) => TLS_CLIENT_BYTES,
-            (None, true) => gateway::core::protocol::mastodon::CLIENT_BYTES,
-            (None, false) => CLIENT_BYTES,
+        let mut client_bytes = if self.mastodon {
+            gateway::core::protocol::mastodon::CLIENT_BYTES
+        } else {
+            CLIENT_BYTES
         };
+        if self.scheme() == "https" {
+            client_bytes += TLS_BYTES;
+        }
         self.shares.clients_bytes / client_bytes
     }
 

@@ -22,7 +22,7 @@ pub fn raise_limit() -> Option<u64> {
 
 /// How many connections of each kind fit into the limit of open files.
 pub struct FileQuota {
-    /// Connections of clients.
+    /// Connections of clients. A stream of HTTP/2 counts as three.
     pub clients: usize,
     /// Connections of backends, and new connections without a request.
     pub(super) requests: usize,
@@ -34,12 +34,13 @@ impl FileQuota {
     /// File descriptors for other purposes: listeners, epoll, the bus, logs.
     pub(super) const RESERVED_FILES: usize = 64;
 
-    pub(super) fn of(files: usize, of_a_client: usize) -> Self {
+    /// Divides a limit of open files.
+    pub fn of(files: usize) -> Self {
         let requests = (files / 16).clamp(16, 4_096);
         let refusals = requests / 4;
-        let others = Self::RESERVED_FILES + requests + refusals * of_a_client;
+        let others = Self::RESERVED_FILES + requests + refusals;
         Self {
-            clients: (files.saturating_sub(others) / of_a_client).max(1),
+            clients: files.saturating_sub(others).max(1),
             requests,
             refusals,
         }

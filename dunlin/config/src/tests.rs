@@ -142,13 +142,13 @@ fn tls_needs_certificate_and_key() {
     assert_eq!((clients.tls().is_some(), clients.scheme()), (true, "https"));
     let plain = dev("").unwrap().clients;
     assert_eq!((plain.tls().is_some(), plain.scheme()), (false, "http"));
-    for (clients, of_a_client) in [(&plain, 1), (&clients, 3)] {
+    for clients in [&plain, &clients] {
         let limits = clients.limits(Some(3_000)).admission;
-        let of_clients = of_a_client * (limits.connections_max + limits.refusals_max);
-        let others = FileQuota::RESERVED_FILES + FileQuota::of(3_000, of_a_client).requests;
-        let left = 3_000 - of_clients - others;
-        assert!(left < of_a_client, "{left} of 3000 files are unused");
+        let others = FileQuota::RESERVED_FILES + FileQuota::of(3_000).requests;
+        assert_eq!(limits.connections_max + limits.refusals_max + others, 3_000);
     }
+    let limits = clients.limits(None).admission;
+    assert_eq!(limits.files_max, limits.connections_max, "memory counts");
     for (one, lacks) in [("tls_cert", "tls_key"), ("tls_key", "tls_cert")] {
         let problem = dev(&format!("{one} = \"a\"")).map(drop).unwrap_err();
         assert!(problem.contains(&format!("{lacks} is not")), "{problem}");
@@ -170,7 +170,7 @@ fn limits_by_address_are_off_until_proxies_are_known() {
         (2_000, 70)
     );
     // There are enough files for the maximum of all kinds of connections.
-    let room = on.connections_max + on.refusals_max + FileQuota::of(1_024, 1).requests;
+    let room = on.connections_max + on.refusals_max + FileQuota::of(1_024).requests;
     assert!(room < 1_024 && on.connections_max > 800, "{on:?}");
     assert_eq!(limits("[limits]\nconnections_max = 7\n").connections_max, 7);
     let many = limits("[limits]\nconnections_max = 1000000\n");

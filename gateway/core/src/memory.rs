@@ -9,8 +9,8 @@ const MIB: usize = 1_024 * KIB;
 
 /// Memory of an idle client, with its socket in the kernel.
 pub const CLIENT_BYTES: usize = 6 * KIB;
-/// Memory of an idle client with TLS, which has buffers and a pair of sockets.
-pub const TLS_CLIENT_BYTES: usize = 32 * KIB;
+/// Memory that TLS adds to an idle client: keys, and a buffer for input.
+pub const TLS_BYTES: usize = 9 * KIB;
 
 /// The default limits of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,9 @@
 //! What is on its way to one socket. Frames are written at once if possible, and otherwise wait in
 //! the [`Outbox`].
+//!
+//! A socket with TLS can accept bytes that it cannot send yet. Its `flush` then fails with
+//! `WouldBlock`, and an empty frame stands for these bytes in the outbox. So the client counts as
+//! blocked, and the limit of age applies.
 
 use std::io::{self, IoSlice};
 
@@ -84,7 +88,7 @@ impl Output {
             return Write::Blocked;
         }
         match socket.write(frame) {
-            Ok(written) if written == frame.len() => return Write::Done,
+            Ok(written) if written == frame.len() => return self.flush_socket(socket),
             Ok(written) => self.outbox.push_rest(frame, written),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.outbox.push(frame.clone())
@@ -96,7 +100,10 @@ impl Output {
 
     /// Writes the outbox, many frames per write. There is nothing to do while the head is held.
     pub(crate) fn flush(&mut self, socket: &mut impl io::Write) -> Write {
-        while !self.is_held() && !self.outbox.is_empty() {
+        if self.is_held() {
+            return Write::Done;
+        }
+        while !self.outbox.is_empty() {
             let mut slices = [IoSlice::new(&[]); GATHER];
             let count = self.outbox.gather(&mut slices);
             match socket.write_vectored(&slices[..count]) {
@@ -105,7 +112,19 @@ impl Output {
                 Err(_) => return Write::Gone,
             }
         }
-        Write::Done
+        self.flush_socket(socket)
+    }
+
+    /// The socket has accepted everything. Checks that it has sent it too.
+    fn flush_socket(&mut self, socket: &mut (impl io::Write + ?Sized)) -> Write {
+        match socket.flush() {
+            Ok(()) => Write::Done,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.outbox.push(Bytes::new());
+                Write::Blocked
+            }
+            Err(_) => Write::Gone,
+        }
     }
 
     /// Holds all output back until [`Self::release_head`].
@@ -139,6 +158,70 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Accepts one write while it is full, as a socket with TLS does.
+    #[derive(Default)]
+    struct Buffered {
+        is_full: bool,
+        accepted: Vec<u8>,
+        sent: Vec<u8>,
+    }
+
+    impl io::Write for Buffered {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.flush()?;
+            self.accepted.extend_from_slice(bytes);
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            if self.is_full && !self.accepted.is_empty() {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            self.sent.append(&mut self.accepted);
+            Ok(())
+        }
+    }
+
+    /// A full socket that has accepted the only frame.
+    fn accepted(is_direct: bool) -> (Output, Buffered) {
+        let mut output = Output::new(Timestamp(0));
+        let mut socket = Buffered {
+            is_full: true,
+            ..Buffered::default()
+        };
+        let written = output.offer(&mut socket, &"last".into(), is_direct, Timestamp(0));
+        assert_eq!(written, Write::Blocked);
+        assert_eq!(output.flush(&mut socket), Write::Blocked);
+        assert_eq!(socket.accepted, b"last");
+        (output, socket)
+    }
+
+    #[test]
+    fn accepted_bytes_age_until_the_socket_has_sent_them() {
+        for is_direct in [true, false] {
+            let (mut output, mut socket) = accepted(is_direct);
+            output.outbox.mark(Timestamp(0));
+            assert_eq!(output.flush(&mut socket), Write::Blocked);
+            assert_eq!(output.outbox.mark(Timestamp(7_000)).as_secs(), 7);
+            socket.is_full = false;
+            assert_eq!(output.flush(&mut socket), Write::Done);
+            assert_eq!(socket.sent, b"last");
+            assert!(output.outbox.is_empty());
+            assert!(output.outbox.mark(Timestamp(8_000)).is_zero());
+        }
+    }
+
+    #[test]
+    fn accepted_bytes_still_wait_after_the_outbox_was_dropped() {
+        let (mut output, mut socket) = accepted(true);
+        output.outbox.drop_unsent();
+        assert_eq!(output.flush(&mut socket), Write::Blocked);
+        output.push("close".into(), Timestamp(0));
+        socket.is_full = false;
+        assert_eq!(output.flush(&mut socket), Write::Done);
+        assert_eq!(socket.sent, b"lastclose");
+    }
 
     #[test]
     fn a_held_head_delays_all_frames_until_too_many_wait() {

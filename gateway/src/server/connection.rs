@@ -27,12 +27,12 @@ use tokio_tungstenite::tungstenite::handshake::server::write_response;
 use super::http2::{self, Streams};
 use super::idle_timer::{CountingStream, IdleTimer};
 use super::{HEAD_BYTES_MAX, Routes, SHUTDOWN_TIMEOUT};
-use crate::config::{Config, OutboxLimits};
+use crate::config::Config;
 use crate::context::{HandOver, Slot};
 use crate::load::Load;
 use crate::metrics::Metrics;
-use crate::worker::{self, Takeover};
-use crate::{bridge, tls};
+use crate::tls;
+use crate::worker::{self, Encryption, Takeover};
 
 /// Distributes clients evenly over the workers.
 pub(super) struct RoundRobin {
@@ -49,31 +49,29 @@ impl RoundRobin {
 
 /// A connection that can be given to a worker.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    fn tune(&self, outbox: &OutboxLimits) -> io::Result<()>;
+    fn socket(&self) -> &TcpStream;
 
-    /// The socket for the worker.
-    fn for_worker(self, outbox: &OutboxLimits) -> io::Result<std::net::TcpStream>;
+    fn into_parts(self) -> (TcpStream, Option<Encryption>);
 }
 
 impl Stream for TcpStream {
-    fn tune(&self, outbox: &OutboxLimits) -> io::Result<()> {
-        worker::tune(self, outbox)
+    fn socket(&self) -> &TcpStream {
+        self
     }
 
-    fn for_worker(self, _: &OutboxLimits) -> io::Result<std::net::TcpStream> {
-        self.into_std()
+    fn into_parts(self) -> (TcpStream, Option<Encryption>) {
+        (self, None)
     }
 }
 
 impl Stream for tls::Stream {
-    fn tune(&self, outbox: &OutboxLimits) -> io::Result<()> {
-        worker::tune(self.get_ref().0, outbox)
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0
     }
 
-    fn for_worker(self, outbox: &OutboxLimits) -> io::Result<std::net::TcpStream> {
-        let (near, far) = bridge::pair()?;
-        tokio::spawn(bridge::carry(self, near, worker::write_timeout(outbox)));
-        Ok(far)
+    fn into_parts(self) -> (TcpStream, Option<Encryption>) {
+        let (socket, connection) = self.into_inner();
+        (socket, Some(Encryption::new(connection)))
     }
 }
 
@@ -133,10 +131,9 @@ impl Connection {
         }
     }
 
-    /// Serves a connection over HTTP/2 until it ends. Workers can own some of its streams,
-    /// which need `further_files` each.
-    pub(super) async fn serve_streams(self, stream: impl Stream, further_files: usize) {
-        if let Err(error) = stream.tune(&self.config.outbox) {
+    /// Serves a connection over HTTP/2 until it ends. Workers can own some of its streams.
+    pub(super) async fn serve_streams(self, stream: impl Stream) {
+        if let Err(error) = worker::tune(stream.socket(), &self.config.outbox) {
             tracing::debug!(%error, "a connection has ended before it began");
             return;
         }
@@ -145,15 +142,13 @@ impl Connection {
             config: Arc::clone(&self.config),
             load: Arc::clone(&self.load),
             metrics: Arc::clone(&self.metrics),
-            further_files,
         });
         let hand_over: HandOver = Arc::new(move |handover, since| {
             let streams = Arc::clone(&streams);
             async move { streams.hand_over(handover, since).await }.boxed()
         });
         let handler = self.handler(hand_over, false);
-        let idle = self.config.http_idle_timeout;
-        http2::serve(stream, handler, &self.load, idle, self.shutdown).await;
+        http2::serve(stream, handler, &self.load, &self.config, self.shutdown).await;
     }
 
     /// Serves a connection over HTTP/1 until it ends or a worker owns it.
@@ -201,14 +196,13 @@ impl Connection {
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
             return;
         };
-        let outbox = &self.config.outbox;
-        let stream = parts.io.into_inner().stream;
-        let tuned = stream.tune(outbox);
-        let socket = tuned.and_then(|()| stream.for_worker(outbox));
+        let (socket, tls) = parts.io.into_inner().stream.into_parts();
+        let socket = worker::tune(&socket, &self.config.outbox).and_then(|()| socket.into_std());
         match socket.and_then(|socket| Ok((socket, encode(handover.head)?))) {
             Ok((stream, head)) => {
                 let takeover = Takeover {
                     stream,
+                    tls,
                     head,
                     leftover: parts.read_buf,
                     client: handover.client,

@@ -1,5 +1,5 @@
 //! Shell: connections over HTTP/2 (RFC 9113). If a stream is an event stream or a WebSocket
-//! (RFC 8441), a worker gets one end of a pair of local sockets for it, as with TLS.
+//! (RFC 8441), a worker gets one end of a pair of local sockets for it.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -28,7 +28,7 @@ use super::connection::{Handler, RoundRobin};
 use super::idle_timer::IdleTimer;
 use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
 use crate::bridge::{self, LINGER};
-use crate::config::Config;
+use crate::config::{Config, Http2};
 use crate::context::Handover;
 use crate::load::Load;
 use crate::metrics::Metrics;
@@ -62,8 +62,6 @@ pub(super) struct Streams {
     pub(super) config: Arc<Config>,
     pub(super) load: Arc<Load>,
     pub(super) metrics: Arc<Metrics>,
-    /// Files that each stream needs in addition to one.
-    pub(super) further_files: usize,
 }
 
 tokio::task_local! {
@@ -109,7 +107,7 @@ pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     handler: impl Handler,
     load: &Load,
-    idle: Duration,
+    config: &Config,
     mut shutdown: watch::Receiver<bool>,
 ) {
     let go_away = GoAway::default();
@@ -118,9 +116,13 @@ pub(super) async fn serve(
         request.extensions_mut().insert(go_away.clone());
         handler(request)
     });
-    let connection = http2::Builder::new(Executor)
+    let mut builder = http2::Builder::new(Executor);
+    // Without this offer, browsers open their WebSockets over HTTP/1.1.
+    if config.http2 == Http2::All {
+        builder.enable_connect_protocol();
+    }
+    let connection = builder
         .timer(TokioTimer::new())
-        .enable_connect_protocol()
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .initial_stream_window_size(STREAM_WINDOW)
@@ -130,7 +132,7 @@ pub(super) async fn serve(
         .keep_alive_timeout(PING_INTERVAL)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
-    let mut idle_timer = IdleTimer::new(idle);
+    let mut idle_timer = IdleTimer::new(config.http_idle_timeout);
     let mut stopping = false;
     loop {
         let ended = poll_fn(|cx| {
@@ -158,7 +160,7 @@ pub(super) async fn serve(
 impl Streams {
     /// Gives a stream to a worker.
     pub(super) async fn hand_over(&self, mut handover: Handover, since: Instant) -> Response {
-        if let Err(refusal) = handover.client.permit.reserve_files(self.further_files) {
+        if let Err(refusal) = handover.client.permit.reserve_files(PAIR_FILES) {
             self.metrics.count_limited(refusal.limiter, 1);
             return Problem::from(refusal).into_response();
         }
@@ -181,8 +183,10 @@ impl Streams {
         } = handover;
         let time_limit = worker::write_timeout(&self.config.outbox);
         let (near, far) = bridge::pair()?;
+        worker::tune(&far, &self.config.outbox)?;
         let takeover = Takeover {
             stream: far,
+            tls: None,
             head: upgrade.as_ref().map_or(EMPTY_COMMENT, |_| Bytes::new()),
             leftover: Bytes::new(),
             client,

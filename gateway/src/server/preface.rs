@@ -20,7 +20,7 @@ const PEEKS_MAX: u32 = 9;
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// The protocol that the first bytes of a connection announce.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Preface {
     /// HTTP/1, or an unknown protocol.
     Http1,
@@ -54,7 +54,7 @@ impl Preface {
         (!undecided).then_some(Self::Http1)
     }
 
-    /// Phase for the first bytes, without consuming them. `None`: the client sent nothing, or
+    /// Waits for the first bytes, without consuming them. `None`: the client sent nothing, or
     /// too few bytes for some seconds.
     pub(super) async fn peek(stream: &TcpStream, time_limit: Duration) -> Option<Self> {
         let mut seen = [0; PREFACE_BYTES_MAX];
@@ -71,43 +71,70 @@ impl Preface {
         }
         None
     }
+}
 
+/// What a client uses, and this port does not serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Mismatch {
+    Plaintext,
+    Tls,
+    Http2,
+    ProxyProtocol,
+}
+
+impl Mismatch {
     /// The mismatch, and what to change.
-    fn mismatch(self) -> &'static str {
+    fn message(self) -> &'static str {
         match self {
-            Self::Http1 | Self::Http2 => {
+            Self::Plaintext => {
                 "a plain HTTP request was sent to a port with TLS; use https:// and wss://"
             }
             Self::Tls => {
                 "a client uses TLS on a port without TLS; use http:// and ws:// (pusher-js: forceTLS: false), or give the server a certificate with --tls-cert and --tls-key"
+            }
+            Self::Http2 => {
+                "a client or proxy uses HTTP/2, and the setting http2 is off; use HTTP/1.1, or start the server with --http2 all"
             }
             Self::ProxyProtocol => {
                 "a proxy sends PROXY protocol headers, which this server does not support; disable them (HAProxy: send-proxy) and send X-Forwarded-For instead"
             }
         }
     }
+
+    /// The bytes for the client.
+    fn response(self) -> Vec<u8> {
+        let message = self.message();
+        if self == Self::Http2 {
+            // Empty settings, then GOAWAY with HTTP_1_1_REQUIRED before any stream (RFC 9113, 6.8).
+            let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+            let payload = [&[0, 0, 0, 0, 0, 0, 0, 0x0d], message.as_bytes()].concat();
+            let [.., high, middle, low] = payload.len().to_be_bytes();
+            let go_away = [high, middle, low, 7, 0, 0, 0, 0, 0];
+            return [&settings[..], &go_away, &payload].concat();
+        }
+        let response = format!(
+            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{message}\n",
+            message.len() + 1,
+        );
+        response.into_bytes()
+    }
 }
 
 /// Answers clients that use the wrong protocol.
 #[derive(Debug, Default)]
 pub(super) struct MismatchReporter {
-    logged: Mutex<HashMap<Preface, Instant>>,
+    logged: Mutex<HashMap<Mismatch, Instant>>,
 }
 
 impl MismatchReporter {
     /// Sends the client an explanation. If the client cannot show it, the server logs it.
-    pub(super) async fn answer(&self, mut stream: TcpStream, peer: IpAddr, preface: Preface) {
-        let mismatch = preface.mismatch();
-        let is_shown = matches!(preface, Preface::Http1 | Preface::Http2);
-        if !is_shown && self.may_log(preface, Instant::now()) {
-            tracing::warn!(client = %peer, "{mismatch}");
+    pub(super) async fn answer(&self, mut stream: TcpStream, peer: IpAddr, mismatch: Mismatch) {
+        let is_shown = mismatch == Mismatch::Plaintext;
+        if !is_shown && self.may_log(mismatch, Instant::now()) {
+            tracing::warn!(client = %peer, "{}", mismatch.message());
         }
-        let answer = format!(
-            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{mismatch}\n",
-            mismatch.len() + 1,
-        );
         let telling = async {
-            stream.write_all(answer.as_bytes()).await?;
+            stream.write_all(&mismatch.response()).await?;
             stream.shutdown().await?;
             // The kernel resets a connection that is closed with unread data, and the answer
             // would be lost.
@@ -119,13 +146,13 @@ impl MismatchReporter {
         let _ = timeout(LINGER, telling).await;
     }
 
-    fn may_log(&self, preface: Preface, now: Instant) -> bool {
+    fn may_log(&self, mismatch: Mismatch, now: Instant) -> bool {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = logged
-            .get(&preface)
+            .get(&mismatch)
             .is_none_or(|at| now.duration_since(*at) >= LOG_EVERY);
         if is_due {
-            logged.insert(preface, now);
+            logged.insert(mismatch, now);
         }
         is_due
     }
@@ -159,9 +186,9 @@ mod tests {
     #[test]
     fn mismatch_is_logged_at_a_bounded_rate() {
         let (mismatches, now) = (MismatchReporter::default(), Instant::now());
-        assert!(mismatches.may_log(Preface::Tls, now));
-        assert!(!mismatches.may_log(Preface::Tls, now + LOG_EVERY / 2));
-        assert!(mismatches.may_log(Preface::ProxyProtocol, now));
-        assert!(mismatches.may_log(Preface::Tls, now + LOG_EVERY));
+        assert!(mismatches.may_log(Mismatch::Tls, now));
+        assert!(!mismatches.may_log(Mismatch::Tls, now + LOG_EVERY / 2));
+        assert!(mismatches.may_log(Mismatch::ProxyProtocol, now));
+        assert!(mismatches.may_log(Mismatch::Tls, now + LOG_EVERY));
     }
 }

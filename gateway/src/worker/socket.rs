@@ -10,6 +10,7 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
+use super::Encryption;
 use crate::admission::ConnectionPermit;
 use crate::config::OutboxLimits;
 use crate::load::LoadGuard;
@@ -22,6 +23,7 @@ const USER_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) stream: Arc<TcpStream>,
+    pub(super) tls: Option<Encryption>,
     /// Waits for input.
     pub(super) reader: Option<AbortHandle>,
     /// Waits for room, while the socket is full.
@@ -38,24 +40,50 @@ impl Socket {
             .address()
             .or_else(|| Some(self.stream.peer_addr().ok()?.ip()))
     }
+
+    /// Whether input has left the kernel, and has not been read yet.
+    pub(super) fn holds_input(&self) -> bool {
+        self.tls.as_ref().is_some_and(Encryption::holds_input)
+    }
+}
+
+impl io::Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.stream.try_read(buffer),
+            Some(tls) => tls.read(&self.stream, buffer),
+        }
+    }
 }
 
 impl io::Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.try_write(bytes)
+        match &mut self.tls {
+            None => self.stream.try_write(bytes),
+            Some(tls) => tls.write(&self.stream, bytes),
+        }
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.stream.try_write_vectored(slices)
+        match &mut self.tls {
+            None => self.stream.try_write_vectored(slices),
+            Some(tls) => tls.write_record(&self.stream, slices),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        match &mut self.tls {
+            None => Ok(()),
+            Some(tls) => tls.flush(&self.stream),
+        }
     }
 }
 
 impl Drop for Socket {
     fn drop(&mut self) {
+        if let Some(tls) = &mut self.tls {
+            tls.close(&self.stream);
+        }
         for task in self.reader.iter().chain(&self.writer) {
             task.abort();
         }
@@ -70,13 +98,13 @@ pub(crate) fn write_timeout(limits: &OutboxLimits) -> Duration {
 
 /// Sets the options of a client's socket.
 pub(crate) fn tune(stream: impl AsFd, limits: &OutboxLimits) -> io::Result<()> {
+    // By default the kernel buffers megabytes before a slow client is noticed.
+    sockopt::set_socket_send_buffer_size(&stream, limits.send_buffer_bytes)?;
     if sockopt::socket_domain(&stream)? == rustix::net::AddressFamily::UNIX {
         return Ok(());
     }
     // Frames are written whole, so waiting for more would only delay them.
     sockopt::set_tcp_nodelay(&stream, true)?;
-    // By default the kernel buffers megabytes before a slow client is noticed.
-    sockopt::set_socket_send_buffer_size(&stream, limits.send_buffer_bytes)?;
     // Ends connections whose client no longer acknowledges data.
     let write_timeout = write_timeout(limits).as_millis();
     sockopt::set_tcp_user_timeout(&stream, u32::try_from(write_timeout).unwrap_or(u32::MAX))?;

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use proto::time::Timestamp;
-use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 use super::Worker;
@@ -30,7 +29,15 @@ impl Worker {
         if !leftover.is_empty() {
             self.guarded(client, || self.receive(client, &leftover));
         }
+        // TLS may hold what followed the leftover. The socket does not become readable for that.
+        while self.holds_input(client) && self.guarded(client, || self.on_readable(client)) {}
         self.flush();
+    }
+
+    fn holds_input(&self, client: ConnectionIndex) -> bool {
+        let core = &mut self.state().core;
+        core.socket(client)
+            .is_some_and(|socket| socket.holds_input())
     }
 
     fn open(
@@ -39,19 +46,18 @@ impl Worker {
     ) -> io::Result<(ConnectionIndex, Arc<TcpStream>, bytes::Bytes)> {
         let Takeover {
             stream,
+            tls,
             head,
             leftover,
             client,
             since,
             pending,
         } = takeover;
-        // With TLS the worker has one end of a local pair, which fills up first.
-        let bytes = self.config.outbox.send_buffer_bytes;
-        sockopt::set_socket_send_buffer_size(&stream, bytes)?;
         let stream = Arc::new(TcpStream::from_std(stream)?);
         let opening = Opening {
             socket: Socket {
                 stream: Arc::clone(&stream),
+                tls,
                 reader: None,
                 writer: None,
                 permit: client.permit,

@@ -1,6 +1,6 @@
 //! The tasks that wait for the socket of one client.
 
-use std::io;
+use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -11,9 +11,7 @@ use super::{Worker, lock};
 use crate::core::hub::ConnectionIndex;
 
 pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
-    while stream.readable().await.is_ok()
-        && worker.guarded(client, || worker.on_readable(client, &stream))
-    {
+    while stream.readable().await.is_ok() && worker.guarded(client, || worker.on_readable(client)) {
         // A client that never stops sending takes turns with all others.
         tokio::task::yield_now().await;
     }
@@ -25,11 +23,16 @@ pub(super) async fn write(worker: Arc<Worker>, client: ConnectionIndex, stream: 
 
 impl Worker {
     /// The socket has input. Returns whether to go on reading.
-    fn on_readable(self: &Arc<Self>, client: ConnectionIndex, stream: &TcpStream) -> bool {
+    pub(super) fn on_readable(self: &Arc<Self>, client: ConnectionIndex) -> bool {
         let mut buffer = lock(&self.read_buffer);
-        let alive = match stream.try_read(&mut buffer) {
+        let read = match self.state().core.socket(client) {
+            Some(socket) => socket.read(&mut buffer),
+            None => return false,
+        };
+        let alive = match read {
             Ok(count @ 1..) => self.receive(client, &buffer[..count]),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => true,
+            // With TLS, an end without `close_notify` is an error.
             Ok(0) | Err(_) => {
                 self.call(|state| {
                     state.core.advance(Timestamp::now());
