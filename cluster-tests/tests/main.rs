@@ -23,6 +23,7 @@ mod cluster_restarts;
 mod cluster_settings;
 mod cluster_shards;
 mod cluster_upkeep;
+mod compression;
 mod connection_count;
 mod costs;
 mod databases;

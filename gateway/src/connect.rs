@@ -7,6 +7,7 @@
 //!
 //! A WebSocket protocol whose refusals are close codes calls only [`websocket`].
 
+mod compression;
 pub(crate) mod websocket;
 
 use std::net::IpAddr;
@@ -138,8 +139,8 @@ impl Attempt {
     /// HTTP/2: otherwise the connection's task drops the request.
     pub(crate) async fn hand_over(
         &self,
-        head: axum::http::Response<()>,
-        client: Client,
+        mut head: axum::http::Response<()>,
+        mut client: Client,
     ) -> Response {
         let extensions = &self.request.extensions;
         let Some(slot) = extensions.get::<Slot>() else {
@@ -150,12 +151,19 @@ impl Attempt {
             .get::<OnUpgrade>()
             .filter(|_| is_upgrade)
             .cloned();
-        slot.hand_over(Handover {
+        let agreed = compression::negotiate(self);
+        client.compresses = !agreed.is_empty();
+        head.headers_mut().extend(agreed.clone());
+        let handover = Handover {
             head,
             client,
             upgrade,
-        })
-        .await
+        };
+        let mut response = slot.hand_over(handover).await;
+        if response.status().is_success() {
+            response.headers_mut().extend(agreed);
+        }
+        response
     }
 
     /// Counts the refusal that the client receives.

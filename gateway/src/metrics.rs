@@ -1,6 +1,7 @@
 //! The metrics of a gateway. Closed label sets start at zero, so that `rate()` sees the first
 //! increment. Frequent metrics have their handles resolved, so that counting needs no look-up.
 
+mod compression;
 mod connections;
 mod delivery;
 mod evidence;
@@ -22,6 +23,7 @@ use proto::time::{Timestamp, UnixTime};
 use proto_bus::pem::EXPIRY_METRIC;
 
 use crate::core::limits::Limiter;
+use compression::CompressionMetrics;
 use connections::ConnectionMetrics;
 pub(crate) use connections::TYPES;
 use delivery::DeliveryMetrics;
@@ -43,6 +45,7 @@ pub struct Metrics {
     pub(crate) connections: ConnectionMetrics,
     pub(crate) subscriptions: SubscriptionMetrics,
     pub(crate) delivery: DeliveryMetrics,
+    pub(crate) compression: CompressionMetrics,
     pub(crate) requests: RequestMetrics,
     pub(crate) mesh: MeshMetrics,
     pub(crate) probes: ProbeMetrics,
@@ -81,6 +84,7 @@ impl Metrics {
             connections: ConnectionMetrics::register(registrar)?,
             subscriptions: SubscriptionMetrics::register(registrar)?,
             delivery: DeliveryMetrics::register(registrar)?,
+            compression: CompressionMetrics::register(registrar)?,
             requests: RequestMetrics::register(registrar)?,
             mesh: MeshMetrics::register(registrar, bus)?,
             probes: ProbeMetrics::register(registrar)?,

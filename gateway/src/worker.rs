@@ -70,6 +70,8 @@ pub(crate) struct Takeover {
 pub(crate) struct Client {
     /// Counts the connection until its socket is closed.
     pub(crate) permit: ConnectionPermit,
+    /// Whether its handshake has agreed on compression.
+    pub(crate) compresses: bool,
     opening: NewClient,
 }
 
@@ -81,13 +83,21 @@ impl Client {
     ) -> Self {
         assert!(permit.is_of(&app.id), "a client counts for its own app");
         let opening = NewClient::Admitted(Arc::clone(app), session);
-        Self { permit, opening }
+        Self {
+            permit,
+            compresses: false,
+            opening,
+        }
     }
 
     /// A client that receives only the reason for its end.
     pub(crate) fn refused(permit: ConnectionPermit, farewell: Farewell) -> Self {
         let opening = NewClient::Refused(farewell);
-        Self { permit, opening }
+        Self {
+            permit,
+            compresses: false,
+            opening,
+        }
     }
 
     /// A client that would give up after a refusal is accepted, and ends soon.

@@ -148,6 +148,7 @@ impl Worker {
                 socket,
                 head,
                 client,
+                compresses: false,
             },
             &mut self.effects,
         );

@@ -13,6 +13,7 @@ use gateway_core::protocol::mastodon::session::{Opening, session};
 use gateway_core::protocol::mastodon::status::Status;
 use gateway_core::protocol::pusher::{self, auth, event, member, surrogates};
 use gateway_core::protocol::{Session, sse};
+use gateway_core::websocket::{Event, Inflater, MESSAGE_BYTES_MAX, Negotiation, WebSocket};
 use gateway_core::worker::{self, NewClient, Worker};
 use gateway_core::workers::WorkerId;
 use gateway_core::{connection, token};
@@ -56,6 +57,13 @@ pub(crate) fn all() -> BTreeMap<&'static str, Parser> {
         ("signatures", parser(signatures, QUERIES)),
         ("mastodon", parser(envelopes, ENVELOPES)),
         ("values", parser(settings, SETTINGS)),
+        (
+            "deflate",
+            Parser {
+                check: compression,
+                samples: COMPRESSED.iter().map(|sample| sample.to_vec()).collect(),
+            },
+        ),
     ])
 }
 
@@ -209,6 +217,7 @@ fn send_text(session: Box<dyn Session>, text: &str) {
         socket: std::io::sink(),
         head: Default::default(),
         client: NewClient::Admitted(app, session),
+        compresses: false,
     };
     let client = worker.open(now, opening, effects);
     // The length has 64 bits, and the mask is zero.
@@ -216,6 +225,45 @@ fn send_text(session: Box<dyn Session>, text: &str) {
     let frame = [&[0x81, 0x80 | 127], &length[..], &[0; 4], text.as_bytes()].concat();
     worker.receive(now, client, &frame, effects);
     worker.flush(effects);
+}
+
+const COMPRESSED: &[&[u8]] = &[
+    b"\xc1\x87\0\0\0\0\xf2\x48\xcd\xc9\xc9\x07\0\x81\x81\x01\x02\x03\x04a\x88\x80\0\0\0\0",
+    b"\x41\x83\0\0\0\0\xf3\x48\xcd\x89\x80\0\0\0\0\x80\x85\0\0\0\0\xc9\xc9\x07\0\0",
+    b"\xc2\xfe\0\x0b\0\0\0\0\0\x05\0\xfa\xffHello\0",
+    // A block with its own codes, which inflates to the largest message.
+    b"\xc1\xcf\0\0\0\0\xec\xc1\x01\x01\0\0\0\x80\x90\xdb\xcd\xef\x08\x0a\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x6a\0",
+    b"permessage-deflate; server_max_window_bits=\"15\"; client_max_window_bits, x Version/15.4",
+];
+
+fn compression(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Negotiation::Accepted(response) = Negotiation::of([&*text], &text) {
+        assert!(text.contains("permessage-deflate"));
+        assert!(!response.contains("bits") || text.contains("server_max_window_bits"));
+    }
+    // The result does not depend on how the network divides the bytes.
+    let read = |packet: usize| {
+        let (mut socket, mut events, mut output) = (WebSocket::new(true), Vec::new(), Vec::new());
+        for packet in bytes.chunks(packet) {
+            let result = socket.feed(packet, &mut output, |event| events.push(event));
+            if result.is_err() || events.contains(&Event::Closed) {
+                return (events, output, result);
+            }
+        }
+        (events, output, Ok(()))
+    };
+    let whole = read(usize::MAX);
+    assert_eq!(read(1), whole);
+    let mut inflater = Inflater::default();
+    for event in whole.0 {
+        if let Event::Compressed(message) = event {
+            let inflated = inflater.inflate(message.clone());
+            // Nor does it depend on the message before.
+            assert_eq!(inflater.inflate(message), inflated);
+            assert!(inflated.map_or(0, |message| message.bytes()) <= MESSAGE_BYTES_MAX);
+        }
+    }
 }
 
 const SETTINGS: &[&str] = &[

@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use proto::channel::{CACHE_AGE, ChannelKey};
+use proto::channel::{CACHE_AGE, ChannelKey, ChannelKind};
 use proto::id::ConnectionId;
 use proto::namespace::Slow;
 use proto::position::{Epoch, Gap, Position};
@@ -136,13 +136,22 @@ impl Broadcast {
 
     /// The step in one form.
     pub fn encoded(&self, encoding: Encoding) -> &Encoded {
-        self.encodings[encoding.index()].get_or_init(|| (encoding.encoder().encode)(self))
+        self.encodings[encoding.index()].get_or_init(|| {
+            let mut encoded = (encoding.encoder().encode)(self);
+            if let Encoded::Frame(frame) = &mut encoded
+                && self.key.channel.kind() == ChannelKind::Encrypted
+            {
+                // Ciphertext has no repetitions.
+                frame.keep_plain();
+            }
+            encoded
+        })
     }
 
-    /// The bytes of a form, if its subscribers receive the step.
+    /// The uncompressed bytes of a form, if its subscribers receive the step.
     pub fn frame(&self, encoding: Encoding) -> Option<&Bytes> {
         match self.encoded(encoding) {
-            Encoded::Frame(frame) => Some(frame),
+            Encoded::Frame(frame) => Some(frame.plain()),
             Encoded::Position(_) | Encoded::Nothing | Encoded::Parsed(_) => None,
         }
     }

@@ -11,6 +11,9 @@ use crate::limits::{Bucket, Throttle};
 
 /// Consecutive commands over the rate after which a client is disconnected.
 const IGNORED_MAX: u32 = 1_000;
+/// A compressed message counts as one more command each time that it grows by this many bytes.
+/// Otherwise a client could cause much work with little traffic.
+const INFLATED_BYTES_PER_COMMAND: usize = 4 * 1_024;
 
 /// Limits of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +60,8 @@ pub struct Connection {
     messages: Bucket,
     /// Consecutive commands over the rate.
     ignored: u32,
+    /// What the next command counts in addition to itself.
+    surcharge: u32,
     subscribes: Throttle,
     /// `None`: unlimited.
     publishes: Option<Throttle>,
@@ -83,6 +88,7 @@ impl Connection {
             heard_at: now,
             messages: Bucket::full(limits.messages, now),
             ignored: 0,
+            surcharge: 0,
             subscribes: Throttle::new(limits.subscribes, now),
         }
     }
@@ -125,7 +131,8 @@ impl Connection {
 
     /// Counts a command against the message rate.
     pub(crate) fn admit_command(&mut self, rate: Rate, now: Timestamp) -> Result<(), Excess> {
-        if self.messages.take(rate, now) {
+        let count = 1 + std::mem::take(&mut self.surcharge);
+        if self.messages.take_many(count, rate, now) {
             self.ignored = 0;
             return Ok(());
         }
@@ -135,6 +142,18 @@ impl Connection {
             IGNORED_MAX.. => Excess::Persistent,
             _ => Excess::Repeated,
         })
+    }
+
+    /// Like [`Self::admit_command`], but a command within the rate is not counted yet.
+    pub(crate) fn check_rate(&mut self, rate: Rate, now: Timestamp) -> Result<(), Excess> {
+        self.admit_command(rate, now)?;
+        self.messages.give_back();
+        Ok(())
+    }
+
+    /// The message with the next command has grown by this many bytes when it was inflated.
+    pub(crate) fn charge_inflated(&mut self, bytes: usize) {
+        self.surcharge = (bytes / INFLATED_BYTES_PER_COMMAND) as u32;
     }
 
     /// The app has new settings. They apply from now on.

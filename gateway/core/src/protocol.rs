@@ -26,6 +26,7 @@ mod notice;
 mod opaque;
 pub mod pusher;
 mod session;
+mod shared_frame;
 pub mod sse;
 
 pub use close::{Close, CloseReason, Farewell};
@@ -34,6 +35,7 @@ pub use encoding::{Encoded, Encoder, Encoding};
 pub use notice::{Acknowledgement, Notice, Progress};
 pub use opaque::Opaque;
 pub use session::{Frame, Profile, RequestId, Session, Transport};
+pub use shared_frame::SharedFrame;
 
 /// The encoders of all protocols. This is the only list of protocols in the core.
 const PROTOCOLS: &[&[Encoder]] = &[

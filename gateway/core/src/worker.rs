@@ -48,6 +48,7 @@ use crate::fanout::Slice;
 use crate::leaving::{Leaving, Pace};
 use crate::protocol::{CloseReason, Notice};
 use crate::step::Step;
+use crate::websocket::Message;
 use crate::workers::{ConnectionIndex, WorkerId};
 
 mod channels;
@@ -143,9 +144,10 @@ impl<S: io::Write> Worker<S> {
         effects: &mut Vec<Effect>,
     ) -> bool {
         self.advance(now);
-        let (messages, violation) = self.reader(client).decode(bytes);
-        for message in &messages {
-            let mut rest = self.reader(client).accept(message);
+        let (events, violation) = self.reader(client).decode(bytes);
+        for event in events {
+            let message = self.reader(client).accept(event);
+            let mut rest = message.as_ref().map(Message::frame);
             while let Some(frame) = rest {
                 rest = self.reader(client).command(frame);
                 self.settle(effects);

@@ -73,6 +73,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             let received = &metrics.connections.messages_received;
             received.with_label_values(&[TYPES[0], command]).inc();
         }
+        Count::Inflated { saved } => metrics.compression.saved_received.inc_by(saved),
         Count::Invalid(kind) => metrics
             .connections
             .websocket_errors
@@ -148,6 +149,7 @@ fn record_deliveries(metrics: &Metrics, counts: &Counts) {
         .inc_by(counts.left_out);
     metrics.delivery.slow_gap.inc_by(counts.fell_behind);
     metrics.delivery.client_gone.inc_by(counts.gone);
+    metrics.compression.saved_sent.inc_by(counts.saved);
 }
 
 /// All workers share the gauges, so each adds the difference to its last values.

@@ -17,10 +17,12 @@ use proto::presence::User;
 use proto::rules::ChannelRules;
 use proto::time::Timestamp;
 
-use super::{Close, Encoding, Opaque, RequestId};
+use super::{Close, Encoded, Encoding, Opaque, RequestId, SharedFrame};
+use crate::broadcast::Broadcast;
 use crate::connection::{Connection, Limits};
 use crate::limits::Limiter;
 use crate::output::{Output, Sent, Write};
+use crate::websocket::Deflater;
 
 /// The connection, as its session sees it.
 pub struct Context<'a> {
@@ -36,6 +38,8 @@ pub struct Context<'a> {
     pub(crate) namespaces: &'a Namespaces,
     pub(crate) output: &'a mut Output,
     pub(crate) socket: &'a mut dyn io::Write,
+    /// Set if the client has compression.
+    pub(crate) deflater: Option<&'a mut Deflater>,
     pub(crate) actions: &'a mut Vec<Action>,
     pub(crate) writes: Writes,
 }
@@ -50,6 +54,8 @@ pub(crate) struct Writes {
     /// Whether a write has found the connection lost.
     pub(crate) is_gone: bool,
     pub(crate) delivered: Sent,
+    /// Bytes by which compression has shortened the deliveries.
+    pub(crate) saved: u64,
 }
 
 /// The subscriptions of one client, including those that are not acknowledged yet.
@@ -172,14 +178,24 @@ pub enum Metric {
 }
 
 impl Context<'_> {
-    /// Queues bytes for the client. They must have the framing of its transport.
+    /// Queues bytes for the client. They must have the framing of its transport. They are never
+    /// compressed, because that would cost time for each client.
     pub fn send(&mut self, bytes: Bytes) {
         self.output.push(bytes, self.now);
         self.writes.has_queued = true;
     }
 
+    /// Queues the shared frame of a broadcast, if it has one. This does not count as a delivery.
+    pub fn send_broadcast(&mut self, broadcast: &Broadcast, encoding: Encoding) {
+        if let Encoded::Frame(frame) = broadcast.encoded(encoding) {
+            let (bytes, _) = frame.for_client(self.deflater.as_deref_mut());
+            self.send(bytes.clone());
+        }
+    }
+
     /// Sends a publication from a filter, and counts it.
-    pub fn deliver(&mut self, frame: &Bytes) {
+    pub fn deliver(&mut self, frame: &SharedFrame) {
+        let (frame, saved) = frame.for_client(self.deflater.as_deref_mut());
         match self
             .output
             .offer(self.socket, frame, self.writes.is_direct, self.now)
@@ -188,6 +204,7 @@ impl Context<'_> {
             written => {
                 self.writes.has_queued |= written == Write::Blocked;
                 self.writes.delivered.add(frame);
+                self.writes.saved += saved;
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Opaque, PROTOCOLS};
+use super::{Opaque, PROTOCOLS, SharedFrame};
 use crate::broadcast::Broadcast;
 
 /// How a protocol computes one form.
@@ -22,7 +22,7 @@ pub struct Encoder {
 #[derive(Debug)]
 pub enum Encoded {
     /// Bytes for the socket, with their framing. They count as a delivery.
-    Frame(Bytes),
+    Frame(SharedFrame),
     /// Bytes that only carry the new position, in place of a step that subscribers do not receive.
     Position(Bytes),
     /// Subscribers receive nothing.

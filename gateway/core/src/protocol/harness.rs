@@ -75,6 +75,7 @@ impl Harness {
             namespaces: &Namespaces::default(),
             output: &mut self.output,
             socket: &mut io::sink(),
+            deflater: None,
             actions: &mut response.actions,
             writes: Default::default(),
         };

@@ -63,9 +63,8 @@ fn encode(broadcast: &Broadcast) -> Encoded {
         return Encoded::Nothing;
     };
     let head = format!("{} {} ", broadcast.key.channel, content.event);
-    Encoded::Frame(binary_frame(
-        &[head.as_bytes(), content.data.as_bytes()].concat(),
-    ))
+    let payload = [head.as_bytes(), content.data.as_bytes()].concat();
+    Encoded::Frame(binary_frame(&payload).into())
 }
 
 impl Session for LinesSession {

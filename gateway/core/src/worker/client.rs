@@ -16,6 +16,8 @@ pub(super) struct Client<S> {
     pub(super) output: Output,
     /// `None`: the client has a plain stream.
     pub(super) websocket: Option<Box<WebSocket>>,
+    /// Whether it receives compressed frames. Not in `websocket`, which a delivery does not read.
+    pub(super) compresses: bool,
     pub(super) stage: Stage,
     /// The second in which its timers are checked next.
     pub(super) due_at: Second,
@@ -51,11 +53,20 @@ pub(super) struct OpenClient {
 }
 
 impl<S> Client<S> {
-    pub(super) fn new(socket: S, transport: Transport, stage: Stage, now: Timestamp) -> Self {
+    pub(super) fn new(
+        socket: S,
+        transport: Transport,
+        compresses: bool,
+        stage: Stage,
+        now: Timestamp,
+    ) -> Self {
+        let is_websocket = transport == Transport::WebSocket;
+        assert!(is_websocket || !compresses, "only WebSockets compress");
         Self {
             socket,
             output: Output::new(now),
-            websocket: (transport == Transport::WebSocket).then(Box::default),
+            websocket: is_websocket.then(|| Box::new(WebSocket::new(compresses))),
+            compresses,
             stage,
             due_at: Second::NEVER,
             counted: 0,

@@ -21,6 +21,7 @@ use crate::budget::Budget;
 use crate::connection::Connection;
 use crate::hub::Hub;
 use crate::protocol::{Action, Encoding, Farewell, Subscription, Transport};
+use crate::websocket::{Deflater, Inflater};
 use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 
 mod apps;
@@ -43,6 +44,8 @@ pub(super) struct Clients<S> {
     pub(super) budget: Budget,
     /// For the driver, at the end of the current call.
     pub(super) effects: Vec<Effect>,
+    pub(super) inflater: Inflater,
+    deflater: Deflater,
     /// By [`ConnectionIndex`].
     table: Slab<Client<S>>,
     /// The id of the latest connection. Numbers are unique among the workers of the gateway.
@@ -96,6 +99,8 @@ impl<S: io::Write> Clients<S> {
             now,
             budget: Budget::new(config.budget_bytes),
             effects: Vec::new(),
+            inflater: Inflater::default(),
+            deflater: Deflater::default(),
             table: Slab::new(),
             last_id: ConnectionId {
                 gateway: ConnectionId::gateway_half(&config.gateway),
@@ -116,6 +121,7 @@ impl<S: io::Write> Clients<S> {
             socket,
             head,
             client,
+            compresses,
         }: Opening<S>,
     ) -> ConnectionIndex {
         let now = self.now;
@@ -126,7 +132,8 @@ impl<S: io::Write> Clients<S> {
                 self.last_id.number += WORKERS_MAX as u64;
                 let connection = Connection::new(self.last_id, app, &self.config.limits, now);
                 let stage = Stage::Open(OpenClient::new(connection, session));
-                let index = self.insert(hub, Client::new(socket, transport, stage, now), head);
+                let client = Client::new(socket, transport, compresses, stage, now);
+                let index = self.insert(hub, client, head);
                 self.call(hub, index, |session, context| session.open(context));
                 index
             }
@@ -136,7 +143,8 @@ impl<S: io::Write> Clients<S> {
                     Farewell::Stream(_) => Transport::Stream,
                 };
                 let stage = Stage::Closing { since: now };
-                let index = self.insert(hub, Client::new(socket, transport, stage, now), head);
+                let client = Client::new(socket, transport, compresses, stage, now);
+                let index = self.insert(hub, client, head);
                 self.send_farewell(index, farewell);
                 index
             }
@@ -176,6 +184,16 @@ impl<S: io::Write> Clients<S> {
 
     pub(super) fn get_mut(&mut self, index: ConnectionIndex) -> Option<&mut Client<S>> {
         self.table.get_mut(index.0 as usize)
+    }
+
+    /// A client, and the deflater if the client has compression.
+    pub(super) fn recipient(
+        &mut self,
+        index: ConnectionIndex,
+    ) -> Option<(&mut Client<S>, Option<&mut Deflater>)> {
+        let client = self.table.get_mut(index.0 as usize)?;
+        let deflater = client.compresses.then_some(&mut self.deflater);
+        Some((client, deflater))
     }
 
     /// `None`: the client has left, or is being closed.

@@ -2,7 +2,8 @@
 //!
 //! For a subscription without a filter, the loop over recipients reads the shared bytes of its
 //! encoding and writes them. It does not call the session, and takes no lock. It allocates only if
-//! an outbox must grow.
+//! an outbox must grow. The first recipient that needs the bytes encodes them, and the first with
+//! compression compresses them.
 
 use std::io;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ impl<S: io::Write> Delivery<'_, S> {
         let (now, room) = (self.clients.now, self.clients.config.outbox_bytes_max / 2);
         let is_direct = cause == Cause::Published { is_direct: true };
         for (at, broadcast) in broadcasts.iter().enumerate() {
-            let Some(client) = self.clients.get_mut(index) else {
+            let Some((client, deflater)) = self.clients.recipient(index) else {
                 return;
             };
             let transport = client.transport();
@@ -137,9 +138,11 @@ impl<S: io::Write> Delivery<'_, S> {
             if broadcast.excludes(open.connection.id()) {
                 self.exclude(recipient, broadcast);
             } else if view.is_filtered {
-                counts.add(transport, self.filter(index, broadcast, is_direct));
+                let (sent, saved) = self.filter(index, broadcast, is_direct);
+                counts.add(transport, sent, saved);
                 counts.gone += u64::from(self.clients.get(index).is_none());
             } else if let Encoded::Frame(frame) = broadcast.encoded(view.encoding) {
+                let (frame, saved) = frame.for_client(deflater);
                 if client
                     .output
                     .offer(&mut client.socket, frame, is_direct, now)
@@ -149,13 +152,11 @@ impl<S: io::Write> Delivery<'_, S> {
                     return self.clients.lose(index);
                 }
                 open.progress = Progress::Delivered;
-                counts.add(
-                    transport,
-                    Sent {
-                        messages: 1,
-                        bytes: frame.len() as u64,
-                    },
-                );
+                let sent = Sent {
+                    messages: 1,
+                    bytes: frame.len() as u64,
+                };
+                counts.add(transport, sent, saved);
             } else {
                 if let Encoded::Position(bytes) = broadcast.encoded(view.encoding) {
                     client.output.push(bytes.clone(), now);
@@ -182,13 +183,19 @@ impl<S: io::Write> Delivery<'_, S> {
         self.clients.notify(&self.channels.hub, index, notice);
     }
 
-    fn filter(&mut self, index: ConnectionIndex, broadcast: &Broadcast, is_direct: bool) -> Sent {
+    /// Returns what the session has delivered, and the bytes that compression has saved.
+    fn filter(
+        &mut self,
+        index: ConnectionIndex,
+        broadcast: &Broadcast,
+        is_direct: bool,
+    ) -> (Sent, u64) {
         let sent = self
             .clients
             .call(&self.channels.hub, index, |session, context| {
                 context.writes.is_direct = is_direct;
                 session.filter(broadcast, context);
-                context.writes.delivered
+                (context.writes.delivered, context.writes.saved)
             });
         // If its turn has come, the client receives nothing after the step that ends it.
         self.clients.close_turns();

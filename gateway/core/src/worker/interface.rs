@@ -52,6 +52,8 @@ pub struct Opening<S> {
     pub head: Bytes,
     /// What becomes of the client.
     pub client: NewClient,
+    /// Whether it is a WebSocket whose handshake has agreed on compression.
+    pub compresses: bool,
 }
 
 /// What a route has decided about a client.
@@ -155,6 +157,11 @@ pub enum Count {
     LostSubscriptions(usize),
     /// A WebSocket client sent a command. Contains the label of the metric.
     Received(&'static str),
+    /// A WebSocket client sent a compressed message.
+    Inflated {
+        /// Bytes by which it was shorter than the plain message.
+        saved: u64,
+    },
     /// A WebSocket client sent invalid input. Contains the label of the metric.
     Invalid(&'static str),
     /// A signature was refused. Contains the label of the metric.
@@ -201,6 +208,8 @@ pub struct Counts {
     pub fell_behind: u64,
     /// Publications that were left out for them.
     pub left_out: u64,
+    /// Bytes by which compression has shortened the deliveries.
+    pub saved: u64,
     /// By [`Transport`], in the order of its variants.
     pub sent: [Sent; 2],
 }
@@ -217,7 +226,8 @@ pub struct Gauges {
 }
 
 impl Counts {
-    pub(super) fn add(&mut self, transport: Transport, sent: Sent) {
+    pub(super) fn add(&mut self, transport: Transport, sent: Sent, saved: u64) {
+        self.saved += saved;
         self.delivered += sent.messages;
         self.sent[transport as usize].messages += sent.messages;
         self.sent[transport as usize].bytes += sent.bytes;

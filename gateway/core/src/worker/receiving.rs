@@ -8,7 +8,7 @@ use crate::connection::Excess;
 use crate::hub::Hub;
 use crate::limits::Limiter;
 use crate::protocol::{Close, CloseReason, Frame, Notice};
-use crate::websocket::Event;
+use crate::websocket::{Compressed, Event, Message};
 use crate::workers::ConnectionIndex;
 
 /// Reads from one client.
@@ -40,27 +40,43 @@ impl<S: io::Write> Reader<'_, S> {
         (messages, result.err())
     }
 
-    /// The frame in a message, if it is for the session.
-    pub(super) fn accept<'m>(&mut self, message: &'m Event) -> Option<Frame<'m>> {
-        match message {
-            Event::Text(text) => return Some(Frame::Text(text)),
-            Event::Binary(bytes)
-                if self
-                    .clients
-                    .open_mut(self.index)?
-                    .session
-                    .profile()
-                    .accepts_binary =>
-            {
-                return Some(Frame::Binary(bytes));
+    /// The message in an event, if it is for the session.
+    pub(super) fn accept(&mut self, event: Event) -> Option<Message> {
+        let message = match event {
+            Event::Message(message) => message,
+            Event::Compressed(message) => self.inflate(message)?,
+            Event::Closed => {
+                self.clients.finish_handshake(self.index);
+                return None;
             }
-            Event::Binary(_) => {
-                let message = "binary frames are not part of the protocol; send text";
-                self.reject(Close::new(CloseReason::Unsupported, message));
-            }
-            Event::Closed => self.clients.finish_handshake(self.index),
+        };
+        let session = &self.clients.open_mut(self.index)?.session;
+        if matches!(message, Message::Binary(_)) && !session.profile().accepts_binary {
+            let cause = "binary frames are not part of the protocol; send text";
+            self.reject(Close::new(CloseReason::Unsupported, cause));
+            return None;
         }
-        None
+        Some(message)
+    }
+
+    /// A message that would be ignored is not inflated: a few bytes can cause much work.
+    fn inflate(&mut self, compressed: Compressed) -> Option<Message> {
+        let (now, rate) = (self.clients.now, self.clients.config.limits.messages);
+        let open = self.clients.open_mut(self.index)?;
+        if let Err(excess) = open.connection.check_rate(rate, now) {
+            self.ignore(excess);
+            return None;
+        }
+        let sent = compressed.bytes();
+        let inflated = self.clients.inflater.inflate(compressed);
+        let message = inflated.map_err(|close| self.reject(close)).ok()?;
+        let saved = message.bytes().saturating_sub(sent);
+        let open = self.clients.open_mut(self.index)?;
+        open.connection.charge_inflated(saved);
+        self.clients.count(Count::Inflated {
+            saved: saved as u64,
+        });
+        Some(message)
     }
 
     /// Passes the first command of a frame to the session, and returns the rest. Above the message
@@ -68,13 +84,19 @@ impl<S: io::Write> Reader<'_, S> {
     pub(super) fn command<'f>(&mut self, frame: Frame<'f>) -> Option<Frame<'f>> {
         let (now, rate) = (self.clients.now, self.clients.config.limits.messages);
         let open = self.clients.open_mut(self.index)?;
-        let Err(excess) = open.connection.admit_command(rate, now) else {
-            return self
-                .clients
-                .call(self.hub, self.index, |session, context| {
-                    session.receive(frame, context)
-                })?;
-        };
+        if let Err(excess) = open.connection.admit_command(rate, now) {
+            self.ignore(excess);
+            return None;
+        }
+        self.clients
+            .call(self.hub, self.index, |session, context| {
+                session.receive(frame, context)
+            })?
+    }
+
+    /// A message exceeds the rate.
+    fn ignore(&mut self, excess: Excess) {
+        let rate = self.clients.config.limits.messages;
         self.clients.count(Count::Limited(Limiter::Messages));
         let message = || format!("too many messages: {} per second are allowed", rate.per_s);
         match excess {
@@ -88,7 +110,6 @@ impl<S: io::Write> Reader<'_, S> {
                 &Close::new(CloseReason::TooManyMessages, message()),
             ),
         }
-        None
     }
 
     /// Disconnects a client for input that its transport or protocol does not allow.

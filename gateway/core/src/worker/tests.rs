@@ -16,6 +16,7 @@ use crate::protocol::{Frame, Session, pusher, sse};
 use crate::step::Resumption;
 use crate::workers::Workers;
 
+mod compression;
 mod crowd;
 mod moving;
 mod readers;
@@ -61,6 +62,8 @@ pub(crate) struct Bench {
     pub(crate) effects: Vec<Effect>,
     /// Whether the app counts subscribers.
     counts: bool,
+    /// Whether new clients have compression.
+    compresses: bool,
 }
 
 impl Bench {
@@ -94,6 +97,7 @@ impl Bench {
             worker: Worker::new(WorkerId(0), config, NOW),
             effects: Vec::new(),
             counts: false,
+            compresses: false,
         }
     }
 
@@ -104,6 +108,7 @@ impl Bench {
             socket: socket.clone(),
             head: Bytes::new(),
             client,
+            compresses: self.compresses,
         };
         (self.worker.open(NOW, opening, &mut self.effects), socket)
     }

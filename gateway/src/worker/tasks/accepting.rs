@@ -65,6 +65,7 @@ impl Worker {
             },
             head,
             client: client.opening,
+            compresses: client.compresses,
         };
         let client = self.call(|state| {
             let effects = &mut state.effects;

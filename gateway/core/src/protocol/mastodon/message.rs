@@ -15,7 +15,7 @@ use serde_json::json;
 use super::stream::Stream;
 use super::{AccountId, Viewer};
 use crate::broadcast::{self, Broadcast};
-use crate::protocol::{Encoded, Encoder, Encoding, Opaque, Transport};
+use crate::protocol::{Encoded, Encoder, Encoding, Opaque, SharedFrame, Transport};
 use crate::websocket::text_frame;
 
 /// A [`Message`]. It cannot be replayed, because statuses are filtered when they arrive.
@@ -88,7 +88,7 @@ pub struct Event {
     name: Arc<str>,
     /// JSON.
     payload: Arc<str>,
-    frames: [OnceLock<(Format, Box<str>, Bytes)>; FRAMES_MAX],
+    frames: [OnceLock<(Format, Box<str>, SharedFrame)>; FRAMES_MAX],
 }
 
 fn parse(broadcast: &Broadcast) -> Encoded {
@@ -175,19 +175,20 @@ impl Event {
         })
     }
 
-    pub(super) fn frame(&self, format: Format, label: &str) -> Cow<'_, Bytes> {
+    pub(super) fn frame(&self, format: Format, label: &str) -> Cow<'_, SharedFrame> {
         let label = if format == Format::WebSocket {
             label
         } else {
             ""
         };
+        let encode = || SharedFrame::from(self.encode(format, label));
         let mut known = self
             .frames
             .iter()
-            .map(|slot| slot.get_or_init(|| (format, label.into(), self.encode(format, label))));
+            .map(|slot| slot.get_or_init(|| (format, label.into(), encode())));
         match known.find(|cached| (cached.0, &*cached.1) == (format, label)) {
             Some((.., frame)) => Cow::Borrowed(frame),
-            None => Cow::Owned(self.encode(format, label)),
+            None => Cow::Owned(encode()),
         }
     }
 

@@ -114,6 +114,7 @@ fn each_of_many_spellings_gets_its_own_frame() {
         assert!(
             event
                 .frame(Format::WebSocket, &label.to_string())
+                .plain()
                 .ends_with(text.as_bytes())
         );
     }

@@ -34,7 +34,7 @@ pub(in crate::protocol) const ENCODERS: &[Encoder] = &[
 
 fn plain(broadcast: &Broadcast) -> Encoded {
     let channel = &broadcast.key.channel;
-    Encoded::Frame(match &broadcast.content {
+    let frames = match &broadcast.content {
         _ if broadcast.is_silent() => return Encoded::Nothing,
         Content::Publication(publication) => text_frame(&encode::publication(channel, publication)),
         Content::Members { came, went } => {
@@ -51,7 +51,8 @@ fn plain(broadcast: &Broadcast) -> Encoded {
             count,
         }
         .frame(),
-    })
+    };
+    Encoded::Frame(frames.into())
 }
 
 fn positioned(broadcast: &Broadcast) -> Encoded {
@@ -64,11 +65,10 @@ fn positioned(broadcast: &Broadcast) -> Encoded {
             }
             .frame(),
         ),
-        Content::Publication(publication) => Encoded::Frame(text_frame(&encode::positioned(
-            channel,
-            publication,
-            position,
-        ))),
+        Content::Publication(publication) => {
+            let text = encode::positioned(channel, publication, position);
+            Encoded::Frame(text_frame(&text).into())
+        }
         Content::Members { .. } | Content::Gap(_) | Content::Count(_) => plain(broadcast),
     }
 }
@@ -76,7 +76,8 @@ fn positioned(broadcast: &Broadcast) -> Encoded {
 fn watched(broadcast: &Broadcast) -> Encoded {
     match (broadcast.key.channel.user(), broadcast.is_online()) {
         (Some(user), Some(is_online)) => {
-            Encoded::Frame(ServerMessage::Watched(News::of(user.into(), is_online)).frame())
+            let message = ServerMessage::Watched(News::of(user.into(), is_online));
+            Encoded::Frame(message.frame().into())
         }
         _ => Encoded::Nothing,
     }

@@ -132,9 +132,7 @@ impl Session for PusherSession {
             Notice::Cached {
                 broadcast: Some(broadcast),
                 ..
-            } => {
-                return context.send(broadcast.frame(PLAIN).cloned().unwrap_or_default());
-            }
+            } => return context.send_broadcast(broadcast, PLAIN),
             Notice::Cached {
                 channel,
                 broadcast: None,

@@ -67,6 +67,7 @@ impl<S: io::Write> Clients<S> {
             namespaces: &self.config.namespaces,
             output: &mut client.output,
             socket: &mut client.socket,
+            deflater: client.compresses.then_some(&mut self.deflater),
             actions: &mut actions,
             writes: Default::default(),
         };
