@@ -11,6 +11,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -261,6 +262,7 @@ impl Losses {
 pub struct UdpProxy {
     address: String,
     faults: watch::Sender<Losses>,
+    datagrams: Arc<AtomicU64>,
     _task: Task,
 }
 
@@ -271,13 +273,16 @@ impl UdpProxy {
         let address = socket.local_addr()?.to_string();
         let (faults, watching) = watch::channel(Losses::default());
         let server = server.to_owned();
+        let datagrams = Arc::<AtomicU64>::default();
+        let counter = Arc::clone(&datagrams);
         let task = tokio::spawn(async move {
             // A failed socket stops the proxy; the test will notice.
-            let _ = forward(Arc::new(socket), server, watching).await;
+            let _ = forward(Arc::new(socket), server, watching, counter).await;
         });
         Ok(Self {
             address,
             faults,
+            datagrams,
             _task: Task(task),
         })
     }
@@ -285,6 +290,11 @@ impl UdpProxy {
     /// Address for clients of the proxy: `127.0.0.1:PORT`.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The datagrams that have arrived so far, in both directions.
+    pub fn datagrams(&self) -> u64 {
+        self.datagrams.load(Ordering::Relaxed)
     }
 
     /// Drops this percentage of the datagrams in this direction.
@@ -378,6 +388,7 @@ async fn forward(
     socket: Arc<UdpSocket>,
     server: String,
     faults: watch::Receiver<Losses>,
+    counter: Arc<AtomicU64>,
 ) -> Result<()> {
     let mut senders: HashMap<SocketAddr, Sender> = HashMap::new();
     let mut answering = JoinSet::new();
@@ -389,6 +400,7 @@ async fn forward(
         let Ok((length, from)) = socket.recv_from(&mut datagram).await else {
             continue;
         };
+        counter.fetch_add(1, Ordering::Relaxed);
         if !senders.contains_key(&from) && senders.len() < SENDERS_MAX {
             let own = UdpSocket::bind("127.0.0.1:0").await?;
             own.connect(&server)
@@ -397,7 +409,13 @@ async fn forward(
             let own = Arc::new(own);
             senders.insert(from, Sender::new(Arc::clone(&own), None));
             let back = Sender::new(Arc::clone(&socket), Some(from));
-            answering.spawn(answer(own, from, back, faults.clone()));
+            answering.spawn(answer(
+                own,
+                from,
+                back,
+                faults.clone(),
+                Arc::clone(&counter),
+            ));
         }
         let loss = faults.borrow().of(from, Direction::ToServer);
         if let Some(sender) = senders.get(&from)
@@ -417,12 +435,14 @@ async fn answer(
     client: SocketAddr,
     back: Sender,
     faults: watch::Receiver<Losses>,
+    counter: Arc<AtomicU64>,
 ) {
     let mut dice = Random(2);
     let mut datagram = vec![0; DATAGRAM];
     loop {
         match own.recv(&mut datagram).await {
             Ok(length) => {
+                counter.fetch_add(1, Ordering::Relaxed);
                 let loss = faults.borrow().of(client, Direction::ToClient);
                 if !dice.lost(loss.percent) {
                     back.send(&datagram[..length], loss.delay).await;

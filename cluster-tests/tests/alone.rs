@@ -16,6 +16,7 @@ mod moves;
 mod outages;
 mod presence;
 mod pusher_bars;
+mod quiet;
 mod slow_clients;
 mod slow_disks;
 mod storm;

@@ -1,18 +1,16 @@
-//! Shell: measures how long a new task is_waiting until its runtime starts it. All new work is_waiting that
+//! Shell: measures how long a new task waits until its runtime starts it. All new work waits that
 //! long, for example a publication or a message of a client. A separate thread regularly spawns a
-//! task that measures its own delay. At most one such task is_waiting in each runtime, so that a blocked
+//! task that measures its own delay. At most one such task waits in each runtime, so that a blocked
 //! runtime does not collect them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prometheus::Histogram;
+use proto_bus::ticks;
 use tokio::runtime::Handle;
-
-/// How often a runtime is probed.
-const EVERY: Duration = Duration::from_millis(200);
 
 /// Measures until it is dropped.
 #[derive(Debug)]
@@ -59,7 +57,7 @@ pub(crate) fn start(runtimes: Vec<ProbedRuntime>) -> Result<Probe, std::io::Erro
     std::thread::Builder::new()
         .name("lag-probe".into())
         .spawn(move || {
-            while is_stopped.recv_timeout(EVERY) == Err(RecvTimeoutError::Timeout) {
+            while is_stopped.recv_timeout(ticks::lag_period()) == Err(RecvTimeoutError::Timeout) {
                 runtimes.iter().for_each(ProbedRuntime::probe);
             }
         })?;
@@ -68,6 +66,8 @@ pub(crate) fn start(runtimes: Vec<ProbedRuntime>) -> Result<Probe, std::io::Erro
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use prometheus::HistogramOpts;
 

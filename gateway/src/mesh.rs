@@ -13,18 +13,18 @@ use handle::Mail;
 use output::Output;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, NodeId};
-use proto::message::{GatewayBeat, Message, Request};
+use proto::message::{GatewayBeat, Message, Request, SharedBatch};
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
-use proto::{codec, rules};
+use proto::{codec, probe, rules};
 use proto_bus::Subscription;
 use proto_bus::conditions::{self, of_gateways::FOREIGN_NODES};
-use proto_bus::ticks;
+use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::SharedAdmission;
 use crate::config::Config;
-use crate::core::edge::{Edge, Effect, Input};
+use crate::core::edge::{BEAT, Edge, Effect, Input};
 use crate::core::requests::batches;
 use crate::core::shortcut::Shortcut;
 use crate::core::step::Step;
@@ -44,7 +44,7 @@ pub(crate) use seeker::Seeker;
 
 /// Inputs of one round at most.
 const ROUND: usize = 256;
-/// How often time passes for the edge.
+/// How often time passes for the edge, while the process is busy.
 const TICK: Duration = ticks::STEP;
 
 /// For how long foreign nodes are shown. The edge reports them every 10 s.
@@ -110,7 +110,7 @@ impl Mesh {
         workers: Vec<Mailbox>,
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), Error> {
-        let mut tick = ticks::every(TICK);
+        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
         let (mut rebalance, mut turn) = (ticks::every(crate::core::rebalance::TICK), 0);
         let mut mail = Vec::with_capacity(ROUND);
         let mut effects = Vec::new();
@@ -126,7 +126,7 @@ impl Mesh {
             // Not biased: otherwise a busy source would delay all sources after it.
             tokio::select! {
                 () = &mut stopped => return Ok(()),
-                _ = tick.tick() => {
+                () = tick.tick() => {
                     if self.probes_end.take_if(|end| *end.borrow()).is_some() {
                         self.edge.handle(Timestamp::now(), Input::Probe(false), &mut effects);
                     }
@@ -146,11 +146,22 @@ impl Mesh {
                     if count == 0 {
                         return Ok(());
                     }
+                    ticks::mark_busy();
                     self.take(mail.drain(..), &mut effects);
                 }
             }
+            if !effects.iter().all(is_routine) {
+                ticks::mark_busy();
+            } else if effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Beat(_)))
+            {
+                // A regular tick that comes a moment too early would delay the beat by a period.
+                tick.add_tick(BEAT);
+            }
             self.perform(&mut effects, &workers).await?;
             if std::mem::replace(&mut map_version, self.edge.map_version()) != map_version {
+                ticks::mark_busy();
                 self.suspect_loss();
             }
         }
@@ -185,6 +196,12 @@ impl Mesh {
         match codec::decode(bytes) {
             Ok(message) => {
                 self.output.metrics.mesh.count_received(&message);
+                // A publication may have to wait for an earlier one, without any effect.
+                if let Message::Batch(batch) | Message::Shared(SharedBatch { batch, .. }) = &message
+                    && !probe::are_echoes(&batch.entries)
+                {
+                    ticks::mark_busy();
+                }
                 if let Message::NodeBeat(beat) = &message {
                     self.output
                         .switcher
@@ -380,6 +397,15 @@ impl Mesh {
             )
         };
         conditions::raise_for(FOREIGN_SHOWN, FOREIGN_NODES, &cluster.to_string(), cause);
+    }
+}
+
+/// Whether a gateway without any traffic has this effect, too.
+fn is_routine(effect: &Effect) -> bool {
+    match effect {
+        Effect::Request { request, .. } => probe::are_probes(std::slice::from_ref(request)),
+        Effect::Beat(_) | Effect::Counts(_) | Effect::Probed(_) | Effect::Probes(_) => true,
+        _ => false,
     }
 }
 

@@ -1,14 +1,16 @@
-//! Shell: sends beats to all voters, from a thread of its own, so that neither a busy
-//! runtime nor a long task makes the node look dead. If a shard worker makes no progress,
-//! its shards are not served. The thread then stops sending, so that other nodes take over.
+//! Shell: sends beats to all voters. A task sends them at the common tick, so that they share
+//! packets with the other beats. If it is late, a thread sends them, so that neither a busy runtime
+//! nor a long task makes the node look dead. If a shard worker makes no progress, its shards are
+//! not served. Both then stop sending, so that other nodes take over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::time::Timestamp;
+use proto_bus::ticks::{self, Ticker};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -23,25 +25,27 @@ use crate::replicator::ShardAssignment;
 const FAREWELL_PAUSE: Duration = Duration::from_millis(10);
 /// How often the last beat is sent, because it may be lost.
 const FAREWELLS: usize = 3;
+/// The thread sends a beat after this time without one.
+const OVERDUE: Duration = NODE_BEAT.saturating_add(ticks::STEP);
 /// A worker without progress for this long stops the beats.
 const STALLED: Duration = Duration::from_millis(300);
 
-/// When a worker made progress last. Clones share the time.
+/// When a worker, or the sending of beats, made progress last. Clones share the time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Progress(Arc<AtomicU64>);
 
 impl Progress {
-    /// The worker has made progress.
+    /// There was progress.
     pub(crate) fn record(&self, now: Timestamp) {
         self.0.store(now.0, Ordering::Relaxed);
     }
 
-    fn is_stalled(&self, now: Timestamp) -> bool {
-        now.since(Timestamp(self.0.load(Ordering::Relaxed))) >= STALLED
+    fn age(&self, now: Timestamp) -> Duration {
+        now.since(Timestamp(self.0.load(Ordering::Relaxed)))
     }
 }
 
-/// The inputs of the thread.
+/// The inputs of the task and the thread.
 pub(crate) struct Beats {
     pub(crate) me: NodeRef,
     pub(crate) agreement: MapWatch,
@@ -64,34 +68,55 @@ impl Beats {
         leaves: watch::Receiver<bool>,
     ) -> std::io::Result<JoinHandle<()>> {
         let runtime = Handle::current();
-        let beats = std::thread::Builder::new().name("beats".into());
-        beats.spawn(move || {
+        let builder = std::thread::Builder::new().name("beats".into());
+        builder.spawn(move || {
             let _context = runtime.enter();
-            for mut signal in [shutdown.clone(), leaves.clone()] {
-                let thread = std::thread::current();
-                runtime.spawn(async move {
-                    let _ = signal.wait_for(|is_set| *is_set).await;
-                    thread.unpark();
-                });
-            }
+            let (beats, sent) = (Arc::new(self), Progress::default());
+            let signals = (shutdown.clone(), leaves.clone());
+            let task = Arc::clone(&beats).beat_at_ticks(sent.clone(), signals);
+            let thread = std::thread::current();
+            runtime.spawn(async move {
+                task.await;
+                thread.unpark();
+            });
             let is_told = |by: &watch::Receiver<bool>| *by.borrow() || by.has_changed().is_err();
-            let ends = || is_told(&shutdown) || is_told(&leaves);
-            let mut next = Instant::now();
-            while !ends() {
-                if Instant::now() >= next {
-                    next = Instant::now() + NODE_BEAT;
-                    let now = Timestamp::now();
-                    if !self.workers.iter().any(|worker| worker.is_stalled(now)) {
-                        self.beat(false);
-                    }
+            while !is_told(&shutdown) && !is_told(&leaves) {
+                if sent.age(Timestamp::now()) >= OVERDUE {
+                    beats.beat_unless_stalled(&sent);
                 }
-                std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
+                let left = OVERDUE.saturating_sub(sent.age(Timestamp::now()));
+                std::thread::park_timeout(if left.is_zero() { ticks::STEP } else { left });
             }
             for _ in 0..FAREWELLS {
-                self.beat(true);
+                beats.beat(true);
                 std::thread::sleep(FAREWELL_PAUSE);
             }
         })
+    }
+
+    /// Returns at the first of the two signals.
+    async fn beat_at_ticks(
+        self: Arc<Self>,
+        sent: Progress,
+        (mut shutdown, mut leaves): (watch::Receiver<bool>, watch::Receiver<bool>),
+    ) {
+        let mut tick = Ticker::new(NODE_BEAT, NODE_BEAT);
+        loop {
+            tokio::select! {
+                biased;
+                _ = shutdown.wait_for(|stop| *stop) => return,
+                _ = leaves.wait_for(|leaves| *leaves) => return,
+                () = tick.tick() => self.beat_unless_stalled(&sent),
+            }
+        }
+    }
+
+    fn beat_unless_stalled(&self, sent: &Progress) {
+        let now = Timestamp::now();
+        if self.workers.iter().all(|worker| worker.age(now) < STALLED) {
+            sent.record(now);
+            self.beat(false);
+        }
     }
 
     /// The longest sync time of the node's logs, and whether the log of durable channels is full.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use proto::subject::{Address, Subject};
 use proto::time::Timestamp;
 use proto_bus::BusHandle;
-use proto_bus::ticks;
+use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
 use crate::core::serving::outbound::{Kind, Outbound, Parcel, TICK};
@@ -54,7 +54,7 @@ pub(crate) async fn run(
     let mut clock = LeaseClock::new(Arc::clone(&leases));
     outbound.lease(leases);
     outbound.set_format(snapshot.agreed.format);
-    let mut tick = ticks::every(TICK);
+    let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
     let mut beat = ticks::every(BEAT);
     let mut round = Vec::with_capacity(ROUND);
     let mut parcels = Vec::new();
@@ -73,7 +73,7 @@ pub(crate) async fn run(
                 parcels.extend(outbound.follow(map, snapshot.leads));
             }
             _ = beat.tick() => parcels.extend(outbound.beat()),
-            _ = tick.tick() => {
+            () = tick.tick() => {
                 let now = read_clock(&mut clock, &mut outbound);
                 outbound.tick(now, &mut parcels);
                 metrics.gateways_direct_only.set(outbound.direct_only() as i64);
@@ -85,6 +85,9 @@ pub(crate) async fn run(
                 let now = read_clock(&mut clock, &mut outbound);
                 outbound.send(now, round.drain(..).flatten(), &mut parcels);
             }
+        }
+        if parcels.iter().any(|parcel| parcel.kind != Kind::Beat) {
+            ticks::mark_busy();
         }
         for parcel in parcels.drain(..) {
             publish(&config, &bus, &metrics, parcel);

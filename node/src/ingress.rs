@@ -186,6 +186,7 @@ impl Ingress {
                     self.metrics.bus.beats_heard.inc();
                 } else {
                     self.metrics.bus.requests.inc();
+                    ticks::mark_busy();
                 }
                 self.requests(requests).await
             }

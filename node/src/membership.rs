@@ -34,6 +34,7 @@ use proto::random;
 
 use proto::time::Timestamp;
 use proto_bus::conditions::{clear, of_nodes, raise};
+use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, watch};
 
 use crate::View;
@@ -60,8 +61,11 @@ pub use place::{PlacedShard, PlacementError};
 pub use recover::Recovery;
 use shown::StatePublisher;
 
-/// How often a node checks its state, in addition to when it is notified.
+/// How often a busy node checks its state, in addition to when it is notified.
 const TICK: Duration = Duration::from_millis(50);
+/// How often a quiet leader looks for decisions, which visits every shard. Whatever is urgent makes
+/// it busy first.
+const LEAD_QUIET: Duration = Duration::from_millis(500);
 /// How often a waiting node logs the reason.
 const COMPLAIN: Duration = Duration::from_secs(5);
 /// Most gossip datagrams in the queue. Further ones are dropped.
@@ -478,8 +482,9 @@ impl Driver {
     async fn watch(&self, consensus: &Consensus) -> Error {
         let mut cluster = consensus.cluster();
         let mut gossip = self.host.gossip_states.subscribe();
-        let mut tick = proto_bus::ticks::every(TICK);
-        let (mut shown, mut leaderless) = (None, leaderless::Leaderless::default());
+        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut shown: Option<Observation> = None;
+        let mut leaderless = leaderless::Leaderless::default();
         let mut checks = Pace::new(conditions::PERIOD);
         loop {
             let status = consensus.shown_status();
@@ -505,6 +510,12 @@ impl Driver {
             if checks.allows(Timestamp::now()) {
                 conditions::observe(&self.host, &sight, consensus.hanging_write());
             }
+            if shown
+                .as_ref()
+                .is_none_or(|shown| !shown.has_same_raft(&sight))
+            {
+                ticks::mark_busy();
+            }
             // Only after a change, because publishing looks at every shard.
             if shown.as_ref() != Some(&sight) {
                 self.publish(&sight);
@@ -522,25 +533,27 @@ impl Driver {
                     }
                 }
                 _ = gossip.changed() => {}
-                _ = tick.tick() => {}
+                () = tick.tick() => {}
             }
         }
     }
 
     async fn lead(&self, consensus: &Consensus) -> std::convert::Infallible {
         let mut cluster = consensus.cluster();
-        let mut tick = proto_bus::ticks::every(TICK);
+        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut searches = Pace::new(LEAD_QUIET);
         let mut leader = lead::Leader::new(Arc::clone(&self.host), self.follows_planned_stop);
         loop {
             let status = consensus.status();
             let agreed = Arc::clone(&cluster.borrow_and_update());
-            if status.leads && !consensus.is_muted() {
+            let is_due = !tick.is_quiet() || searches.allows(Timestamp::now());
+            if is_due && status.leads && !consensus.is_muted() {
                 let targets = Arc::clone(&self.shown.snapshot.borrow().targets);
                 leader.lead(consensus, &agreed, &targets, &status).await;
             }
             tokio::select! {
-                Ok(()) = cluster.changed() => {}
-                _ = tick.tick() => {}
+                Ok(()) = cluster.changed() => ticks::mark_busy(),
+                () = tick.tick() => {}
             }
         }
     }
@@ -569,4 +582,11 @@ struct Observation {
     status: RaftStatus,
     gossip: Arc<GossipStates>,
     is_registered: bool,
+}
+
+impl Observation {
+    /// Whether Raft has neither decided nor elected between the two. Gossip changes every second.
+    fn has_same_raft(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.cluster, &other.cluster) && self.status == other.status
+    }
 }

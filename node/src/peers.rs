@@ -3,6 +3,7 @@
 //! which is made when it is needed, and again after it has broken. Every wait has a time
 //! limit.
 
+mod runtime;
 pub(crate) mod streams;
 pub mod tls;
 pub(crate) mod wire;
@@ -18,8 +19,7 @@ use proto::format::Format;
 use proto::id::NodeId;
 use proto_bus::conditions::{self, of_nodes};
 use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TokioRuntime,
-    TransportConfig, VarInt,
+    ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TransportConfig, VarInt,
 };
 use rustls::pki_types::CertificateDer;
 use tokio::sync::{Notify, mpsc, watch};
@@ -187,7 +187,7 @@ impl Peers {
             EndpointConfig::new(Arc::new(reset_key)),
             Some(server),
             std::net::UdpSocket::bind(address)?,
-            Arc::new(TokioRuntime),
+            Arc::new(runtime::Runtime),
         )?;
         let peers = Self {
             endpoint,

@@ -50,7 +50,8 @@ openraft::declare_raft_types!(
 type Entry = openraft::Entry<Types>;
 type WriteError = RaftError<RaftId, ClientWriteError<RaftId, Peer>>;
 
-/// Interval of the leader's heartbeats, in ms.
+/// Shortest interval of the leader's heartbeats, in ms. `openraft` sends them at its ticks, which
+/// are half as long again.
 const HEARTBEAT_MS: u64 = 50;
 /// The election timeout, in ms. Each process chooses a value between these at its start. A
 /// candidate tries again after it. For a follower `openraft` adds the upper value as the lease of

@@ -25,12 +25,12 @@ use proto::id::{NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
-use proto_bus::ticks;
+use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, oneshot, watch};
 use ways::{Event, Frames};
 
 use crate::agreement::{MapSnapshot, MapWatch};
-use crate::core::cluster::lease::{NodeLease, RENEW_PACE};
+use crate::core::cluster::lease::{NodeLease, PAIR_BEAT_IDLE, RENEW_PACE};
 use crate::core::cluster::{Replica, ReplicaSet, Standby};
 use crate::core::disk::confirmations::Confirmations;
 use crate::core::serving::checkpoint::ShardCheckpoint;
@@ -55,7 +55,7 @@ const ROUND: usize = 256;
 const EVENTS: usize = 1_024;
 /// Most incoming streams that wait for the replicator.
 const WELCOMES: usize = 64;
-/// The precision of beats to standbys.
+/// The precision of beats to standbys, while the process is busy.
 const TICK: Duration = ticks::STEP;
 /// How often replicas drop old state.
 const AGE: Duration = Duration::from_secs(1);
@@ -129,7 +129,6 @@ pub(crate) struct Replicator {
     synced: watch::Sender<u64>,
     lease: NodeLease,
     applied: u64,
-    renewed_at: Option<Timestamp>,
     /// When the leases were last published.
     leases_at: Timestamp,
     /// The number of streams so far.
@@ -181,7 +180,6 @@ impl Replicator {
             synced: watch::Sender::default(),
             lease: NodeLease::default(),
             applied: known.applied,
-            renewed_at: None,
             leases_at: Timestamp(0),
             streams: 0,
             outgoing: BTreeMap::new(),
@@ -213,7 +211,8 @@ impl Replicator {
         let mut effects = Vec::new();
         self.replicas.follow(Timestamp::now(), agreed, &mut effects);
         self.perform_replicas(effects);
-        let mut tick = ticks::every(TICK);
+        let mut tick = Ticker::new(TICK, PAIR_BEAT_IDLE);
+        let mut renew = ticks::every(RENEW_PACE);
         let mut age = ticks::every(AGE);
         let mut mail = Vec::with_capacity(ROUND);
         let mut events = Vec::with_capacity(ROUND);
@@ -232,7 +231,8 @@ impl Replicator {
                     }
                 }
                 Ok(()) = synced.changed() => self.confirm(),
-                _ = tick.tick() => is_due = true,
+                () = tick.tick() => is_due = true,
+                _ = renew.tick() => self.renew(Timestamp::now()),
                 _ = age.tick() => self.replicas.tick(Timestamp::now()),
             }
             // First, so that the next echo refuses shards that have another owner.
@@ -248,13 +248,13 @@ impl Replicator {
                 self.take_mail(now, mail);
             }
             if is_due {
-                self.tick(now);
+                self.tick(now, &tick);
             }
             let mut effects = Vec::new();
             self.pairs.flush(now, &mut effects);
             self.perform_pairs(effects);
             self.propose();
-            self.publish_leases(now);
+            self.publish_leases(now, tick.is_quiet());
         }
     }
 
@@ -294,29 +294,35 @@ impl Replicator {
         self.perform_replicas(effects);
     }
 
-    fn tick(&mut self, now: Timestamp) {
+    fn tick(&mut self, now: Timestamp, ticker: &Ticker) {
+        if self.pairs.is_any_late(now) || !self.lease.holds(now, self.applied) {
+            ticks::mark_busy();
+        }
         self.check_disk(now);
         self.balance_memory(self.memory.is_short());
         let mut effects = Vec::new();
-        self.pairs.tick(now, &mut effects);
+        if ticker.is_quiet() {
+            self.pairs.tick_idle(now, &mut effects);
+        } else {
+            self.pairs.tick(now, &mut effects);
+        }
         self.perform_pairs(effects);
         let mut effects = Vec::new();
         self.replicas.begin(now, &mut effects);
         self.perform_replicas(effects);
         self.open_streams();
-        let is_soon = self.renewed_at.is_some_and(|at| now.since(at) < RENEW_PACE);
-        if !is_soon {
-            self.renewed_at = Some(now);
-            let renewal = self.lease.renew(now);
-            let (me, agreement) = (self.me.clone(), self.agreement.clone());
-            let events = self.events.clone();
-            tokio::spawn(async move {
-                if let Some(grant) = agreement.renew(me, renewal).await {
-                    // The replicator has ended if the node stops.
-                    let _ = events.send(Event::Granted(grant)).await;
-                }
-            });
-        }
+    }
+
+    fn renew(&mut self, now: Timestamp) {
+        let renewal = self.lease.renew(now);
+        let (me, agreement) = (self.me.clone(), self.agreement.clone());
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            if let Some(grant) = agreement.renew(me, renewal).await {
+                // The replicator has ended if the node stops.
+                let _ = events.send(Event::Granted(grant)).await;
+            }
+        });
     }
 
     fn open_streams(&mut self) {
@@ -412,8 +418,14 @@ impl Replicator {
 
     fn take_mail(&mut self, now: Timestamp, mail: Mail) {
         match mail {
-            Mail::Effect(ToReplicator::Replicate { to, part }) => self.pairs.push(now, to, part),
+            Mail::Effect(ToReplicator::Replicate { to, part }) => {
+                if !part.are_probes() {
+                    ticks::mark_busy();
+                }
+                self.pairs.push(now, to, part);
+            }
             Mail::Effect(ToReplicator::Propose(proposal)) => {
+                ticks::mark_busy();
                 self.proposals.insert(proposal.shard, proposal);
             }
             Mail::Visit(visit) => {
@@ -543,9 +555,11 @@ impl Replicator {
     }
 
     /// Publishes the leases: at once if the published ones have expired, otherwise from
-    /// time to time.
-    fn publish_leases(&mut self, now: Timestamp) {
-        let is_soon = now.since(self.leases_at) < TELL_LEASES;
+    /// time to time. A quiet node publishes them after the last echo of each tick, because its next
+    /// tick is far away.
+    fn publish_leases(&mut self, now: Timestamp, is_quiet: bool) {
+        let is_complete = is_quiet && self.pairs.are_all_echoed();
+        let is_soon = now.since(self.leases_at) < TELL_LEASES && !is_complete;
         let holds = {
             let known = self.assignment.borrow();
             known.leases.hold(now, known.leases.pairs.keys())

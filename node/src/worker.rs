@@ -17,7 +17,7 @@ use proto::probe;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 use proto_bus::conditions::{self, of_nodes};
-use proto_bus::ticks;
+use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::beats::Progress;
@@ -42,9 +42,9 @@ use crate::{Config, View, webhooks};
 pub(crate) const MAILBOX: usize = 1_024;
 /// How often shards without traffic process the passing of time.
 const TICK: Duration = Duration::from_secs(1);
-/// How often a worker checks its leases, and reports that it is not stuck.
+/// How often a busy worker checks its leases, and reports that it is not stuck.
 const TURN: Duration = Duration::from_millis(50);
-/// How often a worker compares the standbys of its shards with the targets.
+/// How often a busy worker compares the standbys of its shards with the targets.
 const RECRUIT: Duration = Duration::from_millis(250);
 /// After this time, the worker logs what a blocked shard waits for.
 const BLOCKED: Duration = Duration::from_secs(1);
@@ -201,8 +201,8 @@ impl Worker {
         mut shutdown: watch::Receiver<bool>,
     ) {
         let mut tick = ticks::every(TICK);
-        let mut turn = ticks::every(TURN);
-        let mut recruit = ticks::every(RECRUIT);
+        let mut turn = Ticker::new(TURN, ticks::QUIET_STEP);
+        let mut recruit = Ticker::new(RECRUIT, TICK);
         let Inboxes {
             mut mail,
             mut news,
@@ -226,8 +226,8 @@ impl Worker {
                 }
                 // Also before the mail, so that a busy worker ticks, too.
                 _ = tick.tick() => self.tick(),
-                _ = turn.tick() => self.check_leases(),
-                _ = recruit.tick() => self.recruit(),
+                () = turn.tick() => self.check_leases(),
+                () = recruit.tick() => self.recruit(),
                 Some(input) = news.recv() => {
                     let mut inputs = vec![input];
                     while let Ok(more) = news.try_recv() {

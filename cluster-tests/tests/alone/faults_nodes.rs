@@ -186,7 +186,7 @@ async fn owners_are_restarted_in_place() -> Result<()> {
 }
 
 /// Three nodes, each behind its own proxy.
-async fn behind_proxies() -> Result<(Cluster, BTreeMap<&'static str, UdpProxy>)> {
+pub(super) async fn behind_proxies() -> Result<(Cluster, BTreeMap<&'static str, UdpProxy>)> {
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
     let mut proxies = BTreeMap::new();
     for node in ["n1", "n2", "n3"] {
@@ -420,6 +420,38 @@ async fn cut_again_and_again(
     }
     assert!(paused > 0.0, "nothing was cut");
     nothing_is_lost(what, verify).await
+}
+
+/// All nodes are cut off from each other until their leases have ended. Then the beats of one
+/// follower reach the former leader again. The other follower returns later, and keeps its shards,
+/// although some of them have no standby.
+#[tokio::test]
+async fn node_that_returns_last_from_a_split_keeps_its_shards() -> Result<()> {
+    let (cluster, proxies) = behind_proxies().await?;
+    let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
+    let leader = cluster.leader().await?;
+    let followers: Vec<_> = proxies.keys().filter(|node| **node != leader).collect();
+    let (first, last) = (followers[0], followers[1]);
+    proxies[first].only(cluster.sends_from(last)?);
+    proxies[first].lose(Direction::Both, 100);
+    eventually("shards have lost their standby", async || {
+        let name = "dunlin_shards_without_standby";
+        let bare = metric_at(&cluster.node(&leader).admin, name, &[]).await;
+        bare.ok().filter(|shards| *shards > 0.0)
+    })
+    .await;
+    for proxy in proxies.values() {
+        proxy.heal();
+        proxy.lose(Direction::Both, 100);
+    }
+    lasts(Duration::from_millis(3_500)).await;
+    // Answers on this connection pass, so the follower can send. No other connection works.
+    proxies[leader.as_str()].only(cluster.sends_from(last)?);
+    lasts(Duration::from_millis(1_500)).await;
+    proxies.values().for_each(UdpProxy::heal);
+    cluster.ready().await;
+    cluster.protected().await;
+    nothing_is_lost("returned last", verify).await
 }
 
 /// One direction, the other, or both.

@@ -15,7 +15,7 @@ use proto::time::Timestamp;
 use proto::webhook::Webhooks;
 use proto_bus::conditions::{self, of_gateways::WEBHOOKS_NOT_STORED};
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use crate::relay::Relay;
 
@@ -93,9 +93,11 @@ impl Announcer {
 }
 
 async fn announce(tenants: Tenants, relay: Relay, wanted: Arc<Notify>) {
-    let (mut snapshot, mut ticks, mut sent) =
-        (tenants.view.snapshot.clone(), interval(ANNOUNCE), None);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut snapshot, mut ticks, mut sent) = (
+        tenants.view.snapshot.clone(),
+        proto_bus::ticks::every(ANNOUNCE),
+        None,
+    );
     loop {
         let mut is_due = false;
         tokio::select! {

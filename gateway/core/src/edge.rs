@@ -70,6 +70,7 @@ mod shared;
 mod uplinks;
 
 pub use asking::PATIENCE as ASK_PATIENCE;
+pub use beats::BEAT;
 pub use effect::Effect;
 pub use input::Input;
 

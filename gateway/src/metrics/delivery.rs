@@ -44,7 +44,7 @@ impl DeliveryMetrics {
         let lag = registrar.add(HistogramVec::new(
             HistogramOpts::new(
                 "dunlin_runtime_lag_seconds",
-                "Time until a tokio runtime starts a new task, measured every 200 ms. `main` is the runtime of the process, `worker` a thread that serves connections.",
+                "Time until a tokio runtime starts a new task, measured every 200 ms, or every second without traffic. `main` is the runtime of the process, `worker` a thread that serves connections.",
             )
             .buckets(vec![0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5]),
             &["runtime"],

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use proto::id::{GatewayRef, NodeRef};
 use proto::time::Timestamp;
+use proto_bus::ticks;
 
 use crate::core::cluster::destinations::Placement;
 use crate::core::cluster::detection::bus::BusOutages;
 use crate::core::cluster::detection::judge::GatewayJudge;
-use crate::core::cluster::detection::stalls::Stalls;
+use crate::core::cluster::detection::stalls::{SLOW_SYNC, Stalls};
 use crate::core::cluster::detection::{BeatContent, Beats, Cause, Leader, Unavailable};
 use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::placement::exchange::{Balance, Work};
@@ -21,6 +22,10 @@ use crate::core::cluster::placement::{Exchanges, Targets};
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, RaftId};
 use crate::peers::wire::Beat;
+
+/// A member that is silent for this long has missed a beat. The process is then busy, long before
+/// the member can count as dead.
+const LATE: Duration = Duration::from_millis(150);
 
 /// The beats and reports of the other nodes, for the decisions of the leader.
 #[derive(Debug)]
@@ -52,6 +57,12 @@ impl Monitor {
 
     /// Records a beat.
     pub(super) fn receive(&self, beat: Beat) {
+        let has_bad_disk = beat
+            .disk
+            .is_some_and(|disk| disk.is_full || Duration::from_millis(disk.sync_ms) >= SLOW_SYNC);
+        if beat.leaves || !beat.has_lease || has_bad_disk {
+            ticks::mark_busy();
+        }
         if let Some(disk) = beat.disk {
             self.stalls().report(Timestamp::now(), &beat.from, disk);
         }
@@ -72,6 +83,14 @@ impl Monitor {
         self.beats().observe_vote(Timestamp::now(), votes);
         self.beats().observe(Timestamp::now(), cluster);
         self.exchanges().observe(Timestamp::now(), cluster);
+        if votes
+            && self
+                .silences(cluster)
+                .values()
+                .any(|silence| *silence >= LATE)
+        {
+            ticks::mark_busy();
+        }
     }
 
     /// Sets the time that slow disks add to a decision.
@@ -129,6 +148,7 @@ impl Monitor {
 
     /// Records a node's report of silent gateways. For the leader.
     pub(super) fn report(&self, node: NodeRef, silence: Silence) {
+        ticks::mark_busy();
         let (now, mut reports) = (Timestamp::now(), self.reports());
         reports.buses.report(now, &node, silence.hears_echo);
         reports.gateways.report(now, node, silence);

@@ -15,15 +15,18 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::{StoredMembership, Vote};
 use proto::time::Timestamp;
-use proto_bus::ticks;
+use proto_bus::ticks::{self, Ticker};
 use tokio::time::sleep;
 
 use super::network::KEEP_ALIVE_PACE;
 use super::{Consensus, Peer};
 use crate::core::cluster::RaftId;
 
-/// How often elections are allowed or held back.
+/// How often elections are allowed or held back, while the process is busy.
 const TICK: Duration = Duration::from_millis(50);
+/// A leader that is silent for this long has missed a heartbeat. The process is then busy, long
+/// before an election can begin.
+const LATE: Duration = Duration::from_millis(150);
 /// Time after which another round begins beside one that has not succeeded.
 const REPEAT: Duration = Duration::from_millis(200);
 /// If a majority has answered no append for this long, the leader sends keep-alives, in ms.
@@ -62,26 +65,34 @@ impl Consensus {
     /// Holds elections back, and sends keep-alives as the leader, while disks are slow. It has to
     /// run as long as Raft does.
     pub(crate) async fn supervise(&self) -> Infallible {
-        let mut tick = ticks::every(TICK);
+        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
         let mut rounds = FuturesUnordered::new();
         let mut sent_at = Timestamp(0);
         loop {
             tokio::select! {
-                _ = tick.tick() => {}
+                () = tick.tick() => {}
                 Some(_) = rounds.next() => continue,
             }
             let now = Timestamp::now();
-            let (disk, may_elect) = {
+            let (disk, may_elect, led_at) = {
                 let activity = self.activity.lock();
                 let may_elect = activity.elections.may_start(now, &activity.disk);
-                (activity.disk, may_elect)
+                (activity.disk, may_elect, activity.led_at)
             };
             self.raft.runtime_config().elect(may_elect);
             let acked = self.raft.metrics().borrow().millis_since_quorum_ack;
             let is_needed = disk.is_writing() || acked.is_none_or(|ago| ago >= UNANSWERED_MS);
+            let leading = self.leading_vote();
+            let is_late = match leading {
+                Some(_) => is_needed,
+                None => led_at.is_none_or(|at| now.since(at) >= LATE),
+            };
+            if is_late {
+                ticks::mark_busy();
+            }
             if is_needed
                 && now.since(sent_at) >= KEEP_ALIVE_PACE
-                && let Some(vote) = self.leading_vote()
+                && let Some(vote) = leading
             {
                 sent_at = now;
                 rounds.push(self.round(vote, Receivers::Members));

@@ -4,10 +4,14 @@
 //! election timeout. A node that syncs to a slow disk, or receives large entries over a slow link,
 //! would never answer in time. These limits have no options of their own, so this runtime extends
 //! them, and [`network`](super::network) sets the deadlines.
+//!
+//! It also moves the tick of `openraft`, which sends the heartbeats, from every 75 ms to the common
+//! tick of a quiet process.
 
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use proto_bus::ticks;
 
 use super::network::CALL;
 
@@ -52,8 +56,9 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep(duration)
     }
 
+    /// Only the tick of `openraft` calls this.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        TokioRuntime::sleep_until(ticks::align(deadline))
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

@@ -2,15 +2,12 @@
 //! the process, and a gateway measures its worker threads. The percentiles cover both.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use prometheus::proto::{Gauge, Metric, MetricFamily, MetricType};
 use prometheus::{HistogramOpts, HistogramVec, Registry};
 
 /// The histogram with all measurements.
 pub(super) const NAME: &str = "dunlin_runtime_lag_seconds";
-/// Time between two measurements.
-const INTERVAL: Duration = Duration::from_millis(200);
 
 const PERCENTILES: [(u32, f64); 3] = [(50, 0.5), (90, 0.9), (99, 0.99)];
 
@@ -20,7 +17,7 @@ pub(super) fn watch(registry: &Registry) -> Result<(), prometheus::Error> {
     let lag = HistogramVec::new(
         HistogramOpts::new(
             NAME,
-            "Time until a tokio runtime starts a new task, measured every 200 ms. `main` is the runtime of the process, `worker` a thread that serves connections.",
+            "Time until a tokio runtime starts a new task, measured every 200 ms, or every second without traffic. `main` is the runtime of the process, `worker` a thread that serves connections.",
         )
         .buckets(vec![
             0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
@@ -39,7 +36,7 @@ pub(super) fn watch(registry: &Registry) -> Result<(), prometheus::Error> {
                 let began = std::time::Instant::now();
                 let lag = lag.clone();
                 let task = runtime.spawn(async move { lag.observe(began.elapsed().as_secs_f64()) });
-                std::thread::sleep(INTERVAL);
+                std::thread::sleep(proto_bus::ticks::lag_period());
                 // Cancelled: the runtime is shutting down.
                 if task.is_finished() && runtime.block_on(task).is_err() {
                     return;

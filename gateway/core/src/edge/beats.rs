@@ -19,7 +19,7 @@ use crate::deliveries::{Deliveries, Totals};
 use crate::workers::{WorkerId, Workers};
 
 /// How often the gateway sends a beat.
-const BEAT: Duration = Duration::from_millis(500);
+pub const BEAT: Duration = Duration::from_millis(500);
 /// Beats until every shard was included.
 const ROTATION: usize = 8;
 

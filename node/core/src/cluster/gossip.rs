@@ -134,7 +134,7 @@ pub enum Input<'a> {
     Report(NodeReport),
     /// A datagram has arrived.
     Datagram(&'a [u8]),
-    /// Time has passed. Comes about every 20 ms.
+    /// Time has passed. Comes at least every 100 ms.
     Tick,
     /// Time to send a report, and to announce this node to missing members; a single
     /// announcement can be lost. Comes every second.

@@ -113,7 +113,7 @@ const ENDED_MAX: usize = 4_096;
 pub const KEPT_BYTES_MAX: usize = 128 * 1_024 * 1_024;
 /// How many bytes the largest ring drops at a time.
 const SHED_BYTES: usize = 64 * 1_024;
-/// How often [`Outbound::tick`] is to be called.
+/// How often [`Outbound::tick`] is to be called while there is traffic.
 pub const TICK: Duration = Duration::from_millis(25);
 /// Bytes that one link sends again in a tick: 5 MiB/s.
 const LINK_REPAIR_BYTES: usize = 128 * 1_024;

@@ -5,7 +5,7 @@
 //! echo returns this time. The **pair lease** lasts until 300 ms after it: until then,
 //! the standby has promised not to become the owner of any shard that this node owns.
 //! So clocks of different machines are never compared, and a slow echo only shortens
-//! the lease. A batch is sent at least every 50 ms.
+//! the lease. A batch is sent at least every 50 ms, or every 100 ms by an idle node.
 //!
 //! Changes that are queued together are split into batches of bounded size. After a new
 //! connection, everything unconfirmed of all shards is queued at once.
@@ -19,7 +19,7 @@ use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::Refused;
-use crate::cluster::lease::{PAIR_BEAT, PairLease};
+use crate::cluster::lease::{PAIR_BEAT, PAIR_BEAT_IDLE, PairLease};
 use crate::shard::record::Changes;
 use crate::wire;
 
@@ -138,6 +138,9 @@ impl Pairs {
     /// Queues changes for a standby.
     pub fn push(&mut self, now: Timestamp, to: NodeRef, part: Changes) {
         let pair = self.pairs.entry(to).or_insert_with(|| Pair::new(now));
+        if !part.are_probes() {
+            pair.lease.set_idle(false);
+        }
         // Without a connection, the shard sends the changes again when there is one.
         if pair.is_open {
             pair.parts.push(part);
@@ -156,6 +159,29 @@ impl Pairs {
                 .is_none_or(|at| now.since(at) + JITTER >= PAIR_BEAT)
         };
         self.send(now, |pair| !pair.parts.is_empty() || is_due(pair), effects);
+    }
+
+    /// Replaces [`tick`](Self::tick) at a node without traffic, every [`PAIR_BEAT_IDLE`]: all
+    /// standbys get a batch.
+    pub fn tick_idle(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        for pair in self.pairs.values_mut() {
+            pair.lease
+                .set_idle(pair.parts.iter().all(Changes::are_probes));
+        }
+        self.send(now, |_| true, effects);
+    }
+
+    /// Whether each standby has echoed the last batch.
+    pub fn are_all_echoed(&self) -> bool {
+        let mut pairs = self.pairs.values();
+        pairs.all(|pair| pair.lease.echoed() >= pair.sent_at)
+    }
+
+    /// Whether an echo is overdue, even for an idle node. A lease may then end soon.
+    pub fn is_any_late(&self, now: Timestamp) -> bool {
+        let is_late = |echoed| now.since(echoed) >= PAIR_BEAT_IDLE + PAIR_BEAT;
+        let mut pairs = self.pairs.values();
+        pairs.any(|pair| pair.lease.echoed().is_none_or(is_late))
     }
 
     /// The nodes that need a connection.
@@ -315,6 +341,45 @@ mod tests {
             other => panic!("not sent: {other:?}"),
         };
         effects.iter().map(shards).collect()
+    }
+
+    /// A pair whose idle beat at 1,000 ms was echoed.
+    fn idle_pair() -> Pairs {
+        let (now, to) = (Timestamp(1_000), node("standby"));
+        let (mut pairs, mut effects) = (Pairs::new(node("owner")), Vec::new());
+        pairs.push(now, to.clone(), part(0, 0));
+        pairs.opened(now, &to, &mut effects);
+        pairs.tick_idle(now, &mut effects);
+        assert!(!pairs.are_all_echoed() && pairs.is_any_late(now));
+        let echo = Echo {
+            from: to,
+            to: node("owner"),
+            sent_at: now.0,
+            refused: Vec::new(),
+            confirmed: Vec::new(),
+            lost: Vec::new(),
+            refused_apps: Refused::None,
+        };
+        pairs.echo(now, echo, &mut effects);
+        assert!(pairs.are_all_echoed());
+        pairs
+    }
+
+    #[test]
+    fn idle_pair_is_late_before_its_unchanged_lease_ends() {
+        let pairs = idle_pair();
+        assert!(!pairs.is_any_late(Timestamp(1_149)) && pairs.is_any_late(Timestamp(1_150)));
+        let lease = pairs.leases()[&node("standby")];
+        assert_eq!(lease.until(), Some(Timestamp(1_300)));
+    }
+
+    #[test]
+    fn idle_standby_is_lost_later_unless_a_record_waits() {
+        let mut pairs = idle_pair();
+        let is_lost = |pairs: &Pairs, ms| pairs.leases()[&node("standby")].is_lost(Timestamp(ms));
+        assert!(!is_lost(&pairs, 1_449) && is_lost(&pairs, 1_450));
+        pairs.push(Timestamp(1_200), node("standby"), part(0, BATCH_BYTES));
+        assert!(!is_lost(&pairs, 1_399) && is_lost(&pairs, 1_400));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::id::{ConnectionId, GatewayRef, NodeRef};
-use proto::message::{CachedEvent, Digest, Idempotency, PublishResult};
+use proto::message::{CachedEvent, Digest, Idempotency, PublishResult, Published};
 use proto::position::{Epoch, Position};
 use proto::presence::User;
 use proto::publication::Publication;
@@ -38,6 +38,21 @@ pub struct Changes {
     pub first: u64,
     /// The records.
     pub records: Vec<Arc<Record>>,
+}
+
+impl Changes {
+    /// Whether it has only records of probes, which change no channel.
+    pub fn are_probes(&self) -> bool {
+        let is_probe = |record: &Record| match record {
+            Record::Keys(keys) => keys.is_empty(),
+            Record::Close {
+                result: Ok(Published::Accepted { position, .. }),
+                ..
+            } => *position == proto::probe::POSITION,
+            _ => false,
+        };
+        self.records.iter().map(Arc::as_ref).all(is_probe)
+    }
 }
 
 /// One change of a shard's state, or a piece of it.

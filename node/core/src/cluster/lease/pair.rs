@@ -13,6 +13,8 @@ pub const PAIR_LEASE: Duration = Duration::from_millis(300);
 pub const PAIR_LEASE_AT_STANDBY: Duration = by_another_clock(PAIR_LEASE, Duration::from_millis(5));
 /// How often an owner sends something to each node with a standby of it.
 pub const PAIR_BEAT: Duration = Duration::from_millis(50);
+/// The period of beats while the owner's node has no traffic.
+pub const PAIR_BEAT_IDLE: Duration = Duration::from_millis(100);
 /// Time without an echo after which the owner proposes to drop the standby.
 pub const PAIR_LOST: Duration = Duration::from_millis(400);
 
@@ -21,6 +23,7 @@ pub const PAIR_LOST: Duration = Duration::from_millis(400);
 pub struct PairLease {
     since: Timestamp,
     echoed: Option<Timestamp>,
+    is_idle: bool,
 }
 
 impl PairLease {
@@ -29,7 +32,15 @@ impl PairLease {
         Self {
             since: now,
             echoed: None,
+            is_idle: false,
         }
+    }
+
+    /// Sets whether beats come every [`PAIR_BEAT_IDLE`], and no record waits. The standby is then
+    /// lost later by the difference of the periods, so that it survives the same stall. The end of
+    /// the lease does not change.
+    pub fn set_idle(&mut self, is_idle: bool) {
+        self.is_idle = is_idle;
     }
 
     /// There is a new stream to the standby, so its silence counts from now.
@@ -71,7 +82,12 @@ impl PairLease {
     /// has applied that entry.
     pub fn is_lost(&self, now: Timestamp) -> bool {
         let last = self.echoed.map_or(self.since, |at| at.max(self.since));
-        now.since(last) >= PAIR_LOST
+        let period = if self.is_idle {
+            PAIR_BEAT_IDLE
+        } else {
+            PAIR_BEAT
+        };
+        now.since(last) + PAIR_BEAT >= PAIR_LOST + period
     }
 }
 
