@@ -185,8 +185,13 @@ impl Leader {
         let mut out = self.host.out(cluster, status);
         out.unreachable.extend(self.excluded(cluster));
         let awaited = self.awaited(cluster, &out);
+        // After a split, beats may return before the leader learns of a later term. It would give up
+        // the shards of a node that reconnects a moment later, and its entry is decided if it is
+        // elected again. The leases have then ended because of its own isolation.
+        let has_quorum = status.leader.is_some();
         let plan = self.host.leases.in_term(term, |table| {
-            let lapsed = |node: &NodeRef, told| table.lapsed_below_index(now, node, told);
+            let lapsed =
+                |node: &NodeRef, told| has_quorum && table.lapsed_below_index(now, node, told);
             let plan = placement::plan(
                 cluster,
                 &LeaderView {
