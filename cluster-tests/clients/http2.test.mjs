@@ -26,12 +26,12 @@ test("a WebSocket after a request uses the version that the setting allows", asy
   await tools.send("Network.enable");
 
   const channel = channelName();
-  await page.evaluate(async ([key, name]) => {
+  await page.evaluate(async ([host, key, name]) => {
     await fetch("/up");
-    const socket = new WebSocket(`wss://${location.host}/app/${key}?protocol=7`);
+    const socket = new WebSocket(`wss://${host}/app/${key}?protocol=7`);
     socket.addEventListener("open", () => socket.send(JSON.stringify({ event: "pusher:subscribe", data: { channel: name } })));
-    socket.addEventListener("message", ({ data }) => window.received(data));
-  }, [app.key, channel]);
+    socket.addEventListener("message", ({ data }) => globalThis.received(data));
+  }, [server.host, app.key, channel]);
   await frames.first("the subscription", ({ event }) => event === "pusher_internal:subscription_succeeded");
   const text = "x".repeat(50_000);
   await publisher().trigger(channel, "e", text);
