@@ -1,8 +1,9 @@
 //! Runs each scenario of `dunlin bench` on a small scale. Every delivery must be counted.
 
 use anyhow::{Context, Result};
+use cluster_tests::certificate::Certificate;
 use cluster_tests::client::metric;
-use cluster_tests::process::{Dev, run};
+use cluster_tests::process::{Dev, command, run, run_command};
 use serde_json::Value;
 
 /// Runs a scenario, and returns its JSON report.
@@ -38,6 +39,74 @@ async fn many_small_channels_are_measured() -> Result<()> {
     assert_eq!(number(&report, "/deliveries")?, 300.0);
     assert_eq!(number(&report, "/connections_lost")?, 0.0);
     assert!(number(&report, "/latency_us/p50")? > 0.0);
+    assert_eq!(number(&report, "/floor_sockets_at_a_time")?, 3.0);
+    Ok(())
+}
+
+/// Ten publications of 2,000 bytes to five subscribers.
+const SMALL: &str = "bench fanout --subscribers 5 --rate 10 --seconds 1 --size 2000 --no-floor";
+
+/// Runs [`SMALL`] against a server that the benchmark starts, and returns its JSON report.
+async fn with_own_server(arguments: &str) -> Result<Value> {
+    let ended = run(SMALL.split(' ').chain(arguments.split(' '))).await?;
+    assert!(ended.status.success(), "{ended:?}");
+    let report: Value = serde_json::from_str(&ended.stdout)?;
+    assert_eq!(report["deliveries"], 50, "{report}");
+    Ok(report)
+}
+
+#[tokio::test]
+async fn the_bytes_of_tls_are_counted() -> Result<()> {
+    let plain = with_own_server("--payload json").await?;
+    let secure = with_own_server("--payload json --tls").await?;
+    assert_eq!(
+        (&plain["tls"], &secure["tls"]),
+        (&false.into(), &true.into())
+    );
+    let bytes = |report| number(report, "/wire_bytes_per_delivery");
+    assert!(bytes(&plain)? > 2_000.0, "{plain}");
+    // A record adds 22 bytes, and may carry several deliveries.
+    let added = bytes(&secure)? - bytes(&plain)?;
+    assert!(added > 0.0 && added < 23.0, "{plain} {secure}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn compressed_deliveries_are_inflated_and_counted() -> Result<()> {
+    let report = with_own_server("--compression --tls").await?;
+    assert_eq!(report["deliveries_compressed"], 50, "{report}");
+    // A repeated letter would take less than 200 bytes.
+    let bytes = number(&report, "/wire_bytes_per_delivery")?;
+    assert!((800.0..1_200.0).contains(&bytes), "{report}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_certificate_must_be_trusted() -> Result<()> {
+    let certificate = Certificate::new()?;
+    let server = certificate.serve(&[]).await?;
+    let url = server.clients.replace("127.0.0.1", "wss://localhost");
+    let bench = || command(SMALL.split(' ').chain(["--url", &url]));
+    let refused = run_command(bench(), "").await?;
+    assert_eq!(refused.status.code(), Some(69), "{refused:?}");
+    assert!(refused.stderr.contains("TLS fails, because"), "{refused:?}");
+
+    let mut trusting = bench();
+    trusting.env("SSL_CERT_FILE", certificate.folder.path("tls.crt"));
+    let ended = run_command(trusting, "").await?;
+    assert!(ended.stderr.contains("50 of 50"), "{ended:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn declined_compression_is_an_error() -> Result<()> {
+    let server = Dev::start().await?;
+    let ended = run(SMALL
+        .split(' ')
+        .chain(["--compression", "--url", &server.url()]))
+    .await?;
+    assert_eq!(ended.status.code(), Some(69), "{ended:?}");
+    assert!(ended.stderr.contains("declined compression"), "{ended:?}");
     Ok(())
 }
 
@@ -91,6 +160,10 @@ async fn idle_connections_are_measured() -> Result<()> {
     let small = ["--connections", "200", "--channels", "20", "--wait", "1"];
     let report = bench(&server, "idle", &small).await?;
     assert!(number(&report, "/server_rss_bytes_idle")? > 0.0, "{report}");
+    assert_eq!(
+        number(&report, "/server_files_per_connection")?.round(),
+        1.0
+    );
     let labels = ["type=\"websocket\"", "result=\"ok\""];
     let opened = metric(&server, "dunlin_connects_total", &labels).await?;
     assert_eq!(opened, 200.0);

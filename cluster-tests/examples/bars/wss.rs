@@ -242,6 +242,8 @@ async fn measure(
     );
     let report: Value = serde_json::from_slice(&ended.stdout).context("the report")?;
     ensure!(is_whole(&report), "something was lost: {report}");
+    let is_timed = report["latency_us"]["max"] != 0;
+    ensure!(is_timed, "the run was too short for a latency: {report}");
     Ok(report)
 }
 
@@ -273,6 +275,7 @@ async fn start_centrifugo(
         "client": { "insecure": true, "ping_interval": "600s" },
         "http_api": { "insecure": true },
         "channel": { "without_namespace": { "history_size": 256, "history_ttl": "300s" } },
+        "log": { "level": "error" },
         "usage_stats": { "disabled": true },
     });
     let config = folder.file("centrifugo.json", &config.to_string())?;
