@@ -261,7 +261,7 @@ fn compression(bytes: &[u8]) {
             let inflated = inflater.inflate(message.clone());
             // Nor does it depend on the message before.
             assert_eq!(inflater.inflate(message), inflated);
-            assert!(inflated.map_or(0, |message| message.bytes()) <= MESSAGE_BYTES_MAX);
+            assert!(inflated.map_or(0, |inflated| inflated.message.bytes()) <= MESSAGE_BYTES_MAX);
         }
     }
 }

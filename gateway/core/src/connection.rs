@@ -11,9 +11,6 @@ use crate::limits::{Bucket, Throttle};
 
 /// Consecutive commands over the rate after which a client is disconnected.
 const IGNORED_MAX: u32 = 1_000;
-/// A compressed message counts as one more command each time that it grows by this many bytes.
-/// Otherwise a client could cause much work with little traffic.
-const INFLATED_BYTES_PER_COMMAND: usize = 4 * 1_024;
 
 /// Limits of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,9 +148,9 @@ impl Connection {
         Ok(())
     }
 
-    /// The message with the next command has grown by this many bytes when it was inflated.
-    pub(crate) fn charge_inflated(&mut self, bytes: usize) {
-        self.surcharge = (bytes / INFLATED_BYTES_PER_COMMAND) as u32;
+    /// Makes the next command count as this many more, for the work of inflating it.
+    pub(crate) fn surcharge(&mut self, commands: u32) {
+        self.surcharge = commands;
     }
 
     /// The app has new settings. They apply from now on.

@@ -27,7 +27,7 @@ use tungstenite::{Error, Message as Received};
 use crate::protocol::{self, Close, CloseReason};
 pub(crate) use deflate::Deflater;
 use filter::{Filter, Piece};
-pub use inflate::{Compressed, Inflater};
+pub use inflate::{Compressed, Inflated, Inflater};
 pub use negotiation::Negotiation;
 
 /// Maximum size of a client's message, both before and after inflating.

@@ -181,7 +181,7 @@ mod tests {
     /// The filter is all that compression adds to an idle client.
     #[test]
     fn filter_is_small() {
-        assert!(size_of::<Filter>() <= 80, "{}", size_of::<Filter>());
+        assert!(size_of::<Filter>() <= 64, "{}", size_of::<Filter>());
     }
 
     #[test]
@@ -262,7 +262,7 @@ mod tests {
                 answers.extend(output);
                 received.extend(events.into_iter().map(|event| match event {
                     Event::Message(message) => message,
-                    Event::Compressed(message) => inflater.inflate(message).unwrap(),
+                    Event::Compressed(message) => inflater.inflate(message).unwrap().message,
                     Event::Closed => panic!("no close frame was sent"),
                 }));
             }

@@ -1,11 +1,25 @@
 //! Inflates the messages of clients (RFC 7692, 7.2.2), into one buffer of a fixed size.
+//!
+//! A few bytes can cause much work: a message can grow a thousandfold, and each block needs new
+//! tables, even an empty one of ten bits. So both are limited, and count against the message rate.
+
+use std::fmt;
 
 use bytes::Bytes;
-use flate2::{Decompress, FlushDecompress, Status};
+use miniz_oxide::inflate::TINFLStatus;
+use miniz_oxide::inflate::core::{DecompressorOxide, decompress, inflate_flags};
 
 use super::{MESSAGE_BYTES_MAX, Message};
 use crate::protocol::{Close, CloseReason};
 
+/// Blocks of one message. With its least memory, zlib makes about 520 of the largest message.
+const BLOCKS_MAX: usize = 1_024;
+/// Growth, and blocks, that cost as much as one command.
+const BYTES_PER_COMMAND: usize = 4 * 1_024;
+const BLOCKS_PER_COMMAND: usize = 8;
+/// Without wrapping, a reference to bytes before the message is an error.
+const FLAGS: u32 = inflate_flags::TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF
+    | inflate_flags::TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY;
 /// The first byte of an empty block, its other four, which a client leaves out, and an empty final
 /// block. With the last nine appended, a complete message always ends the stream, and a message
 /// that is cut off does not.
@@ -25,72 +39,83 @@ impl Compressed {
     }
 }
 
-/// The decompressor of a worker. It has no memory until it is first used.
-#[derive(Debug, Default)]
-pub struct Inflater(Option<(Decompress, Box<[u8]>)>);
+/// A message, and what inflating it has cost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inflated {
+    /// The message.
+    pub message: Message,
+    /// The number of commands that take about as long. 0 for a usual command.
+    pub cost: u32,
+}
+
+/// The decompressor of a worker, and its output. It has no memory until it is first used.
+#[derive(Default)]
+pub struct Inflater(Option<(Box<DecompressorOxide>, Box<[u8]>)>);
 
 impl Inflater {
-    /// Inflates a message. Nothing of it can be reached from a later message.
+    /// Inflates a message. It cannot refer to bytes of an earlier message.
     ///
     /// # Errors
     /// The reason for which the connection must be closed. Inflating stops at the first byte beyond
     /// [`MESSAGE_BYTES_MAX`].
-    pub fn inflate(&mut self, message: Compressed) -> Result<Message, Close> {
-        let bytes = self.inflate_payload(message.payload)?;
-        if !message.is_text {
-            return Ok(Message::Binary(Bytes::copy_from_slice(bytes)));
-        }
-        let text = str::from_utf8(bytes).map_err(|error| {
-            let cause = format!("a compressed text message is not UTF-8: {error}");
-            Close::new(CloseReason::InvalidText, cause)
-        })?;
-        Ok(Message::Text(text.to_owned()))
+    pub fn inflate(&mut self, compressed: Compressed) -> Result<Inflated, Close> {
+        let sent = compressed.bytes();
+        let (bytes, blocks) = self.inflate_payload(compressed.payload)?;
+        let growth = bytes.len().saturating_sub(sent);
+        let cost = (growth / BYTES_PER_COMMAND + blocks / BLOCKS_PER_COMMAND) as u32;
+        let message = if compressed.is_text {
+            let text = str::from_utf8(bytes)
+                .map_err(|_| refusal(CloseReason::InvalidText, "is text, and not UTF-8"))?;
+            Message::Text(text.to_owned())
+        } else {
+            Message::Binary(Bytes::copy_from_slice(bytes))
+        };
+        Ok(Inflated { message, cost })
     }
 
-    fn inflate_payload(&mut self, mut input: Vec<u8>) -> Result<&[u8], Close> {
+    /// Returns the bytes, and the number of blocks.
+    fn inflate_payload(&mut self, mut input: Vec<u8>) -> Result<(&[u8], usize), Close> {
         if input.is_empty() {
-            return Ok(&[]);
+            return Ok((&[], 0));
         }
         input.extend_from_slice(&END[1..]);
-        let (state, buffer) = self.0.get_or_insert_with(|| {
-            let buffer = vec![0; MESSAGE_BYTES_MAX + 1];
-            (Decompress::new(false), buffer.into())
-        });
-        // This also erases the window, which holds the message of another client.
-        state.reset(false);
-        let (mut read, mut written) = (0, 0);
-        loop {
-            let status = state
-                .decompress(
-                    &input[read..],
-                    &mut buffer[written..],
-                    FlushDecompress::None,
-                )
-                .map_err(|_| invalid("is not valid deflate data"))?;
-            let before = (read, written);
-            (read, written) = (state.total_in() as usize, state.total_out() as usize);
-            if written > MESSAGE_BYTES_MAX {
-                let cause =
-                    format!("a compressed message inflates to more than {MESSAGE_BYTES_MAX} bytes");
-                return Err(Close::new(CloseReason::TooLarge, cause));
-            } else if status == Status::StreamEnd {
-                break;
-            } else if (read, written) == before {
-                return Err(invalid("is incomplete"));
+        let (state, buffer) = self
+            .0
+            .get_or_insert_with(|| (Box::default(), vec![0; MESSAGE_BYTES_MAX + 1].into()));
+        state.init();
+        let invalid = |cause| Err(refusal(CloseReason::ProtocolError, cause));
+        let (mut rest, mut length) = (&input[..], 0);
+        for blocks in 0..=BLOCKS_MAX {
+            let (status, read, written) = decompress(state, rest, buffer, length, FLAGS);
+            (rest, length) = (&rest[read..], length + written);
+            match status {
+                _ if length > MESSAGE_BYTES_MAX => {
+                    let cause = format!("inflates to more than {MESSAGE_BYTES_MAX} bytes");
+                    return Err(refusal(CloseReason::TooLarge, &cause));
+                }
+                TINFLStatus::BlockBoundary => {}
+                // A client may send a final block of its own, and an empty block after it.
+                TINFLStatus::Done if [10, 9, 5, 0].contains(&rest.len()) && END.ends_with(rest) => {
+                    return Ok((&buffer[..length], blocks));
+                }
+                TINFLStatus::Done => return invalid("has data after its final block"),
+                TINFLStatus::FailedCannotMakeProgress => return invalid("is incomplete"),
+                _ => return invalid("is not valid deflate data, or refers to an earlier message"),
             }
         }
-        // A client may send a final block of its own, and an empty block after it.
-        if [10, 9, 5, 0].contains(&(input.len() - read)) && END.ends_with(&input[read..]) {
-            Ok(&buffer[..written])
-        } else {
-            Err(invalid("has data after its final block"))
-        }
+        let cause = format!("has more than {BLOCKS_MAX} blocks");
+        Err(refusal(CloseReason::TooLarge, &cause))
     }
 }
 
-fn invalid(cause: &str) -> Close {
-    let message = format!("a compressed message {cause}");
-    Close::new(CloseReason::ProtocolError, message)
+impl fmt::Debug for Inflater {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inflater").finish_non_exhaustive()
+    }
+}
+
+fn refusal(reason: CloseReason, cause: &str) -> Close {
+    Close::new(reason, format!("a compressed message {cause}"))
 }
 
 #[cfg(test)]
@@ -103,7 +128,8 @@ mod tests {
             is_text: true,
             payload: payload.to_vec(),
         };
-        inflater.inflate(message).map_err(|close| close.reason)
+        let inflated = inflater.inflate(message).map_err(|close| close.reason)?;
+        Ok(inflated.message)
     }
 
     #[test]
@@ -130,8 +156,6 @@ mod tests {
         for length in [MESSAGE_BYTES_MAX + 1, 20 * MESSAGE_BYTES_MAX] {
             let payload = deflated(&vec![b'x'; length]);
             assert_eq!(inflate(&mut inflater, &payload), Err(CloseReason::TooLarge));
-            let (state, _) = inflater.0.as_ref().unwrap();
-            assert_eq!(state.total_out() as usize, MESSAGE_BYTES_MAX + 1);
         }
         let largest = "x".repeat(MESSAGE_BYTES_MAX);
         let payload = deflated(largest.as_bytes());
@@ -157,10 +181,27 @@ mod tests {
     #[test]
     fn message_cannot_refer_to_an_earlier_message() {
         let mut inflater = Inflater::default();
-        // It fills the window.
         assert!(inflate(&mut inflater, &deflated(&[b'x'; 40_000])).is_ok());
         // Repeats the five bytes before the message (RFC 7692, 7.2.3.2).
         let inflated = inflate(&mut inflater, b"\xf2\0\x11\0\0");
-        assert!(!matches!(inflated, Ok(Message::Text(text)) if text.contains('x')));
+        assert_eq!(inflated, Err(CloseReason::ProtocolError));
+    }
+
+    #[test]
+    fn empty_blocks_are_counted_and_limited() {
+        let cost = |blocks: usize| {
+            // Four empty blocks with fixed codes take five bytes.
+            let payload = [b"\x02\x08\x20\x80\0".repeat(blocks / 4), vec![0]].concat();
+            let message = Compressed {
+                is_text: true,
+                payload,
+            };
+            let inflated = Inflater::default().inflate(message);
+            inflated
+                .map(|inflated| inflated.cost)
+                .map_err(|close| close.reason)
+        };
+        assert_eq!([4, 800].map(cost), [Ok(0), Ok(100)]);
+        assert_eq!(cost(BLOCKS_MAX), Err(CloseReason::TooLarge));
     }
 }

@@ -8,7 +8,7 @@ use crate::connection::Excess;
 use crate::hub::Hub;
 use crate::limits::Limiter;
 use crate::protocol::{Close, CloseReason, Frame, Notice};
-use crate::websocket::{Compressed, Event, Message};
+use crate::websocket::{Compressed, Event, Inflated, Message};
 use crate::workers::ConnectionIndex;
 
 /// Reads from one client.
@@ -69,10 +69,10 @@ impl<S: io::Write> Reader<'_, S> {
         }
         let sent = compressed.bytes();
         let inflated = self.clients.inflater.inflate(compressed);
-        let message = inflated.map_err(|close| self.reject(close)).ok()?;
+        let Inflated { message, cost } = inflated.map_err(|close| self.reject(close)).ok()?;
         let saved = message.bytes().saturating_sub(sent);
         let open = self.clients.open_mut(self.index)?;
-        open.connection.charge_inflated(saved);
+        open.connection.surcharge(cost);
         self.clients.count(Count::Inflated {
             saved: saved as u64,
         });

@@ -1,6 +1,7 @@
 //! Clients with permessage-deflate.
 
 use super::*;
+use crate::protocol::Encoded;
 use crate::websocket::MESSAGE_BYTES_MAX;
 use crate::websocket::tests::{deflated, masked_frame};
 
@@ -66,7 +67,7 @@ fn encrypted_channels_are_not_compressed() {
             accepted_at: UnixTime(0),
         };
         let broadcast = Broadcast::publication(key, Epoch(1), Arc::new(publication));
-        let crate::protocol::Encoded::Frame(frame) = broadcast.encoded(pusher::PLAIN) else {
+        let Encoded::Frame(frame) = broadcast.encoded(pusher::PLAIN) else {
             panic!("a message has a frame");
         };
         assert_eq!(frame.for_client(Some(&mut Default::default())).0[0], first);
