@@ -168,15 +168,25 @@ async fn a_closed_port_is_named() -> Result<()> {
 
 #[tokio::test]
 async fn another_server_at_the_port_is_named() -> Result<()> {
-    let other = Certificate::new()?;
-    let other = other.serve(&[]).await?;
-    let Some(authority) = Authority::start(&other.clients, DAYS_90).await? else {
+    let other = TcpListener::bind("127.0.0.1:0").await?;
+    let checked = other.local_addr()?.to_string();
+    let Some(authority) = Authority::start(&checked, DAYS_90).await? else {
         return Ok(());
     };
     authority.add_domain(DOMAIN).await?;
     let place = Single::new()?;
     let server = start(&place, DOMAIN, &authority).await?;
-    assert!(!status_names(&server.admin, &["another server answers"]).await);
+    let acceptor = acceptor(&Certificate::new()?)?;
+    let answering = async {
+        // Pebble checks a domain several times.
+        while let Ok((stream, _)) = other.accept().await {
+            let _ = acceptor.accept(stream).await;
+        }
+    };
+    tokio::select! {
+        is_served = status_names(&server.admin, &["another server answers"]) => assert!(!is_served),
+        () = answering => anyhow::bail!("the other server has failed"),
+    }
     Ok(())
 }
 
@@ -247,6 +257,18 @@ async fn a_server_that_could_not_order_or_store_does_not_start() -> Result<()> {
     Ok(())
 }
 
+/// The TLS of a server that knows nothing of ACME.
+fn acceptor(own: &Certificate) -> Result<TlsAcceptor> {
+    let chain = vec![CertificateDer::from_pem_file(own.folder.path("tls.crt"))?];
+    let key = PrivateKeyDer::from_pem_file(own.folder.path("tls.key"))?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, key)?;
+    Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
 /// A server whose authority is the returned listener, which has this certificate.
 async fn start_with_mock(place: &Single, own: &Certificate) -> Result<(Dev, TcpListener)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -272,14 +294,7 @@ async fn answer(
 #[tokio::test]
 async fn refusals_of_the_authority_are_named_with_their_pause() -> Result<()> {
     let (place, own) = (Single::new()?, Certificate::new()?);
-    let chain = vec![CertificateDer::from_pem_file(own.folder.path("tls.crt"))?];
-    let key = PrivateKeyDer::from_pem_file(own.folder.path("tls.key"))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(chain, key)?;
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let acceptor = acceptor(&own)?;
     let limited = r#"{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many"}"#;
     for (head, body, texts) in [
         (
@@ -343,5 +358,33 @@ async fn requests_to_the_authority_go_through_the_proxy() -> Result<()> {
     assert!(request.starts_with(&format!("CONNECT {authority} ")));
     assert!(!status_names(&server.admin, &["HTTPS_PROXY", "the proxy answers 403"]).await);
     assert!(!server.log().contains("hunter2"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_check_gets_the_proof_and_nothing_else() -> Result<()> {
+    // The authority's own check waits here, so the order stays in progress.
+    let waiting = TcpListener::bind("127.0.0.1:0").await?;
+    let checked = waiting.local_addr()?.to_string();
+    let Some(authority) = Authority::start(&checked, DAYS_90).await? else {
+        return Ok(());
+    };
+    authority.add_domain(DOMAIN).await?;
+    let place = Single::new()?;
+    let _server = start(&place, DOMAIN, &authority).await?;
+    let _check = timeout(PATIENCE, waiting.accept()).await??;
+    let connect = async |domain: &str, protocol: &str| {
+        let tls = Tls::new(Verification::None, None)?.offering(protocol);
+        let stream = TcpStream::connect(&place.clients).await?;
+        anyhow::Ok(tls.connect_within(PATIENCE, domain, stream).await?)
+    };
+    let mut stream = connect(DOMAIN, "acme-tls/1").await?;
+    // The server may have closed the connection already.
+    let _ = stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await;
+    let mut received = Vec::new();
+    let _ = timeout(PATIENCE, stream.read_to_end(&mut received)).await?;
+    assert_eq!(String::from_utf8_lossy(&received), "");
+    assert!(connect(DOMAIN, "http/1.1").await.is_err());
+    assert!(connect(OTHER, "acme-tls/1").await.is_err());
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! `make only TESTS=faults_nodes::` runs the tests of one file. `.config/nextest.toml` says which
 //! tests may run at the same time.
 
+mod acme;
 mod alone;
 mod apps;
 mod bad_input;

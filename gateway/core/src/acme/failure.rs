@@ -60,8 +60,9 @@ impl Failure {
         let name = r#type.strip_prefix("urn:ietf:params:acme:error:");
         let cause = match (name.unwrap_or_default(), domain.is_some()) {
             ("dns", _) => Cause::Dns,
-            // Pebble reports a name without an address like this.
+            // Pebble reports these two causes with general types.
             ("malformed", true) if detail.contains("resolv") => Cause::Dns,
+            ("unauthorized", true) if detail.starts_with("Failed to connect") => Cause::ClosedPort,
             ("connection", _) => Cause::ClosedPort,
             ("tls" | "incorrectResponse", _) | ("unauthorized", true) => Cause::OtherServer,
             ("caa", _) => Cause::Caa,

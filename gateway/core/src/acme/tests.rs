@@ -114,6 +114,12 @@ fn problems_are_classified() {
             checked,
             Cause::OtherServer,
         ),
+        (
+            "unauthorized",
+            "Failed to connect",
+            checked,
+            Cause::ClosedPort,
+        ),
         ("unauthorized", "ALPN", checked, Cause::OtherServer),
         ("unauthorized", "deactivated", None, Cause::Refused),
         ("caa", "", checked, Cause::Caa),
