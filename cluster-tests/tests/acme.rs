@@ -62,6 +62,15 @@ async fn served(place: &Single, domain: &str, authority: &Authority) -> Certific
     .await
 }
 
+/// Waits until an order has failed. Pebble needs several attempts for that.
+async fn order_fails(server: &Dev) {
+    eventually_within(SETTLES, "the order fails", async || {
+        let has_failed = server.log().contains("cannot get a certificate");
+        has_failed.then_some(())
+    })
+    .await;
+}
+
 fn mode(path: &Path) -> Result<u32> {
     Ok(fs::metadata(path)?.permissions().mode() & 0o777)
 }
@@ -140,6 +149,7 @@ async fn a_domain_without_dns_is_named_and_the_others_stay_served() -> Result<()
 
     let both = format!("{DOMAIN},{OTHER}");
     let mut server = start(&place, &both, &authority).await?;
+    order_fails(&server).await;
     let cause = format!("DNS has no address for {OTHER}");
     assert!(!status_names(&server.admin, &["cannot get a certificate", &cause]).await);
     assert_eq!(served(&place, DOMAIN, &authority).await, certificate);
@@ -158,6 +168,7 @@ async fn a_closed_port_is_named() -> Result<()> {
     };
     let elsewhere = Single::new()?;
     let server = start(&elsewhere, DOMAIN, &authority).await?;
+    order_fails(&server).await;
     let cause = format!("cannot connect to port 443 of {DOMAIN}");
     let texts = [&cause, "this server listens on port", "after 1 min"];
     assert!(!status_names(&server.admin, &texts).await);
@@ -184,9 +195,10 @@ async fn another_server_at_the_port_is_named() -> Result<()> {
         }
     };
     tokio::select! {
-        is_served = status_names(&server.admin, &["another server answers"]) => assert!(!is_served),
+        () = order_fails(&server) => {}
         () = answering => anyhow::bail!("the other server has failed"),
     }
+    assert!(!status_names(&server.admin, &["another server answers"]).await);
     Ok(())
 }
 
