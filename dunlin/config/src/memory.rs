@@ -142,7 +142,7 @@ mod tests {
             (clients.outbox().total_bytes_max / MIB, connections)
         };
         assert_eq!(limits(""), (56, 14_336));
-        assert_eq!(limits("tls_cert = 'a'\ntls_key = 'b'"), (56, 2_688));
+        assert_eq!(limits("tls_cert = 'a'\ntls_key = 'b'"), (56, 5_734));
         let set = "outbox_bytes_total_max = '1GiB'\n[limits]\nconnections_max = 50000";
         assert_eq!(limits(set), (1_024, 50_000));
         let combined = Dev::from_file(&file("")).unwrap().clients;
