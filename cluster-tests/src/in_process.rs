@@ -109,6 +109,7 @@ async fn begin_gateway_of(
     let metrics = Arc::new(metrics);
     let config = gateway::Config {
         mastodon: None,
+        proxies: Default::default(),
         cluster: "test".parse()?,
         gateway: GatewayRef {
             id: name.parse()?,

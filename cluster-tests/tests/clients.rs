@@ -129,7 +129,7 @@ async fn limits_of_an_app() -> Result<()> {
 }
 
 /// Runs a test file with clients at two gateways and three nodes.
-async fn across_gateways(file: &str) -> Result<()> {
+pub(crate) async fn across_gateways(file: &str) -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.add_gateways_of(APPS, &["c1", "c2"]).await?;
     // Without standbys, a node that stalls on a busy machine would lose publications.
@@ -169,7 +169,7 @@ async fn protocol() -> Result<()> {
 }
 
 /// Runs a test file against its own server, which has all the apps.
-async fn on_one_server(file: &str, arguments: &[&str]) -> Result<()> {
+pub(crate) async fn on_one_server(file: &str, arguments: &[&str]) -> Result<()> {
     let server = Dev::start_configured(APPS, arguments).await?;
     let places = [
         ("DUNLIN_URL", server.url()),

@@ -78,6 +78,10 @@ enum Command {
     Pub(cli::publish::Options),
     /// Subscribe to channels and print their messages.
     Sub(cli::subscribe::Options),
+    /// Print or clear the history of a channel.
+    History(cli::history::Options),
+    /// List the channels that have subscribers.
+    Channels(cli::channels::Options),
     /// Check a running cluster for lost, duplicated or reordered messages.
     Verify(verify::Options),
     /// Run load benchmarks.
@@ -102,7 +106,7 @@ enum Command {
     Import(cli::import::Options),
     /// Create the certificates with which nodes authenticate each other.
     Certs(cli::certs::Options),
-    /// Create tokens for the admin address or for an app.
+    /// Create tokens for the admin address or for an app, or check one.
     Token(cli::token::Options),
     /// Print the configuration that results from the file, the environment and the flags.
     Config(cli::config::Options),
@@ -191,6 +195,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Node(options) => node::run(&options, &variables()),
         Command::Pub(options) => cli::publish::run(&options),
         Command::Sub(options) => cli::subscribe::run(&options),
+        Command::History(options) => cli::history::run(&options),
+        Command::Channels(options) => cli::channels::run(&options),
         Command::Verify(options) => verify::run(&options),
         Command::Bench(options) => bench::run(&options),
         Command::Status(options) => cli::status::run(&options),

@@ -9,6 +9,7 @@ use proto::app::Apps;
 use proto::id::GatewayRef;
 use proto::namespace::Namespaces;
 use proto::subject::ClusterName;
+use proto_bus::outgoing::http::Proxies;
 use tokio::sync::watch;
 
 use crate::core::memory::Shares;
@@ -56,6 +57,8 @@ pub struct Config {
     /// The address of the dashboard, for the page at `/`. `None`: neither this page nor
     /// `POST /dev/publish` is served.
     pub playground: Option<SocketAddr>,
+    /// The proxies for requests to identity providers and backends.
+    pub proxies: Proxies,
     /// How the gateway starts and stops.
     pub mode: Mode,
     /// The Mastodon instance that is served instead of the apps. Only the registration of

@@ -27,7 +27,6 @@ use proto_bus::conditions::{self, of_clients::CLIENTS_STUCK};
 
 use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};
-use crate::core::address::client_address;
 use crate::core::admission::Refusal;
 use crate::core::rebalance::SendOn;
 use crate::core::worker::Transport;
@@ -189,13 +188,7 @@ impl Attempt {
 
     /// The address of the client. `None`: addresses are not counted, or it is unknown.
     fn address(&self) -> Option<IpAddr> {
-        let limits = &self.context.config.limits;
-        limits.admission.of_address?;
-        let peer = self.request.extensions.get::<Slot>()?.peer;
-        let forwarded = self.request.headers.get_all("x-forwarded-for");
-        // An invalid value ends the search.
-        let forwarded = forwarded.iter().map(|value| value.to_str().unwrap_or("?"));
-        Some(client_address(peer, forwarded, &limits.trusted_proxies))
+        self.context.counted_address(&self.request)
     }
 
     fn send_on(&self, reason: SendOn) {

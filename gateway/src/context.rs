@@ -5,22 +5,26 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use proto::app::{App, Apps};
 use proto::error::ErrorCode;
-use proto::time::UnixTime;
+use proto::format::Format;
 use tokio::sync::watch;
 
 use crate::admission::SharedAdmission;
 use crate::config::{Config, Mode};
+use crate::core::address::client_address;
 use crate::core::admission::Refusal;
-use crate::core::token;
+use crate::core::token::Grant;
+use crate::history::Histories;
 use crate::in_flight::SharedInFlight;
 use crate::mesh;
 use crate::metrics::Metrics;
 use crate::problem::Problem;
+use crate::tokens::Tokens;
 use crate::worker::Client;
 
 /// The state that all request handlers share.
@@ -28,6 +32,10 @@ use crate::worker::Client;
 pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) mesh: mesh::Handle,
+    pub(crate) histories: Histories,
+    pub(crate) tokens: Tokens,
+    /// The format of the cluster.
+    pub(crate) format: watch::Receiver<Format>,
     pub(crate) admission: SharedAdmission,
     /// Limits the bodies of all requests together.
     pub(crate) bodies: SharedInFlight,
@@ -43,16 +51,30 @@ impl Context {
     }
 
     /// Returns what a token of this app allows. Counts an invalid token.
-    pub(crate) fn verify_token(
-        &self,
-        app: &App,
-        token: &str,
-        now: UnixTime,
-    ) -> Result<token::Claims, Problem> {
-        token::verify(app, token, now).map_err(|error| {
+    pub(crate) async fn verify_token(&self, app: &App, token: &str) -> Result<Grant, Problem> {
+        self.tokens.verify(app, token).await.map_err(|error| {
             self.metrics.count_auth_failure(error.reason());
             Problem::new(error.code(), error.to_string())
         })
+    }
+
+    /// The address of a client, behind the trusted proxies.
+    pub(crate) fn address(&self, request: &Parts) -> Option<IpAddr> {
+        let peer = request.extensions.get::<Slot>()?.peer;
+        let forwarded = request.headers.get_all("x-forwarded-for");
+        // An invalid value ends the search.
+        let forwarded = forwarded.iter().map(|value| value.to_str().unwrap_or("?"));
+        Some(client_address(
+            peer,
+            forwarded,
+            &self.config.limits.trusted_proxies,
+        ))
+    }
+
+    /// The same, if the limits count addresses.
+    pub(crate) fn counted_address(&self, request: &Parts) -> Option<IpAddr> {
+        self.config.limits.admission.of_address?;
+        self.address(request)
     }
 
     /// Counts a request of a backend that exceeds a rate, and returns its error.

@@ -29,6 +29,11 @@ mod cors;
 )]
 pub mod database;
 mod error;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: starts a task for each shared read"
+)]
+mod history;
 mod in_flight;
 #[expect(
     clippy::disallowed_methods,
@@ -72,6 +77,11 @@ mod server;
     reason = "shell: does TLS handshakes, waits and spawns"
 )]
 pub mod tls;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: checks tokens by the wall clock, fetches keys"
+)]
+pub mod tokens;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: owns sockets, their tasks and their clock"

@@ -6,12 +6,16 @@
 
 use std::sync::Arc;
 
+use proto::format::Format;
 use proto_bus::BusHandle;
 use proto_bus::conditions::{self, of_gateways::WAITING_FOR_APPS};
+use proto_bus::outgoing::http::Client;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use crate::history::Histories;
 use crate::protocol::Frontends;
+use crate::tokens::Tokens;
 use crate::{
     Config, Error, Gateway, Inspector, Metrics, Mode, context, core, in_flight, lag, mesh, restart,
     server, tls, worker,
@@ -58,6 +62,7 @@ pub async fn start(
         tls,
         frontends,
         metrics,
+        format: format.clone(),
         shutdown: shutdown.clone(),
         hurry: Arc::clone(&hurry),
     };
@@ -130,6 +135,7 @@ struct Startup {
     tls: Option<tls::Tls>,
     frontends: Frontends,
     metrics: Arc<Metrics>,
+    format: watch::Receiver<Format>,
     shutdown: watch::Receiver<bool>,
     /// Ends the drain delay early.
     hurry: Arc<Notify>,
@@ -146,6 +152,7 @@ async fn serve(
         tls,
         frontends,
         metrics,
+        format,
         shutdown,
         hurry,
     } = startup;
@@ -158,11 +165,17 @@ async fn serve(
     let mut tasks = JoinSet::new();
     let mut workers = Vec::new();
     let mut probed = Vec::new();
+    let (histories, tokens) = (
+        Histories::new(mesh.handle(), &config.namespaces),
+        Tokens::new(),
+    );
     let environment = worker::Environment {
         config: Arc::clone(&config),
         mesh: mesh.handle(),
         metrics: Arc::clone(&metrics),
         frontends: frontends.clone(),
+        histories: histories.clone(),
+        tokens: tokens.clone(),
     };
     for number in 0..config.workers.clamp(1, core::workers::WORKERS_MAX) {
         let (handle, ended) = worker::spawn(
@@ -193,10 +206,17 @@ async fn serve(
         config: Arc::clone(&config),
         mesh: mesh.handle(),
         admission: mesh.admission(),
+        histories,
+        tokens: tokens.clone(),
+        format,
         bodies: in_flight::SharedInFlight::new(config.limits.shares.in_flight_bytes),
         metrics: Arc::clone(&metrics),
         draining: shutdown.clone(),
     };
+    // Dropping the set ends the task.
+    let mut background = JoinSet::new();
+    let client = Client::new(config.proxies.clone());
+    background.spawn(tokens.keep_fresh(client, config.apps.clone(), Arc::clone(&metrics)));
     let routes = Arc::new(server::Routes::new(frontends.clone(), context));
     let mailboxes: Vec<_> = workers.iter().map(worker::Handle::mailbox).collect();
     for frontend in frontends.iter() {

@@ -23,6 +23,7 @@ use proto::time::{Timestamp, UnixTime};
 use proto_bus::pem::EXPIRY_METRIC;
 
 use crate::core::limits::Limiter;
+use crate::core::token;
 use compression::CompressionMetrics;
 use connections::ConnectionMetrics;
 pub(crate) use connections::TYPES;
@@ -49,6 +50,7 @@ pub struct Metrics {
     pub(crate) requests: RequestMetrics,
     pub(crate) mesh: MeshMetrics,
     pub(crate) probes: ProbeMetrics,
+    pub(crate) key_set_age: IntGaugeVec,
     auth_failures: IntCounterVec,
     limited: IntCounterVec,
     certificates: IntCounterVec,
@@ -88,7 +90,8 @@ impl Metrics {
             requests: RequestMetrics::register(registrar)?,
             mesh: MeshMetrics::register(registrar, bus)?,
             probes: ProbeMetrics::register(registrar)?,
-            auth_failures: registrar.counters("dunlin_auth_failures_total", "Signatures that were refused, by reason.", &["reason"])?,
+            key_set_age: registrar.add(IntGaugeVec::new(Opts::new("dunlin_jwks_age_seconds", "Time since the keys of an issuer were last fetched, or since the first attempt, by app and issuer."), &["app", "issuer"])?)?,
+            auth_failures: registrar.counters("dunlin_auth_failures_total", "Signatures and tokens that were refused, by reason.", &["reason"])?,
             limited: registrar.counters("dunlin_rate_limit_triggered_total", "Operations of clients and backends that exceeded a limit, by limiter.", &["limiter"])?,
             certificates: registrar.counters("dunlin_certificate_reloads_total", "Reloads of the certificate after its files had changed, by result.", &["result"])?,
             certificate_expiry: registrar.add(IntGaugeVec::new(Opts::new(EXPIRY_METRIC.0, EXPIRY_METRIC.1), &["use"])?)?,
@@ -160,7 +163,7 @@ impl Metrics {
     }
 
     fn prime(&self) {
-        for reason in ["expired", "bad_signature", "missing"] {
+        for reason in token::Error::REASONS.into_iter().chain(["missing"]) {
             self.auth_failures.with_label_values(&[reason]);
         }
         self.certificate_reloads();

@@ -37,6 +37,18 @@ impl Problem {
         }
     }
 
+    /// The error for a question that the owner of a channel has not answered.
+    pub(crate) fn of_owner(code: ErrorCode) -> Self {
+        let message = match code {
+            ErrorCode::UpgradePending => {
+                "this needs format 2; when all processes run this version, run `dunlin upgrade --finish`"
+            }
+            ErrorCode::Overloaded => "the owner of the channel or this gateway has no room now",
+            _ => "the owner of the channel did not answer",
+        };
+        Self::new(code, message)
+    }
+
     /// Adds `Retry-After`.
     pub(crate) fn after(self, wait: Duration) -> Self {
         Self {

@@ -26,10 +26,12 @@ use crate::admission::ConnectionPermit;
 use crate::config::Config;
 use crate::core::worker::NewClient;
 use crate::core::workers::WorkerId;
+use crate::history::Histories;
 use crate::load::LoadGuard;
 use crate::mesh;
 use crate::metrics::Metrics;
 use crate::protocol::{Close, CloseReason, Farewell, Frontends, Session};
+use crate::tokens::Tokens;
 use mailbox::Inbox;
 pub(crate) use mailbox::Mailbox;
 pub(crate) use socket::{tune, write_timeout};
@@ -119,6 +121,8 @@ pub(crate) struct Environment {
     pub(crate) mesh: mesh::Handle,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) frontends: Frontends,
+    pub(crate) histories: Histories,
+    pub(crate) tokens: Tokens,
 }
 
 /// Sends inputs and connections to a worker.

@@ -8,19 +8,19 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::channel::{CHANNEL_BYTES_MAX, ChannelKind, ChannelName, InvalidChannelName};
+use crate::channel::{CHANNEL_BYTES_MAX, ChannelKey, ChannelKind, ChannelName, InvalidChannelName};
 use crate::content::EVENT_BYTES_MAX;
 use crate::id::AppId;
 use crate::presence::INFO_BYTES_MAX;
 use crate::webhook::HiddenText;
 
 pub mod changes;
+pub mod issuer;
 pub mod origin;
+pub mod template;
 
 /// A secret that is never printed. It has no `Serialize`, so that a type with a secret has
-/// to choose how it is written: [`App`] writes plain text, the configuration a mask.
+/// to choose how it is written: as plain text, or as a mask.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Arc<str>);
 
@@ -57,14 +57,13 @@ pub(crate) mod plain_text {
 }
 
 /// One app: identity, features and limits.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct App {
     /// Part of the API's paths.
     pub id: AppId,
     /// The public key that clients connect with.
     pub key: Arc<str>,
     /// Signs requests and subscriptions. Shared with the app's backend.
-    #[serde(with = "plain_text")]
     pub secret: Secret,
     /// Valid as well, while the secret is being replaced.
     pub previous_secret: Option<HiddenText>,
@@ -89,10 +88,12 @@ pub struct App {
     /// Time in which a client has to sign in or subscribe to a channel that needs a
     /// signature. `None`: unlimited.
     pub authentication_timeout: Option<Duration>,
+    /// The identity providers whose tokens it accepts.
+    pub issuers: Vec<issuer::Issuer>,
 }
 
 /// A token bucket's size and refill rate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
     /// Operations at once after a pause. At least 1.
     pub burst: u32,
@@ -101,7 +102,7 @@ pub struct Rate {
 }
 
 /// Limits of one app at one gateway. `None`: only the gateway's own limits apply.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AppLimits {
     /// Concurrent connections.
     pub connections_max: Option<u32>,
@@ -115,7 +116,7 @@ pub struct AppLimits {
 
 /// Limits for the names, lists and presence members of an app. The defaults are the
 /// highest values that an app can have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// Length of a channel name.
     pub channel_bytes_max: usize,
@@ -192,7 +193,14 @@ impl App {
             subscription_count: false,
             client_event_rate: None,
             authentication_timeout: None,
+            issuers: Vec::new(),
         }
+    }
+
+    /// One of its channels.
+    pub fn channel(&self, channel: ChannelName) -> ChannelKey {
+        let app = self.id.clone();
+        ChannelKey { app, channel }
     }
 
     /// The secrets that are valid.
@@ -219,57 +227,25 @@ impl App {
 }
 
 /// All apps of a gateway, indexed by key and by id.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "AppList", into = "AppList")]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Apps {
     /// Whether a source of apps has not answered yet.
     pub is_partial: bool,
     /// The number of apps whose webhooks the cluster has not stored yet.
     pub undeclared: usize,
     all: Vec<Arc<App>>,
-    alias: Option<AppId>,
     by_key: HashMap<Arc<str>, Arc<App>>,
     by_id: HashMap<AppId, Arc<App>>,
-}
-
-/// [`Apps`] without indexes, as they are serialised.
-#[derive(Serialize, Deserialize)]
-struct AppList {
-    apps: Vec<Arc<App>>,
-    alias: Option<AppId>,
-}
-
-impl From<Apps> for AppList {
-    fn from(apps: Apps) -> Self {
-        Self {
-            apps: apps.all,
-            alias: apps.alias,
-        }
-    }
-}
-
-impl From<AppList> for Apps {
-    fn from(AppList { apps, alias }: AppList) -> Self {
-        let apps = Self::of(apps);
-        match alias {
-            Some(alias) => apps.with_alias(alias),
-            None => apps,
-        }
-    }
 }
 
 impl Apps {
     /// Indexes apps. If two of them share an id or a key, the later one is found; the
     /// configuration refuses that earlier.
     pub fn new(apps: impl IntoIterator<Item = App>) -> Self {
-        Self::of(apps.into_iter().map(Arc::new).collect())
-    }
-
-    fn of(all: Vec<Arc<App>>) -> Self {
+        let all: Vec<_> = apps.into_iter().map(Arc::new).collect();
         Self {
             is_partial: false,
             undeclared: 0,
-            alias: None,
             by_key: all
                 .iter()
                 .map(|app| (Arc::clone(&app.key), Arc::clone(app)))
@@ -285,10 +261,7 @@ impl Apps {
     /// Adds a second id for the first app, unless another app has this id.
     pub fn with_alias(mut self, id: AppId) -> Self {
         if let Some(first) = self.all.first() {
-            self.by_id
-                .entry(id.clone())
-                .or_insert_with(|| Arc::clone(first));
-            self.alias = Some(id);
+            self.by_id.entry(id).or_insert_with(|| Arc::clone(first));
         }
         self
     }

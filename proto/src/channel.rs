@@ -91,6 +91,15 @@ pub enum ChannelKind {
 }
 
 impl ChannelKind {
+    /// The kind of the channel with this name.
+    pub fn of(name: &str) -> Self {
+        // Longest prefix first: `private-encrypted-` also begins with `private-`.
+        [Self::Encrypted, Self::Private, Self::Presence, Self::User]
+            .into_iter()
+            .find(|kind| name.starts_with(kind.prefix()))
+            .unwrap_or(Self::Public)
+    }
+
     /// The prefix of channels of this kind.
     pub fn prefix(self) -> &'static str {
         match self {
@@ -151,16 +160,7 @@ impl ChannelName {
 
     /// The kind of the channel, from its prefix.
     pub fn kind(&self) -> ChannelKind {
-        // Longest prefix first: `private-encrypted-` also begins with `private-`.
-        [
-            ChannelKind::Encrypted,
-            ChannelKind::Private,
-            ChannelKind::Presence,
-            ChannelKind::User,
-        ]
-        .into_iter()
-        .find(|kind| self.0.starts_with(kind.prefix()))
-        .unwrap_or(ChannelKind::Public)
+        ChannelKind::of(&self.0)
     }
 
     /// The channel of a user.

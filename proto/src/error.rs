@@ -48,8 +48,8 @@ error_codes! {
     StaleTimestamp = "stale_timestamp", 401, "Correct the clock of the calling machine.";
     /// A part of the signature is missing.
     MissingSignature = "missing_signature", 401, "Sign the request: auth_key, auth_timestamp, auth_version, body_md5 and auth_signature.";
-    /// The token belongs to another app, or lacks a required claim.
-    BadToken = "bad_token", 401, "Create it with HS256, the app's key as kid and the app's secret, for example with `dunlin token app`.";
+    /// The token is not signed by the app or by one of its issuers, or a claim is missing or wrong.
+    BadToken = "bad_token", 401, "`dunlin token check` shows the reason. `dunlin token app` creates a token of the app.";
     /// The token has expired.
     ExpiredToken = "expired_token", 401, "Get a new token from the app's backend.";
     /// The app is disabled in the configuration.
@@ -58,6 +58,8 @@ error_codes! {
     ForbiddenOrigin = "forbidden_origin", 403, "Add the origin to the app's allowed_origins.";
     /// The channel cannot be read or published to this way, or not with this token.
     ForbiddenChannel = "forbidden_channel", 403, "Get a token that names the channel. Presence channels need a WebSocket connection.";
+    /// The namespace of the channel has `client_history = "none"`, so clients may not read or rewind it.
+    ForbiddenHistory = "forbidden_history", 403, "Let the backend read the history with a signed request.";
     /// No app has this id or key.
     UnknownApp = "unknown_app", 404, "Compare the id or key with the server's configuration.";
     /// This path does not exist.
@@ -92,6 +94,8 @@ error_codes! {
     DiskFull = "disk_full", 503, "Try again after the time in Retry-After. Make room on the disk of the data directory; no restart is needed.";
     /// The channel's owner cannot be reached. Nothing was published.
     Unavailable = "unavailable", 503, "Try again after the time in Retry-After.";
+    /// The key that has signed the token is not known yet, because the keys of its issuer could not be fetched.
+    KeysUnavailable = "keys_unavailable", 503, "Try again after the time in Retry-After. If it lasts, see `dunlin status`.";
     /// The request needs format 2, and the cluster has format 1. Nothing was published.
     UpgradePending = "upgrade_pending", 409, "When all processes run this version, run `dunlin upgrade --finish`.";
     /// The channel's owner did not answer in time. The publication may or may not be in the channel.

@@ -9,6 +9,7 @@
 mod beats;
 mod links;
 mod queries;
+mod reading;
 mod replies;
 mod requests;
 
@@ -20,6 +21,7 @@ use crate::shard::MapUpdate;
 pub use beats::*;
 pub use links::*;
 pub use queries::*;
+pub use reading::*;
 pub use replies::*;
 pub use requests::*;
 

@@ -70,6 +70,16 @@ pub enum Presence {
     Count,
 }
 
+/// What clients may get of the publications from before their subscription.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientHistory {
+    /// All that is kept: they may resume, rewind and read.
+    #[default]
+    All,
+    /// Nothing. Only backends read the history.
+    None,
+}
+
 /// Settings for the channels whose name matches a pattern.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
@@ -91,6 +101,9 @@ pub struct Namespace {
     /// decode it.
     #[serde(skip)]
     pub presence: Presence,
+    /// What clients may get of the history. Only gateways need it, so it is not sent.
+    #[serde(skip)]
+    pub client_history: ClientHistory,
     /// Whether publications are acknowledged only when they are on disk. Only nodes need it,
     /// so it is not sent.
     #[serde(skip)]
@@ -109,6 +122,7 @@ static MASTODON: Namespace = Namespace {
     standby: Standby::Prefer,
     slow: Slow::Disconnect,
     presence: Presence::List,
+    client_history: ClientHistory::All,
     is_durable: false,
 };
 
@@ -259,6 +273,7 @@ mod tests {
                 _ => Slow::Disconnect,
             },
             presence: Presence::default(),
+            client_history: ClientHistory::All,
             is_durable: false,
         };
         let namespaces = Namespaces::new(vec![
@@ -305,6 +320,7 @@ mod tests {
             standby: Standby::default(),
             slow,
             presence,
+            client_history: ClientHistory::All,
             is_durable: false,
         };
         let of = |slow, presence| Namespaces::new(vec![rule(slow, presence)]);
@@ -329,6 +345,7 @@ mod tests {
             standby: Standby::default(),
             slow: Slow::default(),
             presence: Presence::Count,
+            client_history: ClientHistory::All,
             is_durable: false,
         };
         let namespaces = Namespaces::new(vec![rule]);

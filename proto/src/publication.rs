@@ -36,6 +36,8 @@ pub enum Body {
     Branch(Epoch),
     /// The answer to a probe. It is in no channel, and goes only to the gateway that asked.
     Echo(Echo),
+    /// Clients can no longer get anything before this entry, nor the cached event. Since format 2.
+    Clear,
     /// It only occupies an offset.
     Blank,
 }
@@ -82,7 +84,15 @@ impl Publication {
 
     /// Whether it has no effect on clients, so that it only occupies an offset.
     pub fn is_blank(&self) -> bool {
-        matches!(self.body, Body::Branch(_) | Body::Echo(_) | Body::Blank)
+        matches!(
+            self.body,
+            Body::Branch(_) | Body::Echo(_) | Body::Clear | Body::Blank
+        )
+    }
+
+    /// Whether it clears the history.
+    pub fn is_clear(&self) -> bool {
+        matches!(self.body, Body::Clear)
     }
 
     /// Whether a cache channel keeps it for new subscribers: it is a message of a backend.
@@ -122,7 +132,7 @@ impl Publication {
                 Body::Message(content) => content.bytes(),
                 Body::Member(change) => change.bytes(),
                 Body::Branch(_) => size_of::<Epoch>(),
-                Body::Disconnect | Body::Echo(_) | Body::Blank => 0,
+                Body::Disconnect | Body::Echo(_) | Body::Clear | Body::Blank => 0,
             }
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::channel::{ChannelKey, ChannelKind};
 use crate::mastodon;
-use crate::namespace::{HistoryLimits, Namespaces, Presence, Slow, Standby};
+use crate::namespace::{ClientHistory, HistoryLimits, Namespaces, Presence, Slow, Standby};
 
 /// How owners and gateways treat one channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub struct ChannelRules<'a> {
     pub is_durable: bool,
     /// What happens to its slow clients. Only gateways know this.
     pub slow: Slow,
+    /// What clients may get of its history. Only gateways know this.
+    pub client_history: ClientHistory,
 }
 
 /// Where the publications of a channel come from.
@@ -76,6 +78,9 @@ impl Namespaces {
                 self.makes_durable(namespace)
             }),
             slow: namespace.map_or(Slow::default(), |namespace| namespace.slow),
+            client_history: namespace.map_or(ClientHistory::default(), |namespace| {
+                namespace.client_history
+            }),
         }
     }
 }

@@ -124,6 +124,8 @@ impl Worker {
                     channels,
                     cursor,
                     envelope: subscriptions.len() > 1,
+                    rewind: None,
+                    user: None,
                     valid_for: None,
                     restores_retry: false,
                 };
@@ -273,6 +275,7 @@ impl Worker {
                     }
                 }
                 Effect::Lookup(_) => unreachable!("only a command begins a lookup"),
+                Effect::Rewind(_) => unreachable!("no client rewinds here"),
                 Effect::Publish(..) => unreachable!("backends publish here, not clients"),
             }
         }

@@ -121,6 +121,7 @@ fn namespaces_with(is_durable: bool) -> Namespaces {
     let namespace = |pattern: &str, channel| Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        client_history: Default::default(),
         is_durable: is_durable && !is_alone(channel),
         pattern: pattern.into(),
         app: None,

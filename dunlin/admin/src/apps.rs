@@ -9,6 +9,7 @@ use axum::routing::{get, post};
 use dunlin_apps::{CLUSTER, Listing};
 use dunlin_config::app::AppConfig;
 use proto::catalog::{Catalog, Change, Entry};
+use proto::error::ErrorCode;
 use proto::id::AppId;
 use serde_json::{Value, json};
 
@@ -73,6 +74,16 @@ async fn perform(id: &str, verb: &str, request: &ChangeRequest) -> Result<Value,
     for _ in 0..ATTEMPTS {
         let catalog = tenants.catalog().ok_or((503, STARTING.to_owned()))?;
         let (change, app) = prepare(&catalog, &id, edit.clone())?;
+        if let Some(key) = app.as_ref().and_then(AppConfig::key_of_format_2)
+            && request.admin.format().is_one()
+        {
+            let code = ErrorCode::UpgradePending;
+            let why = format!(
+                "{code}: {key} of a stored app needs format 2. {}",
+                code.remedy()
+            );
+            return Err((code.http_status(), why));
+        }
         let mut own = request
             .admin
             .apps

@@ -44,6 +44,11 @@ pub fn init(format: LogFormat, level: &str) {
         Some(Err(problem)) => (default(), Some(problem)),
         None => (default(), None),
     };
+    // This library would log the frames of clients, with their tokens.
+    let filter = "tungstenite=off"
+        .parse()
+        .into_iter()
+        .fold(filter, EnvFilter::add_directive);
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr)

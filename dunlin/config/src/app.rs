@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use super::app_argument::AppText;
+use super::issuer::{IssuerConfig, issuers};
 use super::webhook::WebhookConfig;
 use super::written;
 use crate::exit::{Exit, Failure};
@@ -105,6 +106,9 @@ pub struct AppConfig {
     /// The endpoints that receive webhooks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     webhooks: Vec<WebhookConfig>,
+    /// The identity providers whose tokens the app accepts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    issuers: Vec<IssuerConfig>,
 }
 
 /// A secret that is printed as `***`.
@@ -135,6 +139,7 @@ impl AppConfig {
             previous_secret: None,
             connections_scope: ConnectionsScope::default(),
             webhooks: Vec::new(),
+            issuers: Vec::new(),
             allowed_origins: any_origin(),
             connections_max: 0,
             connects_per_s: 0,
@@ -201,6 +206,7 @@ impl AppConfig {
         if let Some((name, least, most)) = self.out_of_bounds() {
             return Err((name.into(), format!("{name}: expected {least} to {most}")));
         }
+        issuers(&self.issuers).map_err(|(key, message)| (key.into(), message))?;
         self.webhooks
             .iter()
             .enumerate()
@@ -227,6 +233,11 @@ impl AppConfig {
             secrets,
             endpoints,
         })
+    }
+
+    /// A key that gateways of format 1 reject, if it has one.
+    pub fn key_of_format_2(&self) -> Option<&'static str> {
+        (!self.issuers.is_empty()).then_some("issuers")
     }
 
     /// Whether gateways have to share their numbers of connections.
@@ -325,6 +336,7 @@ impl AppConfig {
         app.client_event_rate = rate(self.client_events_per_s);
         let patience = u64::from(self.user_authentication_timeout_s);
         app.authentication_timeout = (patience > 0).then(|| Duration::from_secs(patience));
+        app.issuers = issuers(&self.issuers).unwrap_or_default();
         app
     }
 }

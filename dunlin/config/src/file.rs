@@ -9,8 +9,9 @@ use std::time::Duration;
 use config_core::import::Verdict;
 use config_core::memory::Limit;
 use gateway::core::connection;
+use proto::app::App;
 use proto::id::AppId;
-use proto::namespace::{HistoryLimits, Namespace, Presence, Slow, Standby};
+use proto::namespace::{ClientHistory, HistoryLimits, Namespace, Presence, Slow, Standby};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -166,6 +167,20 @@ pub(crate) struct NamespaceConfig {
     /// any number of users. Give all gateways the same value.
     #[serde(deserialize_with = "written::word", default)]
     pub(crate) presence: PresenceConfig,
+    /// What clients may get of the publications from before their subscription: with `all` they may resume, rewind
+    /// and read the history; with `none` only backends may read it, and a client that reconnects receives a gap.
+    /// Give all gateways the same value.
+    #[serde(deserialize_with = "written::word", default)]
+    pub(crate) client_history: ClientHistoryConfig,
+}
+
+/// What clients may get of the history.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ClientHistoryConfig {
+    #[default]
+    All,
+    None,
 }
 
 /// What members of a presence channel learn about each other.
@@ -225,6 +240,12 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     let bytes = proto_bus::permissions::read(path).map_err(|error| error.to_string())?;
     let text = proto::text::decode(&bytes).map_err(|error| error.to_string())?;
     Ok(text.into_owned())
+}
+
+/// The apps of a configuration file.
+pub fn apps(path: &Path) -> Result<Vec<App>, Failure> {
+    let file = File::read(Some(path), &|key| key == "apps")?;
+    Ok(file.sections.apps.iter().map(AppConfig::app).collect())
 }
 
 impl File {
@@ -488,6 +509,10 @@ impl NamespaceConfig {
             slow: match self.slow {
                 SlowConfig::Disconnect => Slow::Disconnect,
                 SlowConfig::Gap => Slow::Gap,
+            },
+            client_history: match self.client_history {
+                ClientHistoryConfig::All => ClientHistory::All,
+                ClientHistoryConfig::None => ClientHistory::None,
             },
             presence: match self.presence {
                 PresenceConfig::List => Presence::List,

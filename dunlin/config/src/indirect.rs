@@ -17,11 +17,13 @@ use super::file::read_text;
 use super::values::trim;
 
 /// The keys whose value can be a reference, in addition to the headers of webhooks.
-const KEYS: [&str; 9] = [
+const KEYS: [&str; 11] = [
     "apps[].id",
     "apps[].key",
     "apps[].secret",
     "apps[].previous_secret",
+    "apps[].issuers[].public_key",
+    "apps[].issuers[].secret",
     "apps[].webhooks[].url",
     "apps_database",
     "bus",

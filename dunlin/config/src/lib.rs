@@ -56,6 +56,7 @@ pub mod foreign;
 pub mod host_name;
 mod http2;
 mod indirect;
+mod issuer;
 mod keys;
 mod mastodon;
 mod memory;

@@ -92,6 +92,7 @@ pub(crate) async fn start<C: AppsConfig>(
         rebalance: options.rebalance,
         playground: options.has_playground.then_some(host.admin_address),
         mastodon: mastodon.clone(),
+        proxies: dunlin_config::outgoing::proxies(),
         mode: options.mode,
     };
     let gateway = gateway::start(config, bus, Arc::clone(&metrics), shutdown.clone());

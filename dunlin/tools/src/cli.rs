@@ -3,10 +3,13 @@
 use clap::Args;
 
 pub mod apps;
+mod backend;
 pub mod certs;
+pub mod channels;
 pub mod completions;
 pub mod config;
 pub mod disown;
+pub mod history;
 pub mod import;
 pub mod inspect;
 pub mod jobs;

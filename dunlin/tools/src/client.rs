@@ -14,8 +14,9 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use proto::app::Secret;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
@@ -33,6 +34,17 @@ pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1_024 * 1_024;
 /// Bytes of an answer of an admin address: enough for a map of 65,535 shards.
 const ADMIN_ANSWER_BYTES_MAX: usize = 16 * 1_024 * 1_024;
+
+/// What the id of a user can have, and a path cannot.
+const IN_PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'`');
 
 /// A connection to a server, with or without TLS.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -201,6 +213,34 @@ impl Connection {
             .body(Full::default())
             .map_err(|error| invalid_path(&error))?;
         Ok(self.send(request).await?)
+    }
+
+    /// Sends a signed request without a body to a path below `/apps/{id}/`, and reads the whole
+    /// response.
+    pub(crate) async fn signed(
+        &mut self,
+        app: &AppArgument,
+        method: Method,
+        path: &str,
+        query: &str,
+    ) -> anyhow::Result<(StatusCode, String)> {
+        let path = format!("/apps/{}/{path}", app.id);
+        let request = auth::Request {
+            method: method.as_str(),
+            path: &path,
+            query,
+        };
+        let query = auth::sign_request(&app.key, &app.secret, request, b"", now());
+        // The server also accepts the signature of a path before its encoding.
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}?{query}", utf8_percent_encode(&path, IN_PATH)))
+            .header(HOST, &self.server.authority)
+            .body(Full::default())
+            .map_err(|error| invalid_path(&error))?;
+        let response = self.send(request).await?;
+        let status = response.status();
+        Ok((status, read_up_to(response, ADMIN_ANSWER_BYTES_MAX).await?))
     }
 
     /// Publishes an event as a backend. Returns the status and the body.

@@ -216,7 +216,9 @@ impl Broadcast {
         match self.body() {
             Some(Body::Message(_)) => false,
             Some(Body::Member(change)) => self.is_of_user || !change.is_of_users(),
-            Some(Body::Disconnect | Body::Branch(_) | Body::Echo(_) | Body::Blank) => true,
+            Some(
+                Body::Disconnect | Body::Branch(_) | Body::Echo(_) | Body::Clear | Body::Blank,
+            ) => true,
             None => self.is_of_user && matches!(self.content, Content::Members { .. }),
         }
     }

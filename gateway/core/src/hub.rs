@@ -92,7 +92,7 @@ enum Stage {
     Asks,
     /// Room in its outbox.
     IsFull,
-    /// The confirmation that it is a member.
+    /// The confirmation that it is a member, or the page that it rewinds.
     Enters,
 }
 
@@ -132,7 +132,7 @@ pub enum Subscribed {
     Already(Option<Position>),
     /// It waits for the publications that it missed.
     Resuming,
-    /// It waits for its membership.
+    /// It waits for its membership, or for a page.
     Entering,
 }
 
@@ -143,8 +143,8 @@ pub struct SubscribeOptions {
     pub cursor: Option<Position>,
     /// Whether it receives the position of each publication.
     pub positions: bool,
-    /// Whether it waits for its membership, or for the list of members, before it receives
-    /// anything.
+    /// Whether it waits for its membership, for the list of members or for a page, before it
+    /// receives anything.
     pub enters: bool,
     /// Whether it only receives whether a user is online.
     pub watches: bool,
@@ -472,6 +472,13 @@ impl Hub {
             .subscribers
             .get(slot)?;
         (subscriber.connection != HOLE).then_some(subscriber.recipient())
+    }
+
+    /// A connection that receives a channel now.
+    pub fn recipient(&self, connection: ConnectionIndex, key: &ChannelKey) -> Option<Recipient> {
+        let (_, link) = self.link(connection, self.index(key)?)?;
+        let slot = (link.list == List::Subscribers).then_some(link.slot)?;
+        self.subscriber(link.channel, slot as usize)
     }
 
     /// Ends a sweep. Returns the channel if its last subscriber left during the sweep.

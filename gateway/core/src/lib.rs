@@ -30,6 +30,7 @@ pub mod deliveries;
 pub mod discovery;
 pub mod edge;
 pub mod fanout;
+pub mod history;
 pub mod hub;
 pub mod idempotency;
 pub mod in_flight;

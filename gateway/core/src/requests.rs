@@ -60,6 +60,7 @@ fn estimate(request: &Request) -> usize {
             QueryKind::Members { .. }
             | QueryKind::Channel { .. }
             | QueryKind::Cached { .. }
+            | QueryKind::Read(_)
             | QueryKind::Channels { .. } => REST_BYTES,
         },
         Request::NoMembersExcept(greet) => greet.except.len() * SHARD_BYTES + REST_BYTES,

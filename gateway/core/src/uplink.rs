@@ -105,8 +105,12 @@ impl Order {
 
     /// The lowest format that can carry the order.
     pub fn format(&self) -> Format {
-        let content = self.content().map_or(Format::One, Content::format);
-        content.max(self.key.channel.format())
+        let of_action = match &self.action {
+            Action::Publish(content) => content.format(),
+            Action::Command(CommandKind::ClearHistory) => Format::Two,
+            Action::Command(_) => Format::One,
+        };
+        of_action.max(self.key.channel.format())
     }
 
     fn request(&self, place: SequenceNumber) -> Request {

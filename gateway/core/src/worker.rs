@@ -51,11 +51,13 @@ use crate::step::Step;
 use crate::websocket::Message;
 use crate::workers::{ConnectionIndex, WorkerId};
 
+mod beginnings;
 mod channels;
 mod client;
 mod clients;
 mod counting;
 mod delivery;
+mod held;
 mod interface;
 mod misses;
 mod moving;
@@ -63,6 +65,7 @@ mod presence;
 mod receiving;
 mod reports;
 mod resuming;
+mod rewinding;
 mod timers;
 mod watching;
 mod writing;
@@ -73,7 +76,7 @@ use channels::Channels;
 use clients::{Clients, Task};
 use delivery::Delivery;
 pub use interface::{
-    Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher,
+    Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher, Rewinder,
 };
 pub use moving::MoveOrder;
 use moving::Moving;
@@ -206,6 +209,10 @@ impl<S: io::Write> Worker<S> {
                     );
                     self.timers.schedule_session(clients, lookup.index);
                 }
+            }
+            Input::Rewound(rewinder, page) => {
+                let (channels, presence) = (&mut self.channels, &mut self.presence);
+                rewinding::take_page(clients, channels, presence, rewinder, page);
             }
             Input::Announcement(announcement) => {
                 for client in clients.staying().collect::<Vec<_>>() {
@@ -502,6 +509,11 @@ impl<S: io::Write> Worker<S> {
             Task::Watch(watchlist) => {
                 watchlists.watch(clients, channels, presence, client, &watchlist)
             }
+            Task::HeldCommand => {
+                self.reader(client).held_command();
+                self.timers.schedule_session(&mut self.clients, client);
+            }
+            Task::Forbid(key, position) => self.delivery().forbid(client, &key, position),
             Task::CatchUp => channels.catch_up(client),
             Task::Recount(app) => channels.recount(client, &app),
             Task::Schedule => timers.schedule(clients, client),

@@ -65,6 +65,7 @@ pub(crate) fn prime_metrics(metrics: &Metrics) {
         "subscribe",
         "unsubscribe",
         "signin",
+        "refresh",
         "ping",
         "pong",
         "unsupported",

@@ -3,7 +3,6 @@
 mod parameters;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{self, Path, State};
@@ -15,12 +14,13 @@ pub use gateway_core::protocol::sse::*;
 use proto::app::App;
 use proto::channel::ChannelKind;
 use proto::error::ErrorCode;
-use proto::time::UnixTime;
 
 use super::Frontend;
 use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause};
 use crate::context::Context;
+use crate::core::history;
+use crate::core::token::Grant;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
 use crate::problem::Problem;
@@ -73,7 +73,8 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     let request = &attempt.request;
     let stream = stream_parameters(&request.uri, &request.headers, &app.bounds)
         .map_err(|(code, message)| Problem::new(code, message))?;
-    let valid_for = authorize(attempt, app, &stream)?;
+    let grant = authorize(attempt, app, &stream).await?;
+    check_rewind(&attempt.context, app, &stream)?;
 
     let mut head = axum::http::Response::new(());
     head.headers_mut().extend(STREAM_HEAD);
@@ -84,7 +85,9 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
                 channels: stream.channels,
                 cursor: stream.cursor,
                 envelope: stream.envelope,
-                valid_for,
+                rewind: stream.rewind,
+                user: grant.as_ref().and_then(Grant::user_channel),
+                valid_for: grant.map(|grant| grant.valid_for),
                 restores_retry: permit.may_have_been_shed(),
             });
             let client = Client::admitted(permit, app, session);
@@ -120,30 +123,45 @@ fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
     response
 }
 
-/// Checks that the client may subscribe to the channels. Returns how long its token is valid.
-fn authorize(attempt: &Attempt, app: &App, stream: &Stream) -> Result<Option<Duration>, Problem> {
-    let now = UnixTime::now();
-    let token = bearer(&attempt.request.headers).or(stream.token.as_deref());
-    let claims = token.map(|token| attempt.context.verify_token(app, token, now));
-    let claims = claims.transpose()?;
+/// Checks that the client may subscribe to the channels. Returns what its token allows.
+async fn authorize(
+    attempt: &Attempt,
+    app: &App,
+    stream: &Stream,
+) -> Result<Option<Grant>, Problem> {
+    let grant = match bearer(&attempt.request.headers).or(stream.token.as_deref()) {
+        Some(token) => Some(attempt.context.verify_token(app, token).await?),
+        None => None,
+    };
     for channel in &stream.channels {
-        let may = match &claims {
-            _ if channel.kind() == ChannelKind::Public => true,
-            Some(claims) => claims.may_subscribe(channel),
-            None => false,
+        let why = match (channel.kind(), &grant) {
+            (ChannelKind::Public, _) => continue,
+            (ChannelKind::Presence | ChannelKind::User, _) => {
+                "presence channels and user channels need a WebSocket connection"
+            }
+            (_, Some(grant)) if grant.may_subscribe(channel) => continue,
+            (_, Some(_)) => "this token may not subscribe to this channel",
+            (_, None) => "an event stream of this channel needs a token",
         };
-        if !may {
-            let message = match (channel.kind(), claims) {
-                (ChannelKind::Presence | ChannelKind::User, _) => {
-                    format!(
-                        "{channel}: presence channels and user channels need a WebSocket connection"
-                    )
-                }
-                (_, Some(_)) => format!("{channel}: this token may not subscribe to this channel"),
-                (_, None) => format!("{channel}: an event stream of this channel needs a token"),
-            };
-            return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
+        let message = format!("{channel}: {why}");
+        return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
+    }
+    Ok(grant)
+}
+
+/// Checks the rewind of each channel without a cursor.
+fn check_rewind(context: &Context, app: &App, stream: &Stream) -> Result<(), Problem> {
+    let channels = stream.channels.iter().zip(&stream.cursor);
+    for (channel, _) in channels.filter(|(_, cursor)| stream.rewind.is_some() && cursor.is_none()) {
+        let rules = context
+            .config
+            .namespaces
+            .rules(&app.channel(channel.clone()));
+        history::check_rewind(&rules)
+            .map_err(|(code, why)| Problem::new(code, format!("{channel}: {why}")))?;
+        if context.format.borrow().is_one() {
+            return Err(Problem::of_owner(ErrorCode::UpgradePending));
         }
     }
-    Ok(claims.map(|claims| claims.valid_for(now)))
+    Ok(())
 }

@@ -27,9 +27,11 @@ use crate::core::hub::ChannelIndex;
 use crate::core::shortcut::Shortcut;
 use crate::core::worker::{self, Effect, Gauges, Input, Lookup};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
+use crate::history::Histories;
 use crate::mesh;
 use crate::metrics::Metrics;
 use crate::protocol::{CloseReason, Frontends};
+use crate::tokens::Tokens;
 
 /// Bytes that one read takes. All connections share one buffer.
 const READ_BYTES: usize = 16 * 1_024;
@@ -49,6 +51,8 @@ pub(super) struct Worker {
     mesh: mesh::Handle,
     metrics: Arc<Metrics>,
     frontends: Frontends,
+    histories: Histories,
+    tokens: Tokens,
     read_buffer: Mutex<Box<[u8]>>,
     /// Notified when the mesh had no room.
     mesh_is_full: Notify,
@@ -73,6 +77,8 @@ impl Worker {
             mesh,
             metrics,
             frontends,
+            histories,
+            tokens,
         } = environment;
         let workers = config.workers.clamp(1, WORKERS_MAX);
         let of_core = worker::Config {
@@ -98,6 +104,8 @@ impl Worker {
             mesh,
             metrics,
             frontends,
+            histories,
+            tokens,
             read_buffer: Mutex::new(vec![0; READ_BYTES].into()),
             mesh_is_full: Notify::new(),
         }
@@ -143,6 +151,13 @@ impl Worker {
                     }
                 }
                 Effect::Lookup(lookup) => self.look_up(lookup),
+                Effect::Rewind(rewinder) => {
+                    let histories = self.histories.clone();
+                    self.answer(async move {
+                        let page = histories.rewind(rewinder.read.clone()).await;
+                        Input::Rewound(rewinder, page)
+                    });
+                }
                 Effect::TooSlow(client, channels) => {
                     if state
                         .slow_logged_at
@@ -190,15 +205,21 @@ impl Worker {
     /// Starts a task that returns the answer to the session.
     fn look_up(self: &Arc<Self>, lookup: Lookup) {
         let mut frontends = self.frontends.iter();
-        let answer = frontends.find_map(|frontend| frontend.look_up(&lookup.question));
+        let of_protocol = || frontends.find_map(|frontend| frontend.look_up(&lookup.question));
+        let answer = self.tokens.look_up(&lookup.question).or_else(of_protocol);
         debug_assert!(
             answer.is_some(),
             "a protocol answers the questions of its sessions"
         );
         let Some(answer) = answer else { return };
+        self.answer(async move { Input::Answer(lookup, answer.await) });
+    }
+
+    /// Gives the core an input when it is ready.
+    fn answer(self: &Arc<Self>, input: impl Future<Output = Input> + Send + 'static) {
         let worker = Arc::clone(self);
         self.runtime.spawn(async move {
-            worker.take(std::iter::once(Input::Answer(lookup, answer.await)));
+            worker.take(std::iter::once(input.await));
             worker.send_to_mesh();
             worker.flush();
         });

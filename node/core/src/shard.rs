@@ -46,6 +46,7 @@ mod probing;
 pub mod publish_table;
 mod publishing;
 mod queries;
+mod reading;
 pub mod record;
 mod replaying;
 pub mod replication;

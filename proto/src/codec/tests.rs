@@ -506,6 +506,7 @@ fn golden_map() {
     let namespaces = Namespaces::new(vec![Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        client_history: Default::default(),
         is_durable: false,
         pattern: "chat-*".into(),
         app: None,
@@ -524,6 +525,7 @@ fn golden_map() {
     let namespaces = Namespaces::new(vec![Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        client_history: Default::default(),
         is_durable: false,
         pattern: "pay-*".into(),
         app: None,

@@ -17,8 +17,10 @@ pub(crate) fn write(requests: &Requests) -> Option<Requests> {
     let has_commands = requests.requests.iter().any(is_command);
     let mut requests = has_commands.then(|| requests.clone())?;
     for request in &mut requests.requests {
-        if let Request::Command(command) = request {
-            *request = Request::Publish(as_publish(command));
+        if let Request::Command(command) = request
+            && let Some(publish) = as_publish(command)
+        {
+            *request = Request::Publish(publish);
         }
     }
     Some(requests)
@@ -35,18 +37,20 @@ pub(crate) fn read(requests: &mut Requests) {
     }
 }
 
-fn as_publish(command: &Command) -> Publish {
-    Publish {
+/// `None`: format 1 has no such command, and gateways do not admit it.
+fn as_publish(command: &Command) -> Option<Publish> {
+    Some(Publish {
         place: command.place,
         key: command.key.clone(),
         content: match command.kind {
             CommandKind::Disconnect => Content::new(TERMINATE, ""),
             CommandKind::CacheMiss => Content::new(CACHE_MISS, ""),
             CommandKind::Probe(number) => Content::new(CACHE_MISS, number.to_string()),
+            CommandKind::ClearHistory => return None,
         },
         accepted_at: command.accepted_at,
         idempotency: None,
-    }
+    })
 }
 
 fn as_command(publish: &Publish) -> Option<Command> {

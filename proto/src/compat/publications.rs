@@ -45,6 +45,7 @@ enum Mark {
     /// Only gateways that send probes receive it, so it is valid in all formats.
     Echo(Echo),
     Extension(Extension),
+    Clear,
 }
 
 #[derive(Deserialize)]
@@ -152,6 +153,7 @@ impl From<Publication> for PublicationWire {
             Body::Member(change) => (Fields::default(), Some(Mark::Change(change))),
             Body::Branch(previous) => (Fields::default(), Some(Mark::Branch(previous))),
             Body::Echo(echo) => (Fields::default(), Some(Mark::Echo(echo))),
+            Body::Clear => (Fields::default(), Some(Mark::Clear)),
             Body::Blank => (Fields::default(), None),
         };
         let mark = mark
@@ -185,6 +187,7 @@ impl From<PublicationWire> for Publication {
             Some(Mark::Change(change)) => Body::Member(change),
             Some(Mark::Branch(previous)) => Body::Branch(previous),
             Some(Mark::Echo(echo)) => Body::Echo(echo),
+            Some(Mark::Clear) => Body::Clear,
             Some(Mark::By(user)) => message(Some(user), None),
             Some(Mark::Extension(extension)) => message(None, Some(extension)),
             None if is_blank => Body::Blank,

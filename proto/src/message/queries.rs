@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::{HistoryPage, Read};
 use crate::channel::{ChannelKey, ChannelName};
 use crate::format::Format;
 use crate::id::{AppId, ConnectionId};
@@ -61,13 +62,15 @@ pub enum QueryKind {
         /// Only names after this one.
         after: Option<ChannelName>,
     },
+    /// A page of the history of a channel. Since format 2.
+    Read(Read),
 }
 
 impl QueryKind {
     /// The lowest format that can carry the question.
     pub fn format(&self) -> Format {
         match self {
-            Self::Members { .. } => Format::Two,
+            Self::Members { .. } | Self::Read(_) => Format::Two,
             Self::Roster { key, .. } | Self::Channel { key } | Self::Cached { key } => {
                 key.channel.format()
             }
@@ -81,7 +84,8 @@ impl QueryKind {
             Self::Roster { key, .. }
             | Self::Members { key, .. }
             | Self::Channel { key }
-            | Self::Cached { key } => Some(key),
+            | Self::Cached { key }
+            | Self::Read(Read { key, .. }) => Some(key),
             Self::Channels { .. } => None,
         }
     }
@@ -106,6 +110,8 @@ pub enum QueryAnswer {
     },
     /// To [`QueryKind::Channels`].
     Channels(ChannelsPage),
+    /// To [`QueryKind::Read`].
+    History(HistoryPage),
 }
 
 /// Occupied channels of a shard, in order of their names.
@@ -164,6 +170,7 @@ impl QueryAnswer {
             Self::Channel(attendance) => attendance.fence,
             Self::Cached { fence, .. } => *fence,
             Self::Channels(page) => page.fence,
+            Self::History(page) => page.fence,
         }
     }
 }

@@ -146,6 +146,8 @@ pub enum CommandKind {
     CacheMiss,
     /// Sends an echo for the [probe](crate::probe) with this number.
     Probe(u64),
+    /// Appends [`Body::Clear`](crate::publication::Body::Clear). Since format 2.
+    ClearHistory,
 }
 
 /// Identifies a publish that its publisher may repeat, also through another gateway. It has

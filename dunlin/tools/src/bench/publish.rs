@@ -160,6 +160,7 @@ async fn join(
     let metrics = gateway::Metrics::register(&prometheus::Registry::new(), bus.name(), &apps)?;
     let config = gateway::Config {
         mastodon: None,
+        proxies: Default::default(),
         cluster: config.cluster.clone(),
         gateway: GatewayRef {
             id: name.parse()?,

@@ -10,8 +10,11 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::values;
 use futures_util::SinkExt;
+use gateway::core::history::Rewind;
 use proto::channel::{ChannelKind, ChannelName};
+use proto::message::PAGE_MESSAGES_MAX;
 use proto::position::Position;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -39,6 +42,15 @@ pub struct Options {
     /// Names of the channels.
     #[arg(required = true)]
     channels: Vec<ChannelName>,
+    /// First print this number of earlier messages of each channel, 1 to 1000.
+    #[arg(long, value_name = "N", group = "past", value_parser = values::within(values::count::<u32>, 1..=PAGE_MESSAGES_MAX.into()))]
+    last: Option<u32>,
+    /// First print the messages of this time, such as 90s or 5m; at most 1000 of each channel.
+    #[arg(long, value_name = "AGE", group = "past", value_parser = values::within(values::seconds::<u32>, 1..=u32::MAX))]
+    since: Option<u32>,
+    /// First print the messages after this position of the only channel.
+    #[arg(long, value_name = "POSITION", group = "past")]
+    after: Option<Position>,
     /// Print each message as a JSON object with channel, event and data.
     #[arg(long)]
     json: bool,
@@ -48,6 +60,11 @@ pub struct Options {
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     let target = options.server.target()?;
+    if options.after.is_some() && options.channels.len() > 1 {
+        return Err(
+            Exit::Usage.because("--after: a position belongs to one channel; name only that one")
+        );
+    }
     let runtime = super::runtime()?;
     runtime.block_on(subscribe(options, &target))
 }
@@ -69,11 +86,13 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
         .iter()
         .cloned()
         .partition(|channel| channel.kind() != ChannelKind::Public);
+    let last = options.last.map(|last| Rewind::Messages(last as u16));
+    let rewind = last.or(options.since.map(Rewind::Seconds));
     let mut connections = tokio::task::JoinSet::new();
     for channels in public.chunks(STREAM_CHANNELS) {
         let source = Source::Stream(Stream {
-            path: stream_path(&target.app.key, channels),
-            last_event_id: None,
+            path: stream_path(&target.app.key, channels, rewind),
+            last_event_id: options.after.map(|position| position.to_string()),
         });
         connections.spawn(reconnect_until_refused(
             source,
@@ -83,8 +102,13 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
     }
     if !private.is_empty() {
         let source = Source::Socket(Socket {
+            positions: options
+                .after
+                .map(|position| (private[0].to_string(), position))
+                .into_iter()
+                .collect(),
             channels: private,
-            positions: BTreeMap::new(),
+            rewind,
         });
         connections.spawn(reconnect_until_refused(
             source,
@@ -169,6 +193,8 @@ struct Socket {
     channels: Vec<ChannelName>,
     /// The position of each channel, as received from the server.
     positions: BTreeMap<String, Position>,
+    /// For channels without a position.
+    rewind: Option<Rewind>,
 }
 
 /// Reconnects until the server refuses the subscription, and returns the reason.
@@ -202,11 +228,12 @@ async fn reconnect_until_refused(
     }
 }
 
-fn stream_path(key: &str, channels: &[ChannelName]) -> String {
+fn stream_path(key: &str, channels: &[ChannelName], rewind: Option<Rewind>) -> String {
     let mut query = form_urlencoded::Serializer::new(String::from("envelope=true"));
     for channel in channels {
         query.append_pair("channel", channel.as_str());
     }
+    query.extend_pairs(rewind.map(|rewind| ("rewind", rewind.to_string())));
     format!("/app/{key}/sse?{}", query.finish())
 }
 
@@ -268,7 +295,10 @@ impl Socket {
                     let socket_id = socket_id.context("the server sent no socket_id")?;
                     for channel in &self.channels {
                         let after = self.positions.get(channel.as_str()).copied();
-                        let subscribe = pusher::subscribe(app, socket_id, channel, after);
+                        let mut subscribe = pusher::subscribe(app, socket_id, channel, after);
+                        if let Some(rewind) = self.rewind {
+                            subscribe["data"]["rewind"] = rewind.to_string().into();
+                        }
                         socket.send(message(&subscribe)).await?;
                     }
                 }

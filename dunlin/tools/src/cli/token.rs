@@ -1,4 +1,4 @@
-//! `dunlin token`: creates tokens. A token for the admin address is printed once, and
+//! `dunlin token`: creates and checks tokens. A token for the admin address is printed once, and
 //! the token file stores only its hash. Tokens of an app are not stored.
 
 use std::fs::OpenOptions;
@@ -11,9 +11,13 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::tokens::{Scope, Token};
 use dunlin_config::values;
 use gateway::core::token::{self, Claims, PATTERNS_MAX};
+use proto::channel::ChannelName;
 use proto::time::UnixTime;
+use serde_json::value::RawValue;
 
 use super::AppOption;
+
+mod check;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -25,9 +29,10 @@ pub struct Options {
 enum TokenKind {
     /// Create a token for the admin address. The server needs its hash in a file.
     Admin(AdminOptions),
-    /// Create a token of an app, to subscribe to private channels with an event stream, or to publish
-    /// without the app's secret.
+    /// Create a token of an app, to subscribe, read and publish without the app's secret.
     App(AppOptions),
+    /// Read a token from stdin, and print what it allows or why it is refused.
+    Check(check::Options),
 }
 
 #[derive(Debug, Args)]
@@ -44,7 +49,7 @@ struct AdminOptions {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("channels").required(true).multiple(true).args(["subscribe", "publish"]))]
+#[command(group = ArgGroup::new("channels").required(true).multiple(true).args(["subscribe", "publish", "user"]))]
 struct AppOptions {
     #[command(flatten)]
     app: AppOption,
@@ -54,6 +59,15 @@ struct AppOptions {
     /// Channels that the token may publish to; `*` matches any characters. Can be repeated.
     #[arg(long, value_name = "PATTERN")]
     publish: Vec<String>,
+    /// Channels in which the token may send client events. Can be repeated.
+    #[arg(long, value_name = "PATTERN", requires = "subscribe")]
+    client_events: Vec<String>,
+    /// Id of the token's user, for presence channels and for signing in.
+    #[arg(long, value_name = "ID", value_parser = |id: &str| ChannelName::of_user(id).map(|_| id.to_owned()))]
+    user: Option<String>,
+    /// What other members of a presence channel learn about the user.
+    #[arg(long, value_name = "JSON", requires = "user", value_parser = |json: &str| serde_json::from_str::<Box<RawValue>>(json))]
+    info: Option<Box<RawValue>>,
     /// Seconds until the token expires, or a time such as 12h.
     #[arg(long, value_name = "SECONDS", default_value = "3600", value_parser = values::within(values::seconds::<u32>, 1..=u32::MAX))]
     valid: u32,
@@ -63,6 +77,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     match &options.of {
         TokenKind::Admin(options) => admin(options),
         TokenKind::App(options) => app(options),
+        TokenKind::Check(options) => check::run(options),
     }
 }
 
@@ -71,20 +86,30 @@ fn app(options: &AppOptions) -> Result<(), Failure> {
     for (flag, patterns) in [
         ("--subscribe", &options.subscribe),
         ("--publish", &options.publish),
+        ("--client-events", &options.client_events),
     ] {
         if patterns.len() > PATTERNS_MAX {
             let message = format!("{flag}: at most {PATTERNS_MAX} patterns");
             return Err(Exit::Usage.because(message));
         }
     }
-    let exp = now().secs() + u64::from(options.valid);
+    let issued_at = now().secs();
     let claims = Claims {
-        exp,
-        nbf: None,
+        exp: issued_at + u64::from(options.valid),
+        iat: Some(issued_at),
+        sub: options.user.clone(),
+        info: options.info.clone(),
         subscribe: options.subscribe.clone(),
         publish: options.publish.clone(),
+        client_events: options.client_events.clone(),
     };
-    println!("{}", token::issue(&app.key, &app.secret, &claims));
+    let token = token::issue(&app.key, &app.secret, &claims);
+    if token.len() > token::TOKEN_BYTES_MAX {
+        let (bytes, most) = (token.len(), token::TOKEN_BYTES_MAX);
+        let message = format!("the token would have {bytes} bytes; servers accept {most}");
+        return Err(Exit::Usage.because(message));
+    }
+    println!("{token}");
     Ok(())
 }
 

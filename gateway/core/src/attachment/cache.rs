@@ -49,6 +49,8 @@ impl Cache {
                 epoch,
                 publication: Arc::clone(publication),
             });
+        } else if publication.is_clear() {
+            self.kept = None;
         }
     }
 }

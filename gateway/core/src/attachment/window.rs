@@ -30,7 +30,9 @@ impl Window {
                 .is_none_or(|last| last.offset.next() == publication.offset),
             "the window has no holes"
         );
-        if self.ring.len() == COUNT_MAX {
+        if publication.is_clear() {
+            self.ring.clear();
+        } else if self.ring.len() == COUNT_MAX {
             self.ring.pop_front();
         }
         if let Some(epoch) = publication.branch() {

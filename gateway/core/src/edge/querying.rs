@@ -156,6 +156,15 @@ impl Queries {
         }
     }
 
+    /// The owner has refused a query. Only backends get this answer; other queries are repeated.
+    pub(super) fn refuse(&mut self, id: u64, code: ErrorCode) -> Option<Effect> {
+        let Subject::Backend { ticket, .. } = self.pending.get(&id)?.subject else {
+            return None;
+        };
+        self.end(id);
+        Some(refusal(ticket, code))
+    }
+
     pub(super) fn end(&mut self, id: u64) -> Option<Subject> {
         self.pending.remove(&id).map(|query| query.subject)
     }

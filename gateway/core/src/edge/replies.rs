@@ -376,6 +376,9 @@ impl Edge {
                     }
                 }
             }
+            Err(Refusal::Overloaded) if *from == self.owners[shard].owner => {
+                effects.extend(self.queries.refuse(id, ErrorCode::Overloaded));
+            }
             // The timer repeats the query.
             Ok(_) | Err(_) => {}
         }

@@ -167,6 +167,25 @@ impl Hub {
         })
     }
 
+    /// A connection that has waited for a page resumes from this cursor. `enters`: it goes on waiting,
+    /// for its membership.
+    pub fn set_cursor(
+        &mut self,
+        connection: ConnectionIndex,
+        key: &ChannelKey,
+        cursor: Position,
+        enters: bool,
+    ) {
+        if let Some(index) = self.index(key)
+            && let Some((_, link)) = self.link(connection, index)
+            && link.list == List::Resuming
+        {
+            let one = &mut self.channels[index.0 as usize].resuming[link.slot as usize];
+            one.cursor = cursor;
+            one.stage = if enters { Stage::Enters } else { Stage::Asks };
+        }
+    }
+
     /// Acknowledged subscribers that currently receive no publications.
     pub fn told_and_waiting(&self, index: ChannelIndex) -> Vec<Recipient> {
         let channel = self.channels.get(index.0 as usize);

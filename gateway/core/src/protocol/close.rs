@@ -33,6 +33,8 @@ pub enum CloseReason {
     Unauthenticated,
     /// The client's token has expired.
     TokenExpired,
+    /// The key of the client's token is not known yet.
+    KeysUnavailable,
     /// The client reads too slowly.
     OverCapacity,
     /// The client keeps exceeding its message rate.
@@ -53,7 +55,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// All of them, for the reference page.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::ProtocolError,
         Self::InvalidText,
         Self::Unsupported,
@@ -68,6 +70,7 @@ impl CloseReason {
         Self::Terminated,
         Self::Unauthenticated,
         Self::TokenExpired,
+        Self::KeysUnavailable,
         Self::OverCapacity,
         Self::TooManyMessages,
         Self::Full,
@@ -94,6 +97,7 @@ impl CloseReason {
             Self::Terminated => "terminated",
             Self::Unauthenticated => "unauthenticated",
             Self::TokenExpired => "token_expired",
+            Self::KeysUnavailable => "keys_unavailable",
             Self::OverCapacity => "slow_consumer",
             Self::TooManyMessages => "too_many_messages",
             Self::Full => "over_capacity",

@@ -20,6 +20,7 @@ use proto::time::Timestamp;
 use super::{Close, Encoded, Encoding, Opaque, RequestId, SharedFrame};
 use crate::broadcast::Broadcast;
 use crate::connection::{Connection, Limits};
+use crate::history::Rewind;
 use crate::limits::Limiter;
 use crate::output::{Output, Sent, Write};
 use crate::websocket::Deflater;
@@ -160,6 +161,8 @@ pub enum Recover {
     OptIn,
     /// It resumes from this position now, and can resume again later.
     From(Position),
+    /// It first receives some earlier messages, and can resume later.
+    Rewind(Rewind),
 }
 
 /// What only a session can count. The texts are labels of metrics.
@@ -311,7 +314,7 @@ impl Recover {
     pub fn cursor(self) -> Option<Position> {
         match self {
             Self::From(cursor) => Some(cursor),
-            Self::No | Self::OptIn => None,
+            Self::No | Self::OptIn | Self::Rewind(_) => None,
         }
     }
 }

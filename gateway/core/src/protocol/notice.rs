@@ -25,7 +25,7 @@ pub enum Notice<'a> {
         /// The number of members, if these are only some of them.
         count: Option<u32>,
     },
-    /// The client could not become a member of a channel.
+    /// The client could not become a member of a channel, or could not rewind it.
     NotJoined {
         /// The channel.
         channel: &'a ChannelName,

@@ -16,10 +16,13 @@ pub mod event;
 pub mod info;
 pub mod member;
 mod message;
+pub mod page;
 mod refusal;
 mod session;
 mod sign_in;
+mod subscribing;
 pub mod surrogates;
+mod tokens;
 
 pub(super) use broadcasts::ENCODERS;
 pub use broadcasts::PLAIN;

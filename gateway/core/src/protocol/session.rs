@@ -24,6 +24,12 @@ pub trait Session: fmt::Debug + Send {
         None
     }
 
+    /// Whether the next command must wait for a notice. The worker holds the client's input until then,
+    /// beginning with what [`receive`](Self::receive) has returned.
+    fn is_waiting(&self) -> bool {
+        false
+    }
+
     /// Handles the result of an action, or news for the client.
     fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>);
 
@@ -102,6 +108,16 @@ pub enum Frame<'a> {
     Text(&'a str),
     /// Any bytes.
     Binary(&'a [u8]),
+}
+
+impl<'a> Frame<'a> {
+    /// The text or the bytes.
+    pub fn bytes(self) -> &'a [u8] {
+        match self {
+            Self::Text(text) => text.as_bytes(),
+            Self::Binary(bytes) => bytes,
+        }
+    }
 }
 
 /// The number that a client has given to a command. It returns with the result.

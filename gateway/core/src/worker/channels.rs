@@ -4,21 +4,23 @@ use std::collections::BTreeMap;
 use std::io;
 
 use proto::app::App;
-use proto::channel::{ChannelKey, ChannelName};
+use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
-use proto::namespace::Namespaces;
+use proto::namespace::{ClientHistory, Namespaces};
 use proto::position::Position;
+use proto::presence::User;
 use proto::rules::{ChannelRules, Source};
 
-use super::Count;
-use super::clients::Clients;
+use super::beginnings::{Beginning, Beginnings, Past};
+use super::clients::{Clients, Task};
 use super::counting::{Counting, is_counted};
 use super::misses::CacheMisses;
+use super::{Count, Effect, Rewinder};
 use crate::broadcast::{Broadcast, View};
 use crate::edge;
 use crate::fanout::{Fanout, Slice};
 use crate::hub::{Hub, SubscribeOptions, Subscribed, Unfollowed};
-use crate::protocol::{Acknowledgement, Notice, Recover, RequestId, Subscription};
+use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::FollowId;
 use crate::workers::{ConnectionIndex, WorkerId};
@@ -31,8 +33,7 @@ pub(super) struct Channels {
     namespaces: Namespaces,
     /// What the edge does not know yet. Bounded by the channels.
     follows: BTreeMap<ChannelKey, PendingFollow>,
-    /// The ids of subscriptions that wait for their acknowledgement, if they have one.
-    requests: BTreeMap<ConnectionIndex, BTreeMap<ChannelName, RequestId>>,
+    pub(super) beginnings: Beginnings,
     misses: CacheMisses,
 }
 
@@ -56,7 +57,7 @@ impl Channels {
             counting: Counting::default(),
             namespaces,
             follows: BTreeMap::new(),
-            requests: BTreeMap::new(),
+            beginnings: Beginnings::default(),
             misses: CacheMisses::default(),
         }
     }
@@ -71,26 +72,21 @@ impl Channels {
         index: ConnectionIndex,
         subscription: &Subscription,
     ) {
-        let Some((key, subscribed)) = self.add(clients, index, subscription, false) else {
+        let Some((key, subscribed)) = self.add(clients, index, subscription, None) else {
             return;
         };
         let shown = |position| (subscription.recover != Recover::No).then_some(position);
         match subscribed {
-            Subscribed::First(_) | Subscribed::Pending => clients.set_pending(index),
+            Subscribed::First(_) | Subscribed::Pending | Subscribed::Entering => {
+                clients.set_pending(index)
+            }
             Subscribed::Resuming => {
                 self.ask_to_resume(key);
                 clients.set_pending(index);
             }
             Subscribed::Live(position) => {
-                self.acknowledge(clients, index, &key, shown(position), None);
-                let ChannelRules {
-                    is_cache, source, ..
-                } = self.rules(&key);
-                if is_cache {
-                    let kept = self.hub.kept(&key, clients.now);
-                    self.send_cached(clients, index, &key, kept.as_deref());
-                }
-                if is_on_demand(source) {
+                self.begin(clients, index, &key, shown(position));
+                if is_on_demand(self.rules(&key).source) {
                     self.ask_to_resume(key);
                 }
             }
@@ -98,18 +94,18 @@ impl Channels {
             Subscribed::Already(Some(position)) => {
                 self.acknowledge(clients, index, &key, shown(position), None)
             }
-            Subscribed::Already(None) | Subscribed::Entering => {}
+            Subscribed::Already(None) => {}
         }
     }
 
-    /// Enters and counts the subscription of a session. `is_member`: it waits for a membership.
+    /// Enters and counts the subscription of a session. `member`: it waits for a membership as this user.
     /// `None`: the client has left.
     pub(super) fn add<S: io::Write>(
         &mut self,
         clients: &mut Clients<S>,
         index: ConnectionIndex,
         subscription: &Subscription,
-        is_member: bool,
+        member: Option<&User>,
     ) -> Option<(ChannelKey, Subscribed)> {
         let &Subscription {
             ref channel,
@@ -120,10 +116,15 @@ impl Channels {
         } = subscription;
         let open = clients.open_mut(index)?;
         let key = open.connection.key(channel.clone());
+        let past = match recover {
+            Recover::Rewind(_) => Past::Awaited(self.beginnings.number(), member.cloned()),
+            Recover::From(_) if self.cursor(&key, recover).is_none() => Past::Forbidden,
+            Recover::No | Recover::OptIn | Recover::From(_) => Past::ByCursor,
+        };
         let wish = SubscribeOptions {
-            cursor: recover.cursor(),
+            cursor: self.cursor(&key, recover),
             positions: recover != Recover::No,
-            enters: is_member,
+            enters: member.is_some() || matches!(past, Past::Awaited(..)),
             watches: false,
             view: View {
                 encoding,
@@ -133,13 +134,14 @@ impl Channels {
         let subscribed = self.insert(index, &key, wish);
         let rules = self.namespaces.rules(&key);
         self.counting.touch(open.connection.app(), &key, &rules);
-        if let Some(request) = request {
-            self.requests
-                .entry(index)
-                .or_default()
-                .insert(channel.clone(), request);
-        }
-        if !matches!(subscribed, Subscribed::Already(_)) {
+        if let Subscribed::Already(position) = subscribed {
+            // The first request of a pending subscription is still to be answered.
+            if position.is_some() {
+                let past = Past::ByCursor;
+                self.beginnings
+                    .insert(index, channel, Beginning { request, past });
+            }
+        } else {
             // No client can resume the channel of a user.
             let is_plain = recover == Recover::No && !rules.is_of_user();
             let becomes_plain = is_plain && !std::mem::replace(&mut open.is_plain, true);
@@ -147,8 +149,24 @@ impl Channels {
             if becomes_plain {
                 clients.count(Count::Plain);
             }
+            if let (Recover::Rewind(rewind), &Past::Awaited(number, _)) = (recover, &past) {
+                let read = rewind.read(key.clone());
+                clients.effects.push(Effect::Rewind(Rewinder {
+                    read,
+                    index,
+                    number,
+                }));
+            }
+            self.beginnings
+                .insert(index, channel, Beginning { request, past });
         }
         Some((key, subscribed))
+    }
+
+    /// The cursor of a client, if it may resume. Otherwise neither the window nor the owner sees it.
+    pub(super) fn cursor(&self, key: &ChannelKey, recover: Recover) -> Option<Position> {
+        let cursor = recover.cursor();
+        cursor.filter(|_| self.rules(key).client_history == ClientHistory::All)
     }
 
     /// Enters a subscription into the hub. The edge follows a channel from the first one on.
@@ -181,14 +199,14 @@ impl Channels {
             self.counting
                 .touch(connection.app(), key, &self.namespaces.rules(key));
         }
-        self.take_request(index, &key.channel);
+        self.beginnings.take(index, &key.channel);
         let before = self.hub.subscriptions();
         let unfollowed = self.hub.unsubscribe(index, key);
         clients.count(Count::Unsubscribed(before - self.hub.subscriptions()));
         self.unfollow(unfollowed);
     }
 
-    /// A client may not become a member.
+    /// A client may not become a member, or may not rewind.
     pub(super) fn refuse<S: io::Write>(
         &mut self,
         clients: &mut Clients<S>,
@@ -202,7 +220,8 @@ impl Channels {
         let unfollowed = self.hub.unsubscribe(index, key);
         self.unfollow(unfollowed);
         clients.count(Count::SubscriptionRefused(key.app.clone(), code.into()));
-        let (channel, request) = (&key.channel, self.take_request(index, &key.channel));
+        let channel = &key.channel;
+        let request = self.beginnings.take(index, channel).request;
         clients.notify(
             &self.hub,
             index,
@@ -226,7 +245,7 @@ impl Channels {
             "the session ends before its subscriptions"
         );
         self.recount(index, app);
-        self.requests.remove(&index);
+        self.beginnings.remove(index);
         let lost = self.hub.subscriptions_of(index);
         for unfollowed in self.hub.remove(index) {
             self.unfollow(Some(unfollowed));
@@ -261,24 +280,33 @@ impl Channels {
         );
         self.hub
             .set_kept(channel, kept.map(|kept| Broadcast::kept(key.clone(), kept)));
-        let (kept, is_cache) = (self.hub.kept(key, clients.now), self.rules(key).is_cache);
         for slot in 0..self.hub.begin_sweep(channel) {
             if let Some(recipient) = self.hub.subscriber(channel, slot) {
-                let index = recipient.connection;
-                self.acknowledge(
-                    clients,
-                    index,
-                    key,
-                    recipient.positions.then_some(position),
-                    None,
-                );
-                if is_cache {
-                    self.send_cached(clients, index, key, kept.as_deref());
-                }
+                let position = recipient.positions.then_some(position);
+                self.begin(clients, recipient.connection, key, position);
             }
         }
         let unfollowed = self.hub.end_sweep(channel);
         self.unfollow(unfollowed);
+    }
+
+    /// Lets a subscription without a cursor begin.
+    fn begin<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        position: Option<Position>,
+    ) {
+        let beginning = self.beginnings.get_mut(index, &key.channel);
+        if let (Some(Past::Forbidden), Some(position)) = (beginning.map(|it| &it.past), position) {
+            return clients.queue(index, Task::Forbid(key.clone(), position));
+        }
+        self.acknowledge(clients, index, key, position, None);
+        if self.rules(key).is_cache {
+            let kept = self.hub.kept(key, clients.now);
+            self.send_cached(clients, index, key, kept.as_deref());
+        }
     }
 
     /// Acknowledges a subscription: the client receives all later publications.
@@ -297,7 +325,8 @@ impl Channels {
         {
             *since = now;
         }
-        let (channel, request) = (&key.channel, self.take_request(index, &key.channel));
+        let channel = &key.channel;
+        let request = self.beginnings.take(index, channel).request;
         let acknowledgement = Acknowledgement {
             channel,
             position,
@@ -306,20 +335,6 @@ impl Channels {
         };
         clients.notify(&self.hub, index, Notice::Subscribed(acknowledgement));
         self.send_count(clients, index, key);
-    }
-
-    /// The id with which a client has asked for a subscription.
-    pub(super) fn take_request(
-        &mut self,
-        index: ConnectionIndex,
-        channel: &ChannelName,
-    ) -> Option<RequestId> {
-        let requests = self.requests.get_mut(&index)?;
-        let request = requests.remove(channel);
-        if requests.is_empty() {
-            self.requests.remove(&index);
-        }
-        request
     }
 
     /// Sends the known number of subscribers. A new subscriber may not change it, so no broadcast

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use proto::time::Timestamp;
 
+use super::held::Held;
 use crate::connection::Connection;
 use crate::output::Output;
 use crate::protocol::{Activity, Progress, Session, Transport};
@@ -42,6 +43,8 @@ pub(super) struct OpenClient {
     pub(super) connection: Connection,
     pub(super) session: Box<dyn Session>,
     pub(super) progress: Progress,
+    /// Input that waits for the session.
+    pub(super) held: Option<Box<Held>>,
     /// Since when a subscription may have waited for its acknowledgement. Only for WebSockets: a
     /// stream waits without a limit.
     pub(super) pending_since: Option<Timestamp>,
@@ -111,6 +114,7 @@ impl OpenClient {
             connection,
             session,
             progress: Progress::Idle,
+            held: None,
             pending_since: None,
             is_behind: false,
             is_plain: false,

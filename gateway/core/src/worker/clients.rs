@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::app::App;
-use proto::channel::ChannelName;
+use proto::channel::{ChannelKey, ChannelName};
 use proto::id::ConnectionId;
+use proto::position::Position;
 use proto::presence::User;
 use proto::time::Timestamp;
 use slab::Slab;
@@ -65,6 +66,10 @@ pub(super) enum Task {
     Join(Subscription, User),
     Unsubscribe(ChannelName),
     Watch(Watchlist),
+    /// The session waits no longer, and the client has sent more.
+    HeldCommand,
+    /// The client may not resume this channel, and goes on at this position after a gap.
+    Forbid(ChannelKey, Position),
     /// The client has fallen behind, and has room again.
     CatchUp,
     /// The app of the client has begun to count subscribers.

@@ -39,9 +39,9 @@ pub(super) enum Cause {
     /// The client missed them. It receives as many as there is room for, and the rest when
     /// it has read those.
     Missed,
-    /// A member missed them. They belong to the member list before them, so all of them are
-    /// sent at once.
-    MissedByMember,
+    /// They belong to the acknowledgement before them, so all of them are sent at once: a member
+    /// has missed them, or the client rewinds.
+    Acknowledged,
 }
 
 impl Cause {
@@ -52,7 +52,7 @@ impl Cause {
                 outbox.excess() > room && (outbox.owes() || broadcast.slow() == Slow::Gap)
             }
             Self::Missed => outbox.bytes() > room,
-            Self::MissedByMember => false,
+            Self::Acknowledged => false,
         };
         is_full && broadcast.body().is_some()
     }

@@ -8,6 +8,7 @@ use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::{AppId, ConnectionId, GatewayRef};
+use proto::message::Read;
 use proto::namespace::Namespaces;
 use proto::outcome::Outcome;
 use proto::shard::{Fence, ShardId};
@@ -16,6 +17,7 @@ use proto::time::{Timestamp, UnixTime};
 use super::MoveOrder;
 use crate::broadcast::{Broadcast, Content, Keeps};
 use crate::connection;
+use crate::history::Rewound;
 use crate::limits::Limiter;
 use crate::output::Sent;
 use crate::protocol::{Farewell, Opaque, RequestId, Session, Transport};
@@ -76,6 +78,8 @@ pub enum Input {
     NotPublished(Publisher, ErrorCode),
     /// The answer to a lookup. It is dropped if the connection has ended.
     Answer(Lookup, Opaque),
+    /// The answer to a rewind. After an error, the worker may ask again at once.
+    Rewound(Rewinder, Result<Arc<Rewound>, ErrorCode>),
     /// Something that the shell of a protocol tells all its sessions.
     Announcement(Opaque),
     /// Move this many clients to other gateways, if there are so many that can be moved.
@@ -93,6 +97,8 @@ pub enum Effect {
     Publish(Publisher, Order),
     /// Ask the shell of the client's protocol, and return [`Input::Answer`].
     Lookup(Lookup),
+    /// Ask the owner for a page, after the worker's news for the edge, and return [`Input::Rewound`].
+    Rewind(Rewinder),
     /// Pass this to the shell of the client's protocol.
     Report(Opaque),
     /// Log that this client was disconnected for reading too slowly, with some of its channels.
@@ -109,6 +115,15 @@ pub struct Lookup {
     pub(super) index: ConnectionIndex,
     pub(super) connection: ConnectionId,
     pub(super) request: Option<RequestId>,
+}
+
+/// A subscription that waits for a page.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rewinder {
+    /// The question for the owner.
+    pub read: Read,
+    pub(super) index: ConnectionIndex,
+    pub(super) number: u64,
 }
 
 /// The client that has caused an order.
@@ -252,6 +267,8 @@ impl Input {
                 let (shard, fence) = origin(&key);
                 let keeps = if rules.is_cache && publication.is_cached() {
                     Keeps::Itself(now)
+                } else if publication.is_clear() {
+                    Keeps::Other(None)
                 } else {
                     Keeps::AsBefore
                 };

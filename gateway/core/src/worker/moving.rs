@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use proto::app::App;
 use proto::id::AppId;
-use proto::namespace::{HistoryLimits, Namespaces};
+use proto::namespace::{ClientHistory, HistoryLimits, Namespaces};
 use proto::time::Timestamp;
 
 use super::Count;
@@ -101,8 +101,17 @@ impl Traffic {
 
     /// Whether a client misses nothing if it reconnects now. One without channels has not shown
     /// that it resumes.
-    fn can_resume(&self, hub: &Hub, index: ConnectionIndex, order: &MoveOrder) -> bool {
-        let fits = |(channel, key)| self.fits(channel, order.namespaces.rules(key).history);
+    fn can_resume(
+        &self,
+        hub: &Hub,
+        index: ConnectionIndex,
+        order: &MoveOrder,
+        of_gateway: &Namespaces,
+    ) -> bool {
+        let fits = |(channel, key)| {
+            of_gateway.rules(key).client_history == ClientHistory::All
+                && self.fits(channel, order.namespaces.rules(key).history)
+        };
         hub.subscriptions_of(index) > 0
             && hub
                 .positioned_channels_of(index)
@@ -145,7 +154,7 @@ impl Moving {
         let (traffic, all) = (self.renew(now), &*clients);
         let candidates = |resumes: bool| {
             let matching = all.iter_open().filter(move |(index, client)| {
-                traffic.can_resume(hub, *index, order) == resumes
+                traffic.can_resume(hub, *index, order, &all.config.namespaces) == resumes
                     && order.can_reconnect(client, now)
             });
             matching.map(move |(index, _)| (index, resumes))

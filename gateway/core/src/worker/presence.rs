@@ -12,14 +12,16 @@ use proto::namespace;
 use proto::position::Position;
 use proto::presence::{Member, User, Users};
 
+use super::beginnings::{Beginning, Past};
 use super::channels::Channels;
 use super::clients::{Clients, Departure};
 use super::delivery::{Cause, Delivery};
 use super::resuming::Replay;
+use super::rewinding;
 use crate::broadcast::Broadcast;
 use crate::edge;
 use crate::hub::{NewMember, ResumedSubscriber, Subscribed};
-use crate::protocol::{Acknowledgement, Notice, Subscription};
+use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::Place;
 use crate::workers::ConnectionIndex;
@@ -56,6 +58,27 @@ impl Presence {
         subscription: &Subscription,
         user: User,
     ) {
+        let key = match channels.add(clients, index, subscription, Some(&user)) {
+            None | Some((_, Subscribed::Already(_))) => return,
+            Some((key, _)) => key,
+        };
+        clients.set_pending(index);
+        if !matches!(subscription.recover, Recover::Rewind(_)) {
+            let cursor = channels.cursor(&key, subscription.recover);
+            self.enter(clients, channels, index, &key, user, cursor);
+        }
+    }
+
+    /// Asks the edge for the membership of a client that has subscribed.
+    pub(super) fn enter<S: io::Write>(
+        &mut self,
+        clients: &Clients<S>,
+        channels: &Channels,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        user: User,
+        cursor: Option<Position>,
+    ) {
         let Some(connection) = clients.connection(index) else {
             return;
         };
@@ -64,18 +87,8 @@ impl Presence {
             connection: connection.id(),
             user,
         };
-        let key = match channels.add(clients, index, subscription, true) {
-            None | Some((_, Subscribed::Already(_))) => return,
-            Some((key, _)) => key,
-        };
-        clients.set_pending(index);
-        let (place, cursor) = (
-            Place {
-                worker: clients.worker,
-                index,
-            },
-            subscription.recover.cursor(),
-        );
+        let (worker, key) = (clients.worker, key.clone());
+        let place = Place { worker, index };
         let rules = channels.rules(&key);
         debug_assert!(
             rules.has_roster(),
@@ -228,20 +241,25 @@ impl Welcome {
             recipient, cursor, ..
         } = member;
         let (index, channel) = (recipient.connection, &key.channel);
+        let Beginning { request, past } = delivery.channels.beginnings.take(index, channel);
+        let missed = match past {
+            Past::Forbidden => Some(MissedPublications::Gap(rewinding::forbidden(position))),
+            _ => missed,
+        };
         let recovered = missed
             .as_ref()
             .map(|missed| matches!(missed, MissedPublications::Publications(_)));
         // Missed publications follow the list, so the client goes on from its old cursor.
-        let start = if recovered == Some(true) {
-            cursor
-        } else {
-            position
+        let start = match (recovered, &past) {
+            (Some(true), Past::Rewound(page)) => page.start,
+            (Some(true), _) => cursor,
+            _ => position,
         };
         let acknowledgement = Acknowledgement {
             channel,
             position: recipient.positions.then_some(start),
             recovered,
-            request: delivery.channels.take_request(index, channel),
+            request,
         };
         delivery.notify(
             index,
@@ -252,7 +270,7 @@ impl Welcome {
             },
         );
         let rules = delivery.channels.rules(key);
-        let is_cache = rules.is_cache;
+        let is_cache = rules.is_cache && !matches!(past, Past::Rewound(_));
         if let Some(client) = delivery
             .clients
             .get_mut(index)
@@ -263,14 +281,17 @@ impl Welcome {
         }
         match missed {
             Some(MissedPublications::Publications(publications)) => {
+                if let Past::Rewound(page) = &past {
+                    delivery.send_page(key, recipient, page);
+                }
                 let replay = Replay {
                     key,
                     first: cursor.epoch,
                     latest: position.epoch,
                     publications: &publications,
                 };
-                delivery.replay(&replay, &[member], Cause::MissedByMember);
-                if recipient.positions && cursor != position {
+                delivery.replay(&replay, &[member], Cause::Acknowledged);
+                if recipient.positions && start != position {
                     delivery.notify(index, Notice::Advanced { channel, position });
                 }
             }

@@ -79,9 +79,46 @@ impl<S: io::Write> Reader<'_, S> {
         Some(message)
     }
 
-    /// Passes the first command of a frame to the session, and returns the rest. Above the message
-    /// rate, the whole frame is ignored.
+    /// Passes the first command of a frame to the session, and returns the rest. While the session
+    /// waits, the frame is held.
     pub(super) fn command<'f>(&mut self, frame: Frame<'f>) -> Option<Frame<'f>> {
+        let open = self.clients.open_mut(self.index)?;
+        if open.held.is_none() && !open.session.is_waiting() {
+            return self.pass(frame);
+        }
+        if !open.held.get_or_insert_default().push(frame) {
+            self.clients.count(Count::Limited(Limiter::Messages));
+            let message =
+                "too many messages have arrived while an earlier one waits for its answer";
+            let close = Close::new(CloseReason::TooManyMessages, message);
+            self.clients.close(self.index, &close);
+        }
+        None
+    }
+
+    /// Passes the next held command to the session.
+    pub(super) fn held_command(&mut self) -> Option<()> {
+        let open = self.clients.open_mut(self.index)?;
+        let held = open.held.as_mut()?;
+        held.has_task = false;
+        if open.session.is_waiting() {
+            return None;
+        }
+        let Some(first) = held.pop() else {
+            open.held = None;
+            return None;
+        };
+        let rest = self.pass(first.frame()).map(|rest| rest.bytes().len());
+        if let Some(rest) = rest {
+            let held = self.clients.open_mut(self.index)?.held.as_mut()?;
+            held.put_back(first, rest);
+        }
+        self.clients.continue_held(self.index);
+        Some(())
+    }
+
+    /// Above the message rate, the whole frame is ignored.
+    fn pass<'f>(&mut self, frame: Frame<'f>) -> Option<Frame<'f>> {
         let (now, rate) = (self.clients.now, self.clients.config.limits.messages);
         let open = self.clients.open_mut(self.index)?;
         if let Err(excess) = open.connection.admit_command(rate, now) {

@@ -10,13 +10,16 @@ use proto::position::{Epoch, Gap, GapReason, Position};
 use proto::publication::Publication;
 use proto::rules::ChannelRules;
 
+use super::beginnings::Past;
 use super::channels::Channels;
 use super::delivery::{Cause, Delivery};
-use super::{Count, Counts, Transport};
+use super::{Count, Counts, Transport, rewinding};
 use crate::branches;
 use crate::broadcast::Broadcast;
-use crate::hub::{ResumeBatch, ResumeOutcome, ResumedSubscriber};
+use crate::history::Rewound;
+use crate::hub::{Recipient, ResumeBatch, ResumeOutcome, ResumedSubscriber};
 use crate::step::Resumption;
+use crate::workers::ConnectionIndex;
 
 /// Publications from the history of a channel.
 pub(super) struct Replay<'a> {
@@ -112,13 +115,17 @@ impl<S: io::Write> Delivery<'_, S> {
         let broadcasts = replay.broadcasts(&self.channels.rules(replay.key));
         let mut counts = Counts::default();
         for subscriber in subscribers {
-            self.acknowledge(replay.key, subscriber, subscriber.cursor, true);
+            let page = self.page_for(replay.key, subscriber);
+            let start = page.as_ref().map_or(subscriber.cursor, |page| page.start);
+            self.acknowledge(replay.key, subscriber, start, true);
             let seen = broadcasts.partition_point(|broadcast| {
                 broadcast.position().offset <= subscriber.cursor.offset
             });
             let missed = &broadcasts[seen..];
             // A long history comes in parts, and only the first one counts.
-            if !subscriber.told || cause == Cause::MissedByMember {
+            if let Some(page) = page {
+                self.send_page(replay.key, subscriber.recipient, &page);
+            } else if !subscriber.told || cause == Cause::Acknowledged {
                 self.clients.count(Count::Resumed {
                     missed: !missed.is_empty(),
                 });
@@ -127,6 +134,43 @@ impl<S: io::Write> Delivery<'_, S> {
         }
         self.clients
             .count(Count::Delivered(replay.key.app.clone(), counts));
+    }
+
+    /// The page that a subscriber receives with its acknowledgement, if it rewinds.
+    fn page_for(
+        &mut self,
+        key: &ChannelKey,
+        subscriber: &ResumedSubscriber,
+    ) -> Option<Arc<Rewound>> {
+        let index = subscriber.recipient.connection;
+        match &self.channels.beginnings.get_mut(index, &key.channel)?.past {
+            Past::Rewound(page) => Some(Arc::clone(page)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn send_page(&mut self, key: &ChannelKey, recipient: Recipient, page: &Rewound) {
+        let mut counts = Counts::default();
+        self.send(
+            recipient,
+            &page.broadcasts,
+            Cause::Acknowledged,
+            &mut counts,
+        );
+        self.clients
+            .count(Count::Delivered(key.app.clone(), counts));
+    }
+
+    /// Lets a subscription begin with a gap, because its client may not resume.
+    pub(super) fn forbid(&mut self, index: ConnectionIndex, key: &ChannelKey, cursor: Position) {
+        if let Some(recipient) = self.channels.hub.recipient(index, key) {
+            let subscriber = ResumedSubscriber {
+                recipient,
+                cursor,
+                told: false,
+            };
+            self.announce_gap(key, &[subscriber], rewinding::forbidden(cursor));
+        }
     }
 
     /// Announces to each client that what it missed is no longer available.

@@ -79,6 +79,7 @@ impl Bench {
             standby: Default::default(),
             slow,
             presence,
+            client_history: Default::default(),
             is_durable: false,
         };
         let config = Config {

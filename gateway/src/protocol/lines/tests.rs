@@ -110,6 +110,7 @@ fn config(limits: Limits) -> Config {
         playground: None,
         mode: Mode::Gateway,
         mastodon: None,
+        proxies: Default::default(),
     }
 }
 

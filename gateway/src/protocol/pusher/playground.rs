@@ -168,9 +168,8 @@ async fn sign(State(context): State<Context>, request: Request) -> Result<Respon
     let Some(socket_id) = asked.socket_id else {
         let claims = token::Claims {
             exp: UnixTime::now().secs() + TOKEN_S,
-            nbf: None,
             subscribe: vec![asked.channel],
-            publish: Vec::new(),
+            ..Default::default()
         };
         let token = token::issue(&app.key, &app.secret, &claims);
         return Ok(Json(json!({ "token": token })).into_response());

@@ -8,6 +8,7 @@ use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::position::Position;
 
+use crate::core::history::Rewind;
 use crate::protocol::sse;
 
 /// The parameters of an event stream.
@@ -17,6 +18,7 @@ pub(super) struct Stream {
     /// For each channel the position from which the client resumes.
     pub(super) cursor: Vec<Option<Position>>,
     pub(super) envelope: bool,
+    pub(super) rewind: Option<Rewind>,
     /// The token in the query. A token in the header takes precedence.
     pub(super) token: Option<String>,
 }
@@ -59,7 +61,7 @@ fn newest_cursor(ids: &[Cow<'_, str>], channels: usize) -> Result<Vec<Option<Pos
     })
 }
 
-/// `channel` (one to 64 times), `envelope`, `last_event_id`, `token`.
+/// `channel` (one to 64 times), `envelope`, `last_event_id`, `rewind`, `token`.
 pub(super) fn stream_parameters(
     uri: &Uri,
     headers: &HeaderMap,
@@ -72,7 +74,7 @@ pub(super) fn stream_parameters(
         .map(|value| String::from_utf8_lossy(value.as_bytes()))
         .collect();
     let mut channels: Vec<ChannelName> = Vec::new();
-    let (mut envelope, mut token) = (false, None);
+    let (mut envelope, mut rewind, mut token) = (false, None, None);
     for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
         match &*name {
             "channel" => {
@@ -90,6 +92,7 @@ pub(super) fn stream_parameters(
             }
             // For clients that cannot set a header.
             name if is_last_event_id(name) => last_event_ids.push(value),
+            "rewind" => rewind = Some(value.parse().map_err(|error| bad(format!("{error}")))?),
             "token" => token = Some(value.into_owned()),
             // Clients add other parameters, for example to avoid a cache.
             _ => {}
@@ -108,6 +111,7 @@ pub(super) fn stream_parameters(
         channels,
         cursor,
         envelope,
+        rewind,
         token,
     })
 }

@@ -29,10 +29,13 @@ fn account(publication: &Publication) -> Account {
 }
 
 impl Caches {
-    /// Takes a publication of a cache channel, if a backend has published it.
+    /// Takes a publication of a cache channel, if a backend has published it. Clearing the history
+    /// removes the event.
     pub fn keep(&mut self, now: Timestamp, key: &ChannelKey, publication: &Arc<Publication>) {
         if publication.is_cached() {
             self.insert(key.clone(), now, Arc::clone(publication));
+        } else if publication.is_clear() {
+            self.remove(key);
         }
     }
 

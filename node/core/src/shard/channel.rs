@@ -13,6 +13,7 @@ use proto::time::Timestamp;
 
 use super::history::{Audience, History, Past};
 use super::interest::Interest;
+use super::reading::Reader;
 use super::record::ChannelPiece;
 use crate::budget::{Account, Kind, Usage};
 
@@ -221,6 +222,11 @@ impl Channel {
                 (head, MissedPublications::Publications(publications))
             }
         }
+    }
+
+    /// Reads pages of its history.
+    pub(super) fn reader(&self) -> Reader<'_> {
+        Reader::new(&self.history, self.position(), self.other_epoch)
     }
 
     /// The repair log drops its oldest publication of this channel.

@@ -136,6 +136,6 @@ fn made(publication: &Publication) -> Option<OwnerEvent> {
         }
         Body::Member(Change::Went { user, .. }) => Some(OwnerEvent::Left(user.to_string())),
         Body::Branch(_) => Some(OwnerEvent::Branched),
-        Body::Message(_) | Body::Disconnect | Body::Echo(_) | Body::Blank => None,
+        Body::Message(_) | Body::Disconnect | Body::Echo(_) | Body::Clear | Body::Blank => None,
     }
 }

@@ -6,6 +6,7 @@
 //! latest publications.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use proto::namespace::HistoryLimits;
@@ -79,6 +80,9 @@ impl History {
                 publication.offset,
                 "offsets are contiguous"
             );
+        }
+        while publication.is_clear() && self.len() > 0 {
+            self.retire();
         }
         self.memory += memory(&publication);
         self.held_memory += memory(&publication);
@@ -198,6 +202,26 @@ impl History {
     pub fn branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
         self.latest()
             .filter_map(|(_, publication)| Some((publication.offset, publication.branch()?)))
+    }
+
+    /// The [branches](Self::branches) that clients can get. Most histories have none, and are not
+    /// searched.
+    pub fn kept_branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
+        self.branches().take(self.branches as usize)
+    }
+
+    /// The publications with these offsets that clients can get, and when they were added.
+    pub fn kept(
+        &self,
+        offsets: Range<Offset>,
+    ) -> impl DoubleEndedIterator<Item = &(Timestamp, Arc<Publication>)> {
+        let first = self.ring.front().map_or(0, |(_, first)| first.offset.0);
+        let place = |offset: Offset| {
+            let place = offset.0.saturating_sub(first);
+            place.clamp(self.retired.into(), self.ring.len() as u64) as usize
+        };
+        let start = place(offsets.start);
+        self.ring.range(start..place(offsets.end).max(start))
     }
 
     /// When the oldest publication becomes too old.

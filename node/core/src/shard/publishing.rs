@@ -94,15 +94,16 @@ impl<'a> Publishing<'a> {
         Ok(Outcome::Appended(appended, idempotency))
     }
 
-    /// Ends the connections of a user, even if its app has no memory left.
-    pub(super) fn disconnect(
+    /// Appends the entry of a command, even if its app has no memory left.
+    pub(super) fn command(
         &mut self,
         key: ChannelKey,
+        body: Body,
         accepted_at: UnixTime,
         standby: Standby,
     ) -> Result<Outcome, Refusal> {
         self.check_copies(&key, standby)?;
-        let appended = self.append(key, Body::Disconnect, accepted_at)?;
+        let appended = self.append(key, body, accepted_at)?;
         Ok(Outcome::Appended(appended, None))
     }
 

@@ -1,11 +1,9 @@
-//! The answers of an owner that change nothing: rosters, counts, lists of channels, and the state
-//! of a channel for a gateway that has joined it.
+//! The answers of an owner that change nothing: rosters, counts, pages, lists of channels, and the
+//! state of a channel for a gateway that has joined it.
 
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::{AppId, ConnectionId};
-use proto::message::{
-    ChannelCounts, ChannelsPage, Joined, Query, QueryAnswer, QueryKind, Reply, Since,
-};
+use proto::message::{ChannelCounts, ChannelsPage, Joined, QueryAnswer, QueryKind, Refusal, Since};
 use proto::presence::{MembersPage, RosterPage};
 use proto::time::Timestamp;
 
@@ -36,30 +34,25 @@ impl<'a> Queries<'a> {
         }
     }
 
-    pub(super) fn answer(&self, query: &Query) -> Reply {
-        let result = self
-            .tenure
-            .check_fence(query.fence)
-            .map(|()| match &query.what {
-                QueryKind::Roster { key, after } => {
-                    QueryAnswer::Roster(self.users(key, after.as_deref()))
-                }
-                QueryKind::Members { key, after } => {
-                    QueryAnswer::Members(self.members(key, *after))
-                }
-                QueryKind::Channel { key } => QueryAnswer::Channel(self.counts(key)),
-                QueryKind::Channels { app, prefix, after } => {
-                    QueryAnswer::Channels(self.occupied(app, prefix, after.as_ref()))
-                }
-                QueryKind::Cached { key } => QueryAnswer::Cached {
-                    fence: self.tenure.fence,
-                    cached: self.channels.caches.get(self.now, key),
-                },
-            });
-        Reply::Queried {
-            id: query.id,
-            result,
-        }
+    pub(super) fn answer(&self, what: &QueryKind) -> Result<QueryAnswer, Refusal> {
+        Ok(match what {
+            QueryKind::Roster { key, after } => {
+                QueryAnswer::Roster(self.users(key, after.as_deref()))
+            }
+            QueryKind::Members { key, after } => QueryAnswer::Members(self.members(key, *after)),
+            QueryKind::Channel { key } => QueryAnswer::Channel(self.counts(key)),
+            QueryKind::Channels { app, prefix, after } => {
+                QueryAnswer::Channels(self.occupied(app, prefix, after.as_ref()))
+            }
+            QueryKind::Cached { key } => QueryAnswer::Cached {
+                fence: self.tenure.fence,
+                cached: self.channels.caches.get(self.now, key),
+            },
+            QueryKind::Read(read) => {
+                let channel = self.channels.get(&read.key).ok_or(Refusal::Overloaded)?;
+                QueryAnswer::History(channel.reader().page(self.now, self.tenure.fence, read))
+            }
+        })
     }
 
     /// What a gateway has missed in a channel. `None`: the channel has no state.

@@ -3,9 +3,11 @@
 
 use proto::id::GatewayRef;
 use proto::message::{
-    Command, CommandKind, Join, Joined, Published, Refusal, Reply, Request, SequenceNumber, Since,
+    Command, CommandKind, Join, Joined, Published, Query, QueryKind, Refusal, Reply, Request,
+    SequenceNumber, Since,
 };
 use proto::namespace::Standby;
+use proto::publication::Body;
 use proto::time::Timestamp;
 
 use super::Shard;
@@ -34,98 +36,111 @@ impl Shard {
         self.work.count(&request);
         // A skip does not name its channel, so the default applies to it.
         let mut standby = Standby::Prefer;
-        let reply = match request {
-            Request::Publish(publish) => {
-                standby = self.channels.namespaces.rules(&publish.key).standby;
-                self.in_sequence(now, from, publish.place, decisions, |shard, decisions| {
-                    Publishing::new(shard, now, decisions).publish(publish, standby)
-                })
-            }
-            Request::Command(Command {
-                place,
-                key,
-                kind,
-                accepted_at,
-            }) => {
-                if matches!(kind, CommandKind::Probe(_)) {
-                    // Otherwise each restart of a single server would add a table to its stored state.
-                    self.gateways.drop_earlier_tables(from);
-                } else {
-                    standby = self.channels.namespaces.rules(&key).standby;
+        let reply =
+            match request {
+                Request::Publish(publish) => {
+                    standby = self.channels.namespaces.rules(&publish.key).standby;
+                    self.in_sequence(now, from, publish.place, decisions, |shard, decisions| {
+                        Publishing::new(shard, now, decisions).publish(publish, standby)
+                    })
                 }
-                self.in_sequence(now, from, place, decisions, |shard, decisions| match kind {
-                    CommandKind::Probe(number) => Probing::new(shard).echo(from, number, decisions),
-                    CommandKind::Disconnect => {
-                        Publishing::new(shard, now, decisions).disconnect(key, accepted_at, standby)
+                Request::Command(Command {
+                    place,
+                    key,
+                    kind,
+                    accepted_at,
+                }) => {
+                    if matches!(kind, CommandKind::Probe(_)) {
+                        // Otherwise each restart of a single server would add a table to its stored state.
+                        self.gateways.drop_earlier_tables(from);
+                    } else {
+                        standby = self.channels.namespaces.rules(&key).standby;
                     }
-                    CommandKind::CacheMiss => {
-                        shard.channel_changes.push(ChangeKind::CacheMissed.of(&key));
+                    self.in_sequence(now, from, place, decisions, |shard, decisions| match kind {
+                        CommandKind::Probe(number) => {
+                            Probing::new(shard).echo(from, number, decisions)
+                        }
+                        CommandKind::Disconnect => Publishing::new(shard, now, decisions).command(
+                            key,
+                            Body::Disconnect,
+                            accepted_at,
+                            standby,
+                        ),
+                        CommandKind::ClearHistory => Publishing::new(shard, now, decisions)
+                            .command(key, Body::Clear, accepted_at, standby),
+                        CommandKind::CacheMiss => {
+                            shard.channel_changes.push(ChangeKind::CacheMissed.of(&key));
+                            Ok(Outcome::Skipped)
+                        }
+                    })
+                }
+                Request::Skip(place) => {
+                    self.in_sequence(now, from, place, decisions, |_, _| Ok(Outcome::Skipped))
+                }
+                Request::Enter(enter) => {
+                    self.in_sequence(now, from, enter.place, decisions, |shard, decisions| {
+                        Members::new(shard, now, decisions).enter(from, enter)
+                    })
+                }
+                Request::Exit(exit) => {
+                    self.in_sequence(now, from, exit.place, decisions, |shard, decisions| {
+                        Members::new(shard, now, decisions).exit(exit)
+                    })
+                }
+                Request::MembersComplete(stated) => {
+                    self.in_sequence(now, from, stated.place, decisions, |shard, decisions| {
+                        // The members may have been stated to another owner.
+                        if stated.to == shard.tenure.fence {
+                            shard.gateways.met(from).has_stated_members = true;
+                            shard.remove_members(
+                                now,
+                                shard.channels.rosters.unstated_by(from),
+                                decisions,
+                            );
+                        }
                         Ok(Outcome::Skipped)
+                    })
+                }
+                Request::Query(query) => Reply::Queried {
+                    id: query.id,
+                    result: self
+                        .admit_query(now, &query, decisions)
+                        .and_then(|()| Queries::new(self, now).answer(&query.what)),
+                },
+                Request::Join(join) => {
+                    let Some(result) = self.join(now, from, &join, decisions).transpose() else {
+                        return;
+                    };
+                    Reply::Joined {
+                        version: join.version,
+                        result,
                     }
-                })
-            }
-            Request::Skip(place) => {
-                self.in_sequence(now, from, place, decisions, |_, _| Ok(Outcome::Skipped))
-            }
-            Request::Enter(enter) => {
-                self.in_sequence(now, from, enter.place, decisions, |shard, decisions| {
-                    Members::new(shard, now, decisions).enter(from, enter)
-                })
-            }
-            Request::Exit(exit) => {
-                self.in_sequence(now, from, exit.place, decisions, |shard, decisions| {
-                    Members::new(shard, now, decisions).exit(exit)
-                })
-            }
-            Request::MembersComplete(stated) => {
-                self.in_sequence(now, from, stated.place, decisions, |shard, decisions| {
-                    // The members may have been stated to another owner.
-                    if stated.to == shard.tenure.fence {
-                        shard.gateways.met(from).has_stated_members = true;
-                        shard.remove_members(
-                            now,
-                            shard.channels.rosters.unstated_by(from),
-                            decisions,
-                        );
+                }
+                Request::Leave(leave) => {
+                    let result = Following::new(self, now)
+                        .leave(from, &leave)
+                        .map(|verdict| {
+                            self.emit_webhooks(now, decisions);
+                            decisions.extend(verdict.decision(&self.tenure, from));
+                        });
+                    if leave.is_unanswered {
+                        return;
                     }
-                    Ok(Outcome::Skipped)
-                })
-            }
-            Request::Query(query) => Queries::new(self, now).answer(&query),
-            Request::Join(join) => {
-                let Some(result) = self.join(now, from, &join, decisions).transpose() else {
-                    return;
-                };
-                Reply::Joined {
-                    version: join.version,
-                    result,
+                    Reply::Left {
+                        version: leave.version,
+                        result,
+                    }
                 }
-            }
-            Request::Leave(leave) => {
-                let result = Following::new(self, now)
-                    .leave(from, &leave)
-                    .map(|verdict| {
-                        self.emit_webhooks(now, decisions);
-                        decisions.extend(verdict.decision(&self.tenure, from));
-                    });
-                if leave.is_unanswered {
-                    return;
+                Request::RestateEnd(end) => {
+                    return Following::new(self, now).end_restatement(from, end, decisions);
                 }
-                Reply::Left {
-                    version: leave.version,
-                    result,
-                }
-            }
-            Request::RestateEnd(end) => {
-                return Following::new(self, now).end_restatement(from, end, decisions);
-            }
-            // The node answers these requests, not a shard.
-            Request::Map { .. }
-            | Request::Inspect { .. }
-            | Request::Repair(_)
-            | Request::NoMembersExcept(_)
-            | Request::ReadShared(_) => return,
-        };
+                // The node answers these requests, not a shard.
+                Request::Map { .. }
+                | Request::Inspect { .. }
+                | Request::Repair(_)
+                | Request::NoMembersExcept(_)
+                | Request::ReadShared(_) => return,
+            };
         decisions.push(Decision::answer(from.clone(), reply, standby));
     }
 
@@ -174,6 +189,26 @@ impl Shard {
             sequence,
             result,
         }
+    }
+
+    /// A read creates its channel, because the reader will subscribe from the position that it gets.
+    fn admit_query(
+        &mut self,
+        now: Timestamp,
+        query: &Query,
+        decisions: &mut Vec<Decision>,
+    ) -> Result<(), Refusal> {
+        self.tenure.check_fence(query.fence)?;
+        if let QueryKind::Read(read) = &query.what
+            && self.channels.get(&read.key).is_none()
+        {
+            self.capacity
+                .check_memory(&read.key.app, &self.replication, decisions)?;
+            self.channels
+                .open(&read.key, &self.tenure, &mut self.replication)?;
+            self.channels.schedule(now, &read.key);
+        }
+        Ok(())
     }
 
     /// `None`: the join is out of date, and is not answered.

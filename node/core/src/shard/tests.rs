@@ -40,6 +40,7 @@ fn shard_with(history: HistoryLimits) -> Shard {
     let rule = Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        client_history: Default::default(),
         is_durable: false,
         pattern: "*".into(),
         app: None,

@@ -20,6 +20,23 @@ kinds! {
     )
     .grace_s(5);
 
+    /// The subject is the address of the key set. Earlier keys are still in use.
+    KEYS_STALE = Kind::new(
+        "keys_stale",
+        Impact::Risk,
+        "The keys of an issuer cannot be fetched, so tokens with a new key are not accepted",
+        "Check that the gateways reach `jwks_url`. The present keys stay in use for 24 hours.",
+    )
+    .grace_s(30);
+
+    /// The subject is the address of the key set.
+    KEYS_MISSING = Kind::new(
+        "keys_missing",
+        Impact::Outage,
+        "The keys of an issuer cannot be fetched, so none of its tokens is accepted",
+        "Check `jwks_url`, and that the gateways reach it.",
+    );
+
     /// The subject is the id of their cluster.
     FOREIGN_NODES = Kind::new(
         "foreign_nodes",

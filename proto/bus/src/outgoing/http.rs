@@ -1,4 +1,4 @@
-//! What the HTTP clients of a server share, for webhooks and for ACME: connections through the
+//! What the HTTP clients of a server share: connections through the
 //! proxies of the environment, and the reading of failures.
 
 use std::error::Error;
@@ -8,9 +8,11 @@ use hyper::header::{DATE, RETRY_AFTER};
 use hyper::{HeaderMap, StatusCode};
 use proto::time::UnixTime;
 
+mod client;
 mod connector;
 mod proxy;
 
+pub use client::{Answer, Client};
 pub use connector::{Connector, Link};
 pub use proxy::{Proxies, Proxy};
 

@@ -324,6 +324,7 @@ fn namespaces_are_kept_and_named_in_beats() {
     let namespaces = Namespaces::new(vec![proto::namespace::Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        client_history: Default::default(),
         is_durable: false,
         pattern: "chat-*".into(),
         app: None,

@@ -29,6 +29,7 @@ pub fn code(reason: CloseReason) -> u16 {
         CloseReason::OverCapacity
         | CloseReason::TooManyMessages
         | CloseReason::Full
+        | CloseReason::KeysUnavailable
         | CloseReason::Restarting => 4100,
         CloseReason::GoingAway
         | CloseReason::Unacknowledged
@@ -41,7 +42,13 @@ pub fn code(reason: CloseReason) -> u16 {
 /// What a reason means to a client, for the reference page. `None`: the page does not list it.
 pub fn meaning(reason: CloseReason) -> Option<&'static str> {
     Some(match reason {
-        CloseReason::InvalidText | CloseReason::TokenExpired => return None,
+        CloseReason::InvalidText => return None,
+        CloseReason::TokenExpired => {
+            "A token of the connection has expired. Reconnect at once, with a new one."
+        }
+        CloseReason::KeysUnavailable => {
+            "The keys of the token's issuer could not be fetched. Reconnect after a while."
+        }
         CloseReason::ProtocolError => "The client does not speak valid WebSocket.",
         CloseReason::Unsupported => "Binary frames are not part of the protocol.",
         CloseReason::TooLarge => "A frame is over the limit.",

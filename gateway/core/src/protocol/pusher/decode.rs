@@ -2,8 +2,9 @@
 
 use proto::position::{Epoch, InvalidEpoch, Offset, Position};
 use proto::surrogates::literal;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::message::{ClientEvent, Command, Malformed};
@@ -30,6 +31,8 @@ struct Subscribe {
     channel_data: Option<String>,
     #[serde(default)]
     recover: Option<Wanted>,
+    #[serde(default)]
+    rewind: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -37,18 +40,29 @@ struct SignIn {
     #[serde(default)]
     auth: String,
     #[serde(default)]
-    user_data: String,
+    user_data: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Refresh {
+    token: String,
 }
 
 /// The values of `recover`.
 #[derive(Deserialize)]
 #[serde(
     untagged,
-    expecting = "recover is true, or {epoch, offset} as the server gave them"
+    expecting = "recover is true, or a position as the server gave it: {epoch, offset} or EPOCH-OFFSET"
 )]
 enum Wanted {
     OptIn(bool),
     From { epoch: Epoch16, offset: u64 },
+    Text(#[serde(deserialize_with = "position")] Position),
+}
+
+fn position<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Position, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    text.parse().map_err(D::Error::custom)
 }
 
 /// An epoch as 16 hex digits, because JavaScript's numbers are too small.
@@ -69,6 +83,7 @@ impl From<Wanted> for Recover {
         match wanted {
             Wanted::OptIn(false) => Self::No,
             Wanted::OptIn(true) => Self::OptIn,
+            Wanted::Text(position) => Self::From(position),
             Wanted::From { epoch, offset } => Self::From(Position {
                 epoch: epoch.0,
                 offset: Offset(offset),
@@ -103,6 +118,7 @@ pub fn decode(text: &str) -> Result<Command, Malformed> {
                 auth,
                 channel_data,
                 recover,
+                rewind,
             } = data(&event, envelope.data)?;
             let auth = auth.filter(|auth| !auth.is_empty());
             Ok(Command::Subscribe {
@@ -110,6 +126,10 @@ pub fn decode(text: &str) -> Result<Command, Malformed> {
                 auth,
                 channel_data,
                 recover: recover.map(Into::into).unwrap_or_default(),
+                rewind: rewind.map(|rewind| match rewind {
+                    Value::String(text) => text.parse(),
+                    other => other.to_string().parse(),
+                }),
             })
         }
         "pusher:unsubscribe" => {
@@ -118,7 +138,12 @@ pub fn decode(text: &str) -> Result<Command, Malformed> {
         }
         "pusher:signin" => {
             let SignIn { auth, user_data } = data(&event, envelope.data)?;
+            let user_data = user_data.unwrap_or_default();
             Ok(Command::SignIn { auth, user_data })
+        }
+        "dunlin:token" => {
+            let Refresh { token } = data(&event, envelope.data)?;
+            Ok(Command::Refresh { token })
         }
         "pusher:ping" => Ok(Command::Ping),
         "pusher:pong" => Ok(Command::Pong),
@@ -171,6 +196,7 @@ mod tests {
             auth: auth.map(Into::into),
             channel_data: None,
             recover: Recover::No,
+            rewind: None,
         }
     }
 
@@ -195,6 +221,7 @@ mod tests {
         };
         let text = r#"{"epoch":"00000000000000ab","offset":7}"#;
         assert_eq!(recover(text), Ok(Recover::From(from)));
+        assert_eq!(recover(&format!("\"{from}\"")), Ok(Recover::From(from)));
         for wrong in [
             "7",
             "{}",

@@ -71,7 +71,9 @@ fn published(channel: &ChannelName, publication: &Publication, position: Option<
                 position,
             }));
         }
-        Body::Disconnect | Body::Branch(_) | Body::Echo(_) | Body::Blank => return String::new(),
+        Body::Disconnect | Body::Branch(_) | Body::Echo(_) | Body::Clear | Body::Blank => {
+            return String::new();
+        }
     };
     let (event, data) = match change {
         Change::Came { member, .. } => (MEMBER_ADDED, added(&member.user)),
@@ -214,6 +216,10 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
         user_data: &'a str,
     }
     #[derive(Serialize)]
+    struct Expiry {
+        exp: Option<u64>,
+    }
+    #[derive(Serialize)]
     struct GapData<'a> {
         channel: &'a str,
         reason: &'a str,
@@ -270,6 +276,14 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
         ServerMessage::SignedIn { user_data } => {
             let data = SignedInData { user_data };
             json("pusher:signin_success", None, text(&data))
+        }
+        &ServerMessage::TokenExpiring { exp } => json(
+            "dunlin:token_expiring",
+            None,
+            text(&Expiry { exp: Some(exp) }),
+        ),
+        &ServerMessage::TokenAccepted { exp } => {
+            json("dunlin:token_accepted", None, text(&Expiry { exp }))
         }
         ServerMessage::Watched(news) => {
             let event = |name, user_ids: &[Arc<str>]| WatchlistEvent {

@@ -13,6 +13,8 @@ pub struct Info {
     pub subscription_count: bool,
     /// The cached event of a cache channel.
     pub cache: bool,
+    /// The position of a publication. Only for publishing.
+    pub position: bool,
 }
 
 impl Info {
@@ -31,9 +33,10 @@ impl Info {
                 "user_count" => info.user_count = true,
                 "subscription_count" => info.subscription_count = true,
                 "cache" => info.cache = true,
+                "position" => info.position = true,
                 other => {
                     return Err(format!(
-                        "info: unknown attribute {other:?}; use user_count, subscription_count or cache"
+                        "info: unknown attribute {other:?}; use user_count, subscription_count, cache or position"
                     ));
                 }
             }
@@ -41,11 +44,16 @@ impl Info {
         Ok(info)
     }
 
-    /// Checks the attributes that an app can disable.
+    /// Checks the attributes of a question about channels.
     ///
     /// # Errors
     /// The message for the backend.
     pub fn check_app(self, app: &App) -> Result<(), String> {
+        if self.position {
+            return Err(
+                "info: position is only for publishing; read the history with limit=0".into(),
+            );
+        }
         if self.subscription_count && !app.subscription_count {
             return Err(
                 "info: subscription_count is disabled for this app; see its setting subscription_count".into(),
@@ -72,14 +80,21 @@ impl Info {
         Ok(())
     }
 
-    /// The attributes that an app and a channel have. Publishing ignores the others.
+    /// The attributes that the owner of a channel is asked for. Publishing ignores those that the app
+    /// or the channel lacks.
     #[must_use]
     pub fn of(self, app: &App, rules: &ChannelRules<'_>) -> Self {
         Self {
             user_count: self.user_count && rules.presence.is_some(),
             subscription_count: self.subscription_count && app.subscription_count,
             cache: self.cache && rules.is_cache,
+            position: false,
         }
+    }
+
+    /// Whether it asks for more than the acknowledgement of a publish has.
+    pub fn asks_owner(self) -> bool {
+        self.user_count || self.subscription_count || self.cache
     }
 
     /// Whether no attribute is requested.

@@ -39,6 +39,22 @@ pub struct SignsIn {
     pub user_data: String,
 }
 
+impl SignsIn {
+    /// The sign-in of the user of a token.
+    pub fn of_token(user: User) -> Self {
+        let id = serde_json::Value::from(&*user.id);
+        let user_data = match &user.info {
+            Some(info) => format!(r#"{{"id":{id},"user_info":{info}}}"#),
+            None => format!(r#"{{"id":{id}}}"#),
+        };
+        Self {
+            user,
+            watchlist: Vec::new(),
+            user_data,
+        }
+    }
+}
+
 /// Maximum size of `user_data`.
 pub const USER_DATA_BYTES_MAX: usize = 10 * 1_024;
 

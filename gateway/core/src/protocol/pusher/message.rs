@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::channel::ChannelName;
+use proto::channel::{ChannelKind, ChannelName};
 use proto::id::ConnectionId;
 use proto::position::{Gap, Position};
 use proto::presence::Users;
 
 use super::encode::encode;
+use super::tokens::is_token;
+use crate::history::{InvalidRewind, Rewind};
 use crate::protocol::Recover;
 use crate::watchlist::News;
 use crate::websocket::text_frame;
@@ -20,12 +22,14 @@ pub enum Command {
     Subscribe {
         /// The name of the channel, as the client wrote it.
         channel: String,
-        /// The signature, if the channel needs one.
+        /// The signature or the token, if the channel needs one.
         auth: Option<String>,
         /// Further signed data: the user, in a presence channel.
         channel_data: Option<String>,
         /// Whether the client can resume.
         recover: Recover,
+        /// The earlier messages that it wants, unless it resumes.
+        rewind: Option<Result<Rewind, InvalidRewind>>,
     },
     /// Unsubscribe from a channel.
     Unsubscribe {
@@ -34,10 +38,15 @@ pub enum Command {
     },
     /// Sign in as a user.
     SignIn {
-        /// The signature.
+        /// The signature, or a token.
         auth: String,
         /// The signed JSON of the user.
         user_data: String,
+    },
+    /// Show a new token.
+    Refresh {
+        /// The token.
+        token: String,
     },
     /// Request a pong.
     Ping,
@@ -117,6 +126,16 @@ pub(super) enum ServerMessage {
         /// The user data from the command, unchanged.
         user_data: Arc<str>,
     },
+    /// A token expires soon.
+    TokenExpiring {
+        /// Its `exp`.
+        exp: u64,
+    },
+    /// A new token is valid.
+    TokenAccepted {
+        /// The earliest `exp` of the connection. `None`: nothing depends on a token.
+        exp: Option<u64>,
+    },
     /// Users on the client's watchlist have come online or gone offline.
     Watched(News),
     /// The number of subscribers of a channel, at all gateways.
@@ -160,12 +179,26 @@ pub(super) enum ServerMessage {
 }
 
 impl Command {
+    /// The token that it has in place of a signature.
+    pub(super) fn token(&self) -> Option<&str> {
+        match self {
+            // Public channels ignore `auth`.
+            Self::Subscribe { channel, auth, .. } => auth
+                .as_deref()
+                .filter(|auth| is_token(auth) && ChannelKind::of(channel) != ChannelKind::Public),
+            Self::SignIn { auth, .. } if is_token(auth) => Some(auth),
+            Self::Refresh { token } => Some(token),
+            _ => None,
+        }
+    }
+
     /// Its label in metrics.
     pub(super) fn label(&self) -> &'static str {
         match self {
             Self::Subscribe { .. } => "subscribe",
             Self::Unsubscribe { .. } => "unsubscribe",
             Self::SignIn { .. } => "signin",
+            Self::Refresh { .. } => "refresh",
             Self::Ping => "ping",
             Self::Pong => "pong",
             Self::Publish(_) => "client_event",

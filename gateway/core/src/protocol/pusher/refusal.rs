@@ -11,8 +11,7 @@ pub(super) fn error(code: Option<u16>, message: String) -> ServerMessage {
     ServerMessage::Error { code, message }
 }
 
-/// The error for a client that could not become a member of a presence channel, or could not sign
-/// in.
+/// The error for a client that could not become a member of a presence channel, rewind, or sign in.
 pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> ServerMessage {
     if channel.kind() == ChannelKind::User {
         return ServerMessage::Error {
@@ -26,6 +25,10 @@ pub(super) fn not_entered(channel: &ChannelName, code: ErrorCode) -> ServerMessa
             format!(
                 "{channel} has reached its maximum number of members (users_max); for larger channels, set presence = \"count\" in their namespace"
             ),
+        ),
+        ErrorCode::UpgradePending => (
+            "Unavailable",
+            format!("subscribing to {channel}: {code}. {}", code.remedy()),
         ),
         code => ("Unavailable", format!("subscribing to {channel}: {code}")),
     };

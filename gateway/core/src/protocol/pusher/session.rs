@@ -1,27 +1,27 @@
-//! The session rules of the Pusher protocol: which signatures, limits and users its commands need.
+//! The session rules of the Pusher protocol: its commands, its users and its timers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::ChannelName;
 use proto::content::{Content, Publisher};
-use proto::outcome::Outcome;
-use proto::presence::User;
-use proto::rules::ChannelRules;
 use proto::time::Timestamp;
 
-use super::broadcasts::{PLAIN, POSITIONED, WATCHED};
+use super::broadcasts::{PLAIN, WATCHED};
+use super::member::SignsIn;
 use super::message::{ClientEvent, Command, Malformed, ServerMessage};
 use super::refusal::{error, not_entered, not_published};
 use super::sign_in::{self, SignIn, Started};
-use super::{MESSAGE_REJECTED, auth, client_event, close, decode, member};
+use super::tokens::{Lease, Obstacle, Tokens};
+use super::{MESSAGE_REJECTED, client_event, close, decode, member, subscribing};
 use crate::limits::Limiter;
 use crate::protocol::keepalive::Keepalive;
 use crate::protocol::{
     Acknowledgement, Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric,
-    Notice, Profile, Recover, Session, Subscription,
+    Notice, Profile, Session, Subscription,
 };
+use crate::token::{self, Verified};
 use crate::watchlist::WATCHED_MAX;
 
 /// Pusher's code for a watchlist that is too long.
@@ -31,28 +31,14 @@ const WATCHLIST_LIMIT: u16 = 4302;
 #[derive(Debug, Default)]
 pub(super) struct PusherSession {
     /// The client's user in each presence channel that it has subscribed to.
-    users: BTreeMap<ChannelName, Arc<str>>,
-    sign_in: SignIn,
+    pub(super) users: BTreeMap<ChannelName, Arc<str>>,
+    pub(super) sign_in: SignIn,
+    /// `None`: the client has shown no token.
+    pub(super) tokens: Option<Box<Tokens>>,
     keepalive: Keepalive,
     /// When the client must have shown a signature. `None`: the app did not require one when the
     /// client connected.
     authenticates_until: Option<Timestamp>,
-}
-
-/// The signature of a subscription.
-#[derive(Clone, Copy)]
-struct Signature<'a> {
-    auth: Option<&'a str>,
-    channel_data: Option<&'a str>,
-}
-
-/// Why a subscription is refused.
-enum Refusal {
-    InvalidChannel(String),
-    InvalidUser(String),
-    /// With the label of the metric.
-    Unauthorized(&'static str, String),
-    Limited(Limiter, String),
 }
 
 impl Session for PusherSession {
@@ -73,7 +59,16 @@ impl Session for PusherSession {
     fn receive<'f>(&mut self, frame: Frame<'f>, context: &mut Context<'_>) -> Option<Frame<'f>> {
         if let Frame::Text(text) = frame {
             match decode(text) {
-                Ok(command) => self.handle(command, context),
+                Ok(command) => {
+                    let token = command.token().map(|token| {
+                        let tokens = self.tokens.get_or_insert_default();
+                        tokens.show(token, self.sign_in.channel(), context)
+                    });
+                    if let Some(Err(Obstacle::Waits)) = token {
+                        return Some(frame);
+                    }
+                    self.handle(command, token, context);
+                }
                 Err(Malformed(message)) => {
                     context.count(Metric::Malformed);
                     context.send(error(None, message).frame());
@@ -83,8 +78,20 @@ impl Session for PusherSession {
         None
     }
 
+    fn is_waiting(&self) -> bool {
+        self.tokens.as_deref().is_some_and(Tokens::is_waiting)
+    }
+
     fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>) {
         let message = match notice {
+            Notice::Subscribed(acknowledgement) if acknowledgement.channel.user().is_some() => {
+                return self
+                    .tokens
+                    .iter_mut()
+                    .for_each(|tokens| tokens.reach_user());
+            }
+            Notice::Advanced { channel, .. } if channel.user().is_some() => return,
+            Notice::Answer { answer, .. } => return self.verified(answer.get(), context),
             Notice::Subscribed(Acknowledgement {
                 channel,
                 position,
@@ -125,6 +132,13 @@ impl Session for PusherSession {
                     },
                 }
             }
+            // Nothing could end the subscriptions of this user's tokens.
+            Notice::NotJoined { channel, code, .. }
+                if channel.user().is_some() && self.tokens.is_some() =>
+            {
+                let close = Close::new(CloseReason::Full, format!("signing in: {code}"));
+                return context.act(Action::Close(close));
+            }
             Notice::NotJoined { channel, code, .. } => {
                 self.leave(channel);
                 not_entered(channel, code)
@@ -150,18 +164,25 @@ impl Session for PusherSession {
             Notice::Watched(news) => ServerMessage::Watched(news),
             Notice::NotPublished { event, code, .. } => not_published(event, code),
             Notice::RateLimited(message) => error(Some(MESSAGE_REJECTED), message),
-            Notice::Answer { .. } | Notice::Announcement(_) | Notice::Moving(_) => return,
+            Notice::Announcement(_) | Notice::Moving(_) => return,
         };
         context.send(message.frame());
     }
 
     fn due(&self, activity: &Activity) -> Duration {
         let ping = self.keepalive.due(activity.timeout, activity);
-        self.deadline()
-            .map_or(ping, |deadline| ping.min(deadline.since(activity.now)))
+        let deadlines = [
+            self.deadline(),
+            self.tokens.as_deref().and_then(Tokens::due),
+        ];
+        let deadlines = deadlines.into_iter().flatten();
+        deadlines.fold(ping, |due, deadline| due.min(deadline.since(activity.now)))
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
+        if let Some(tokens) = &mut self.tokens {
+            tokens.tick(context);
+        }
         if self
             .deadline()
             .is_some_and(|deadline| context.now >= deadline)
@@ -189,7 +210,13 @@ impl PusherSession {
             .filter(|_| !self.sign_in.is_authenticated)
     }
 
-    fn handle(&mut self, command: Command, context: &mut Context<'_>) {
+    /// `token`: the result for the token in the command, if it has one.
+    fn handle(
+        &mut self,
+        command: Command,
+        token: Option<Result<Lease, Obstacle>>,
+        context: &mut Context<'_>,
+    ) {
         context.count(Metric::Received(command.label()));
         match command {
             Command::Subscribe {
@@ -197,12 +224,17 @@ impl PusherSession {
                 auth,
                 channel_data,
                 recover,
+                rewind,
             } => {
-                let signature = Signature {
+                let request = subscribing::Request {
+                    channel: &channel,
                     auth: auth.as_deref(),
                     channel_data: channel_data.as_deref(),
+                    token,
+                    recover,
+                    rewind,
                 };
-                if let Err(refusal) = self.subscribe(&channel, signature, recover, context) {
+                if let Err(refusal) = self.subscribe(request, context) {
                     refusal.send(channel, context);
                 }
             }
@@ -221,7 +253,18 @@ impl PusherSession {
                     context.send(error(Some(MESSAGE_REJECTED), message).frame());
                 }
             }
-            Command::SignIn { auth, user_data } => self.sign_in(user_data, &auth, context),
+            Command::SignIn { auth, user_data } => match token {
+                None => self.sign_in(user_data, &auth, context),
+                Some(Ok(lease)) => self.sign_in_by_token(lease, context),
+                Some(Err(obstacle)) => refuse_token("signing in", &obstacle, context),
+            },
+            Command::Refresh { .. } => match token {
+                Some(Err(obstacle)) => refuse_token("refreshing", &obstacle, context),
+                _ => {
+                    let exp = self.tokens.as_deref().and_then(Tokens::earliest_exp);
+                    context.send(ServerMessage::TokenAccepted { exp }.frame());
+                }
+            },
             Command::Ping => context.send(ServerMessage::Pong.frame()),
             Command::Pong => {}
             Command::Unsupported { event } => context.send(unsupported(&event).frame()),
@@ -231,15 +274,60 @@ impl PusherSession {
     fn leave(&mut self, channel: &ChannelName) {
         self.users.remove(channel);
         self.sign_in.not_entered(channel);
+        if let Some(tokens) = &mut self.tokens {
+            tokens.close(channel);
+        }
+    }
+
+    /// The shell has verified a token. pusher-js does not repeat a refused subscription, but it
+    /// reconnects.
+    fn verified(&mut self, verified: Option<&Verified>, context: &mut Context<'_>) {
+        match (verified, &mut self.tokens) {
+            (Some(Err(error @ token::Error::KeysUnavailable)), _) => {
+                context.count(Metric::AuthFailed(error.reason()));
+                let close = Close::new(CloseReason::KeysUnavailable, error.to_string());
+                context.act(Action::Close(close));
+            }
+            (Some(verified), Some(tokens)) => {
+                tokens.verified(verified, self.sign_in.channel(), context.now);
+            }
+            _ => {}
+        }
     }
 
     fn sign_in(&mut self, user_data: String, auth: &str, context: &mut Context<'_>) {
+        let of_tokens = self.tokens.as_deref().and_then(Tokens::user_channel);
+        let is_other = |own: &ChannelName| {
+            let signs_in = member::signs_in(user_data.clone());
+            signs_in.is_ok_and(|signs_in| own.user() != Some(&signs_in.user.id))
+        };
+        let started = if of_tokens.is_some_and(is_other) {
+            Err(sign_in::Refusal::OtherUser)
+        } else {
+            let connection = &context.connection;
+            self.sign_in
+                .start(connection.app(), connection.id(), user_data, auth)
+        };
+        self.answer_sign_in(started, context);
+    }
+
+    fn sign_in_by_token(&mut self, lease: Lease, context: &mut Context<'_>) {
+        let no_user = || sign_in::Refusal::Data("the token has no user".into());
+        let user = lease.grant.user.clone().ok_or_else(no_user);
+        let started = user.and_then(|user| self.sign_in.start_as(SignsIn::of_token(user)));
+        if let (Ok(Started::Enters { channel, .. }), Some(tokens)) = (&started, &mut self.tokens) {
+            tokens.open(channel.clone(), lease);
+        }
+        self.answer_sign_in(started, context);
+    }
+
+    fn answer_sign_in(
+        &mut self,
+        started: Result<Started, sign_in::Refusal>,
+        context: &mut Context<'_>,
+    ) {
         let unauthorized = Some(close::code(CloseReason::Unauthorized));
-        let connection = &context.connection;
-        let reply = match self
-            .sign_in
-            .start(connection.app(), connection.id(), user_data, auth)
-        {
+        let reply = match started {
             Ok(Started::Pending) => return,
             Ok(Started::Done(signed_in)) => signed_in,
             Ok(Started::Enters {
@@ -247,6 +335,9 @@ impl PusherSession {
                 user,
                 watches_too_many,
             }) => {
+                if let Some(followed) = self.tokens.as_deref_mut().and_then(Tokens::take_user) {
+                    context.act(Action::Unsubscribe(followed));
+                }
                 context.act(Action::Join(Subscription::new(channel, PLAIN), user));
                 if !watches_too_many {
                     return;
@@ -275,6 +366,11 @@ impl PusherSession {
     fn publish(&self, event: ClientEvent, context: &mut Context<'_>) -> Result<(), String> {
         let is_subscribed = |channel: &ChannelName| context.is_subscribed(channel);
         let channel = client_event::check(&event, context.connection.app(), is_subscribed)?;
+        if (self.tokens.as_ref()).is_some_and(|tokens| !tokens.may_send_events(&channel)) {
+            return Err(format!(
+                "{channel}: the token of this subscription may not send client events here"
+            ));
+        }
         if let Err(per_s) = context.connection.admit_publish(context.now) {
             context.count(Metric::Limited(Limiter::ClientEvents));
             return Err(format!(
@@ -297,136 +393,14 @@ impl PusherSession {
         });
         Ok(())
     }
-
-    fn subscribe(
-        &mut self,
-        name: &str,
-        signature: Signature<'_>,
-        recover: Recover,
-        context: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
-        let channel = admit(name, context)?;
-        let ChannelRules {
-            access, presence, ..
-        } = context.rules(&channel);
-        if access == ChannelKind::User {
-            if !self.sign_in.has(&channel) {
-                let message = format!("subscribing to {channel}: sign in as this user first");
-                return Err(Refusal::Unauthorized("missing", message));
-            }
-            // The sign-in has subscribed the client already.
-            context.send(
-                ServerMessage::Subscribed {
-                    channel,
-                    position: None,
-                    recovered: None,
-                }
-                .frame(),
-            );
-            return Ok(());
-        }
-        if access != ChannelKind::Public {
-            let (app, id) = (context.connection.app(), context.connection.id());
-            auth::verify_channel(app, id, &channel, signature.channel_data, signature.auth)
-                .map_err(|error| {
-                    Refusal::Unauthorized(
-                        error.reason(),
-                        format!("subscribing to {channel}: {error}"),
-                    )
-                })?;
-            self.sign_in.is_authenticated = true;
-        }
-        let encoding = if recover == Recover::No {
-            PLAIN
-        } else {
-            POSITIONED
-        };
-        let subscription = Subscription {
-            recover,
-            ..Subscription::new(channel, encoding)
-        };
-        let channel = &subscription.channel;
-        if presence.is_none() {
-            context.act(Action::Subscribe(subscription));
-        } else if context.is_subscribed(channel) {
-            context
-                .send(error(None, format!("Existing subscription to channel {channel}")).frame());
-        } else {
-            let user = self.member(channel, signature, context)?;
-            self.users.insert(channel.clone(), Arc::clone(&user.id));
-            context.act(Action::Join(subscription, user));
-        }
-        Ok(())
-    }
-
-    /// The user as which the client joins a presence channel.
-    fn member(
-        &self,
-        channel: &ChannelName,
-        signature: Signature<'_>,
-        context: &Context<'_>,
-    ) -> Result<User, Refusal> {
-        let info_bytes_max = context.connection.app().bounds.user_info_bytes_max;
-        let data = signature.channel_data.filter(|data| !data.is_empty());
-        let user = match (data, self.sign_in.user()) {
-            // A client that has signed in need not name its user again.
-            (None, Some(user)) => member::check_info(user, info_bytes_max).map(|()| user.clone()),
-            (data, _) => member::parse(data.unwrap_or_default(), info_bytes_max),
-        };
-        user.map_err(|error| Refusal::InvalidUser(format!("subscribing to {channel}: {error}")))
-    }
 }
 
-/// Checks the name of a channel, and the limits on subscriptions.
-fn admit(name: &str, context: &mut Context<'_>) -> Result<ChannelName, Refusal> {
-    if let Err(per_s) = context.connection.admit_subscribe(context.now) {
-        let message =
-            format!("a connection may subscribe {per_s} times per second; try again later");
-        return Err(Refusal::Limited(Limiter::Subscribe, message));
+fn refuse_token(action: &str, obstacle: &Obstacle, context: &mut Context<'_>) {
+    if let Obstacle::Invalid(error) = obstacle {
+        context.count(Metric::AuthFailed(error.reason()));
     }
-    let bounds = &context.connection.app().bounds;
-    let channel = bounds.channel(name).map_err(Refusal::InvalidChannel)?;
-    let most = context.limits.subscriptions_max;
-    if context.subscriptions.count() >= most as usize && !context.is_subscribed(&channel) {
-        let message = format!("a connection may have {most} subscriptions; unsubscribe from some");
-        return Err(Refusal::Limited(Limiter::Subscriptions, message));
-    }
-    Ok(channel)
-}
-
-impl Refusal {
-    /// Sends and counts the refusal. `channel`: the name as the client wrote it.
-    fn send(self, channel: String, context: &mut Context<'_>) {
-        let is_limit = matches!(self, Self::Limited(..));
-        let (kind, status, message) = match self {
-            Self::InvalidChannel(message) => ("InvalidChannel", 400, message),
-            Self::InvalidUser(message) => ("InvalidUser", 400, message),
-            Self::Unauthorized(reason, message) => {
-                context.count(Metric::AuthFailed(reason));
-                ("AuthError", 401, message)
-            }
-            Self::Limited(limiter, message) => {
-                context.count(Metric::Limited(limiter));
-                let status = if limiter == Limiter::Subscribe {
-                    429
-                } else {
-                    400
-                };
-                ("LimitReached", status, message)
-            }
-        };
-        let outcome = Outcome::of_status(if is_limit { 429 } else { status }, kind);
-        context.count(Metric::SubscriptionRefused(outcome));
-        context.send(
-            ServerMessage::SubscriptionRefused {
-                channel,
-                kind,
-                message,
-                status,
-            }
-            .frame(),
-        );
-    }
+    let unauthorized = Some(close::code(CloseReason::Unauthorized));
+    context.send(error(unauthorized, format!("{action}: {obstacle}")).frame());
 }
 
 fn unsupported(event: &str) -> ServerMessage {

@@ -89,11 +89,16 @@ impl SignIn {
         auth: &str,
     ) -> Result<Started, Refusal> {
         auth::verify_user(app, connection, &user_data, auth).map_err(Refusal::Signature)?;
+        self.start_as(member::signs_in(user_data).map_err(Refusal::Data)?)
+    }
+
+    /// Starts a sign-in whose signature or token is valid.
+    pub(super) fn start_as(&mut self, signs_in: member::SignsIn) -> Result<Started, Refusal> {
         let member::SignsIn {
             user,
             mut watchlist,
             user_data,
-        } = member::signs_in(user_data).map_err(Refusal::Data)?;
+        } = signs_in;
         let channel =
             ChannelName::of_user(&user.id).map_err(|invalid| Refusal::Data(invalid.to_string()))?;
         let user_data: Arc<str> = user_data.into();
@@ -136,10 +141,19 @@ impl SignIn {
 
     /// The user that the client has signed in as, also before the sign-in is complete.
     pub(super) fn user(&self) -> Option<&User> {
+        self.known().map(|known| &known.user)
+    }
+
+    /// The channel of that user.
+    pub(super) fn channel(&self) -> Option<&ChannelName> {
+        self.known().map(|known| &known.channel)
+    }
+
+    fn known(&self) -> Option<&SignedInUser> {
         match &self.identity {
             Identity::Anonymous => None,
-            Identity::Pending(pending) => Some(&pending.known.user),
-            Identity::SignedIn(known) => Some(&known.user),
+            Identity::Pending(pending) => Some(&pending.known),
+            Identity::SignedIn(known) => Some(known),
         }
     }
 

@@ -10,6 +10,7 @@ use proto::time::Timestamp;
 use super::broadcasts::{BLOCK, BODY, ENVELOPE, is_branch};
 use super::{KEEP_ALIVE, POSITION, RETRY_SOON, RETRY_USUAL, body, retry, tail};
 use crate::broadcast::Broadcast;
+use crate::history::Rewind;
 use crate::protocol::{
     Action, Activity, Close, CloseReason, Context, Encoding, Farewell, Notice, Profile, Progress,
     Recover, Session, Subscription,
@@ -25,6 +26,11 @@ pub struct Request {
     pub channels: Vec<ChannelName>,
     /// For each channel the position from which the client resumes.
     pub cursor: Vec<Option<Position>>,
+    /// What it first receives of the channels without a position.
+    pub rewind: Option<Rewind>,
+    /// The channel of its token's user. The stream receives nothing from there, but the backend can
+    /// end it.
+    pub user: Option<ChannelName>,
     /// Whether the data is the whole message, and not only its payload.
     pub envelope: bool,
     /// How long its token is valid.
@@ -48,6 +54,8 @@ struct EventStream {
     knows_cursor: bool,
     restores_retry: bool,
     valid_for: Option<Duration>,
+    rewind: Option<Rewind>,
+    user: Option<ChannelName>,
 }
 
 /// The session of a new client.
@@ -55,6 +63,8 @@ pub fn session(request: Request) -> Box<dyn Session> {
     let Request {
         channels,
         cursor,
+        rewind,
+        user,
         envelope,
         valid_for,
         restores_retry,
@@ -69,7 +79,9 @@ pub fn session(request: Request) -> Box<dyn Session> {
         "a cursor is in the order of the names"
     );
     Box::new(EventStream {
-        pending: channels.len(),
+        pending: channels.len() + usize::from(user.is_some()),
+        rewind,
+        user,
         knows_cursor: cursor.iter().all(Option::is_some),
         channels: channels.into(),
         cursor: cursor.into(),
@@ -90,10 +102,18 @@ impl Session for EventStream {
         }
         let is_filtered = self.channels.len() > 1 || self.body == ENVELOPE;
         let encoding = if is_filtered { self.body } else { BLOCK };
+        if let Some(user) = self.user.take() {
+            context.act(Action::Subscribe(Subscription {
+                is_filtered: true,
+                recover: Recover::OptIn,
+                ..Subscription::new(user, encoding)
+            }));
+        }
+        let without_cursor = self.rewind.map_or(Recover::OptIn, Recover::Rewind);
         for (channel, cursor) in self.channels.iter().zip(&self.cursor) {
             context.act(Action::Subscribe(Subscription {
                 is_filtered,
-                recover: cursor.map_or(Recover::OptIn, Recover::From),
+                recover: cursor.map_or(without_cursor, Recover::From),
                 ..Subscription::new(channel.clone(), encoding)
             }));
         }
@@ -120,6 +140,11 @@ impl Session for EventStream {
                     context.send(self.id());
                 }
             }
+            Notice::NotJoined { code, .. } => {
+                let close = Close::new(CloseReason::GoingAway, code.as_str());
+                context.release_head();
+                context.act(Action::Close(close));
+            }
             Notice::Advanced { channel, position } => self.set(channel, Some(position)),
             Notice::Moving(progress) => context.send(self.last_block(progress).into()),
             _ => {}
@@ -127,6 +152,9 @@ impl Session for EventStream {
     }
 
     fn filter(&mut self, broadcast: &Broadcast, context: &mut Context<'_>) {
+        if broadcast.key.channel.user().is_some() {
+            return;
+        }
         self.set(&broadcast.key.channel, Some(broadcast.position()));
         if let Some(body) = broadcast.frame(self.body) {
             self.knows_cursor = true;

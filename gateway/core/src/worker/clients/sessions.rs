@@ -72,7 +72,7 @@ impl<S: io::Write> Clients<S> {
             writes: Default::default(),
         };
         let result = act(&mut *open.session, &mut context);
-        let writes = context.writes;
+        let (writes, has_held) = (context.writes, open.held.is_some());
         if writes.has_queued {
             self.mark_dirty(index);
         }
@@ -82,8 +82,21 @@ impl<S: io::Write> Clients<S> {
         self.actions = actions;
         if writes.is_gone {
             self.lose(index);
+        } else if has_held {
+            self.continue_held(index);
         }
         Some(result)
+    }
+
+    /// Plans the next held command of a client, after the tasks of the earlier ones.
+    pub(in crate::worker) fn continue_held(&mut self, index: ConnectionIndex) {
+        if let Some(open) = self.open_mut(index)
+            && !open.session.is_waiting()
+            && let Some(held) = &mut open.held
+            && !std::mem::replace(&mut held.has_task, true)
+        {
+            self.queue(index, Task::HeldCommand);
+        }
     }
 
     /// What a session asks for after its close is ignored.

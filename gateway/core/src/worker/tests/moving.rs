@@ -113,6 +113,7 @@ fn a_client_stays_if_the_history_would_not_hold_what_it_misses() {
             standby: Default::default(),
             slow: Slow::Disconnect,
             presence: Presence::List,
+            client_history: Default::default(),
             is_durable: false,
         };
         let order = MoveOrder {

@@ -33,7 +33,7 @@ pub(super) fn authenticate(
         if bearer(&head.headers).is_some() {
             problem
                 .message
-                .push_str("; tokens are only accepted for publishing");
+                .push_str("; tokens are only accepted for publishing and for reading the history");
         }
         problem
     })?;

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::any;
 use hyper::body::Body as _;
 use proto::app::App;
-use proto::channel::{CACHE_AGE, ChannelKey, ChannelName};
+use proto::channel::{CACHE_AGE, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::{CachedEvent, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
@@ -47,7 +47,10 @@ async fn describe(context: &Context, id: &str, name: &str, head: &Parts) -> Resu
     let channel = channel_name(name)?;
     let bad = |message| Problem::new(ErrorCode::BadRequest, message);
     let info = Info::parse(&parameter(&head.uri, "info").unwrap_or_default()).map_err(bad)?;
-    let rules = context.config.namespaces.rules(&key(&app, channel.clone()));
+    let rules = context
+        .config
+        .namespaces
+        .rules(&app.channel(channel.clone()));
     info.check_app(&app)
         .and_then(|()| info.check(&channel, &rules))
         .map_err(bad)?;
@@ -67,7 +70,10 @@ pub(super) async fn attributes(
     channel: &ChannelName,
     info: Info,
 ) -> Result<Map<String, Value>, Problem> {
-    let rules = context.config.namespaces.rules(&key(app, channel.clone()));
+    let rules = context
+        .config
+        .namespaces
+        .rules(&app.channel(channel.clone()));
     let info = info.of(app, &rules);
     if info.is_empty() {
         return Ok(Map::new());
@@ -88,11 +94,11 @@ async fn add_cached(
     if !info.cache {
         return Ok(());
     }
-    let key = key(app, channel.clone());
+    let key = app.channel(channel.clone());
     let cached = match context.mesh.query(None, QueryKind::Cached { key }).await {
         Ok(QueryAnswer::Cached { cached, .. }) => cached,
-        Ok(_) => return Err(unavailable(ErrorCode::Unavailable)),
-        Err(code) => return Err(unavailable(code)),
+        Ok(_) => return Err(Problem::of_owner(ErrorCode::Unavailable)),
+        Err(code) => return Err(Problem::of_owner(code)),
     };
     let kept = |cached: CachedEvent| {
         let ttl = CACHE_AGE.saturating_sub(Duration::from_millis(cached.age_ms));
@@ -124,15 +130,15 @@ async fn counts(
     app: &App,
     channel: &ChannelName,
 ) -> Result<ChannelCounts, Problem> {
-    let key = key(app, channel.clone());
+    let key = app.channel(channel.clone());
     let presence = context.config.namespaces.rules(&key).presence;
     match context.mesh.query(None, QueryKind::Channel { key }).await {
         Ok(QueryAnswer::Channel(counts)) => Ok(ChannelCounts {
             users: user_count(presence, counts.users, counts.subscribers),
             ..counts
         }),
-        Ok(_) => Err(unavailable(ErrorCode::Unavailable)),
-        Err(code) => Err(unavailable(code)),
+        Ok(_) => Err(Problem::of_owner(ErrorCode::Unavailable)),
+        Err(code) => Err(Problem::of_owner(code)),
     }
 }
 
@@ -163,7 +169,7 @@ async fn list_users(
 ) -> Result<Value, Problem> {
     let app = authenticate_get(context, id, head)?;
     let channel = channel_name(name)?;
-    let key = key(&app, channel);
+    let key = app.channel(channel);
     let Some(presence) = context.config.namespaces.rules(&key).presence else {
         let message = format!(
             "{} is not a presence channel, so it has no user list",
@@ -187,8 +193,8 @@ async fn list_users(
         };
         let page = match context.mesh.query(None, what).await {
             Ok(QueryAnswer::Roster(page)) => page,
-            Ok(_) => return Err(unavailable(ErrorCode::Unavailable)),
-            Err(code) => return Err(unavailable(code)),
+            Ok(_) => return Err(Problem::of_owner(ErrorCode::Unavailable)),
+            Err(code) => return Err(Problem::of_owner(code)),
         };
         after = page.users.last().map(|user| user.id.clone());
         users.extend(page.users.iter().map(|user| json!({"id": &*user.id})));
@@ -219,21 +225,9 @@ pub(super) fn answer(found: Result<Value, Problem>, body: &Body) -> Response {
     }
 }
 
-fn channel_name(name: &str) -> Result<ChannelName, Problem> {
+pub(super) fn channel_name(name: &str) -> Result<ChannelName, Problem> {
     name.parse().map_err(|error| {
         let message = format!("channel {name:?}: {error}");
         Problem::new(ErrorCode::BadRequest, message)
     })
-}
-
-fn key(app: &App, channel: ChannelName) -> ChannelKey {
-    ChannelKey {
-        app: app.id.clone(),
-        channel,
-    }
-}
-
-fn unavailable(code: ErrorCode) -> Problem {
-    let message = "the owner of the channel did not answer";
-    Problem::new(code, message)
 }

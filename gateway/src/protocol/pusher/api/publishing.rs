@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
+use axum::http::header::ACCESS_CONTROL_EXPOSE_HEADERS;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::response::{IntoResponse, Json, Response};
@@ -13,12 +14,12 @@ use hyper::body::Body as _;
 use proto::app::App;
 use proto::error::ErrorCode;
 use proto::outcome::{Operation, Outcome};
-use proto::time::UnixTime;
+use proto::position::Position;
 use serde_json::{Map, Value, json};
 
 use super::access::{check_body, refused, signed, unknown_app};
 use super::events::{self, RequestKey};
-use super::{BODY_OVERHEAD, SOURCE, channel};
+use super::{BODY_OVERHEAD, POSITION, SOURCE, channel};
 use crate::body::read_body;
 use crate::context::Context;
 use crate::core::limits::Limiter;
@@ -110,6 +111,11 @@ pub(crate) async fn handle(
     // A web page with a token can read the response.
     if let Some(app) = app {
         cors::allow_origin(response.headers_mut(), app, origin);
+        if origin.is_some() {
+            let exposed = HeaderValue::from_static("dunlin-copies, dunlin-position");
+            let headers = response.headers_mut();
+            headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+        }
     }
     response
 }
@@ -124,7 +130,7 @@ async fn answer(
 ) -> Result<Result<Response, Problem>, Problem> {
     let app = app.ok_or_else(unknown_app)?;
     let credential = match bearer(&head.headers) {
-        Some(token) => Credential::Token(context.verify_token(app, token, UnixTime::now())?),
+        Some(token) => Credential::Token(context.verify_token(app, token).await?),
         None => Credential::Signature(signed(context, app, head, None)?),
     };
     context.admit_request(app)?;
@@ -135,11 +141,7 @@ async fn answer(
         credential,
         key,
     };
-    let published = publish_all(context, app, head_of, &head.headers, body).await;
-    Ok(published.map(|(copies, attributes)| {
-        let copies = [(COPIES, HeaderValue::from(u16::from(copies)))];
-        (copies, Json(attributes)).into_response()
-    }))
+    Ok(publish_all(context, app, head_of, &head.headers, body).await)
 }
 
 /// The parts of a request that are known before its body.
@@ -154,26 +156,27 @@ enum Credential {
     /// A signature with the app's secret.
     Signature(auth::Signed),
     /// A token.
-    Token(token::Claims),
+    Token(token::Grant),
 }
 
 impl Credential {
     /// Checks that these events may be published.
     fn check(&self, items: &[Item]) -> Result<(), Problem> {
-        let Self::Token(claims) = self else {
+        let Self::Token(grant) = self else {
             return Ok(());
         };
         for Item { event, .. } in items {
             let foreign = event
                 .channels
                 .iter()
-                .find(|channel| !claims.may_publish(channel));
+                .find(|channel| !grant.may_publish(channel));
             if let Some(channel) = foreign {
                 let message = format!("{channel}: this token may not publish to this channel");
                 return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
             }
-            if !event.info.is_empty() {
-                let message = "`info` needs a signed request; it is not available with a token";
+            if event.info.asks_owner() {
+                let message =
+                    "with a token, `info` can only be position; the rest needs a signed request";
                 return Err(Problem::new(ErrorCode::BadRequest, message));
             }
         }
@@ -190,15 +193,15 @@ fn idempotency_key(
     idempotency::Key::of(values.map(HeaderValue::as_bytes))
 }
 
-/// Publishes all events of a body. Returns the smallest number of processes that have one of the
-/// publications, and the requested attributes of the channels.
+/// Publishes all events of a body. The response has the smallest number of processes that have one of
+/// the publications, the position of a single one, and the requested attributes of the channels.
 async fn publish_all(
     context: &Context,
     app: &App,
     head: Head<'_>,
     headers: &HeaderMap,
     body: Body,
-) -> Result<(u8, Value), Problem> {
+) -> Result<Response, Problem> {
     let count_large = |problem: &Problem| {
         if problem.code == ErrorCode::TooLarge {
             context.metrics.count_limited(Limiter::MessageSize, 1);
@@ -241,12 +244,29 @@ async fn publish_all(
         Kind::Event => problem,
         Kind::Batch => problem.with("failed_events", events::failed_events(&receipt)),
     })?;
-    Ok((copies, attributes(context, app, head.kind, &items).await))
+    let accepted = receipt.results.iter().filter_map(|(_, result)| result.ok());
+    let mut positions = accepted.map(|accepted| accepted.position);
+    let attributes = attributes(context, app, head.kind, &items, positions.clone()).await;
+    let mut response = Json(attributes).into_response();
+    let headers = response.headers_mut();
+    headers.insert(COPIES, u16::from(copies).into());
+    if let (Some(only), None) = (positions.next(), positions.next())
+        && let Ok(position) = only.to_string().try_into()
+    {
+        headers.insert(POSITION, position);
+    }
+    Ok(response)
 }
 
 /// The requested attributes of the channels. Those of a channel whose owner does not answer are
 /// left out: an error would mean that nothing was published.
-async fn attributes(context: &Context, app: &App, kind: Kind, items: &[Item]) -> Value {
+async fn attributes(
+    context: &Context,
+    app: &App,
+    kind: Kind,
+    items: &[Item],
+    mut positions: impl Iterator<Item = Position>,
+) -> Value {
     if items.iter().all(|item| item.event.info.is_empty()) {
         return json!({});
     }
@@ -255,7 +275,10 @@ async fn attributes(context: &Context, app: &App, kind: Kind, items: &[Item]) ->
         let mut channels = Map::new();
         for channel in &event.channels {
             let attributes = channel::attributes(context, app, channel, event.info).await;
-            let attributes = attributes.unwrap_or_default();
+            let mut attributes = attributes.unwrap_or_default();
+            if let Some(position) = positions.next().filter(|_| event.info.position) {
+                attributes.insert("position".into(), position.to_string().into());
+            }
             channels.insert(channel.to_string(), Value::Object(attributes));
         }
         of_items.push(channels);

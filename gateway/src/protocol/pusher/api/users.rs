@@ -59,7 +59,8 @@ fn authenticated(
     authenticate(context, id, head, Some(&meant))
 }
 
-/// Closes all connections that have signed in as a user, at all gateways.
+/// Closes all connections that have signed in as a user or have shown a token of the user, at all
+/// gateways.
 async fn end_all(
     context: &Context,
     app: &App,

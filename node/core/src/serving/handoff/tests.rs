@@ -108,6 +108,7 @@ impl TestCluster {
         let namespaces = Arc::new(Namespaces::new(vec![Namespace {
             slow: Default::default(),
             presence: Default::default(),
+            client_history: Default::default(),
             is_durable: false,
             pattern: "alone".into(),
             app: None,

@@ -92,6 +92,7 @@ fn namespaces() -> Arc<Namespaces> {
     let rule = |channel: u8, standby| Namespace {
         slow: Default::default(),
         presence: Default::default(),
+        client_history: Default::default(),
         is_durable: false,
         pattern: format!("c{channel}"),
         app: None,

@@ -138,6 +138,7 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
         let rule = |channel: &str, standby| Namespace {
             slow: Default::default(),
             presence: Default::default(),
+            client_history: Default::default(),
             is_durable: false,
             pattern: channel.into(),
             app: None,

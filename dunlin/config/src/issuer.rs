@@ -1,0 +1,179 @@
+//! The configuration of an identity provider.
+
+use std::collections::BTreeMap;
+
+use proto::app::issuer::{ISSUERS_MAX, Issuer, Key, Keys};
+use proto::app::template::Template;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::app::MaskedSecret;
+use super::webhook::SecretUrl;
+use super::written;
+
+/// An identity provider whose tokens an app accepts. See [tokens](../protocol/tokens.md).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct IssuerConfig {
+    /// The claim `iss` of its tokens, byte for byte. An empty text matches tokens without `iss`.
+    #[serde(deserialize_with = "written::text")]
+    issuer: String,
+    /// Address of its key set. Set exactly one of `jwks_url`, `public_key` and `secret`.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<String>")]
+    jwks_url: Option<SecretUrl>,
+    /// Its public key or certificate in PEM, for RS256, ES256 or EdDSA.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    public_key: Option<String>,
+    /// The secret that it shares, for HS256.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    secret: Option<MaskedSecret>,
+    /// The value that `audience_claim` must have or list. Required with `jwks_url`, because a provider signs the tokens of many applications with the same keys.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    audience: Option<String>,
+    /// The claim that names the audience.
+    #[serde(deserialize_with = "written::text", default = "audience_claim")]
+    audience_claim: String,
+    /// Further claims, each with the value that it must have or list, such as `{ token_use = "access" }`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, String>")]
+    require: BTreeMap<String, Value>,
+    /// The id of the user, with placeholders for claims; by default `{sub}`. Required if the app has several issuers, whose subjects may collide.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    user: Option<String>,
+    /// The claims that become the `user_info` in presence channels.
+    #[serde(deserialize_with = "written::list", default)]
+    info: Vec<String>,
+    /// Patterns of the channels that each valid token may subscribe to and read, such as `private-user.{sub}`.
+    #[serde(deserialize_with = "written::list", default)]
+    subscribe: Vec<String>,
+    /// Patterns of the channels to which it may publish by HTTP.
+    #[serde(deserialize_with = "written::list", default)]
+    publish: Vec<String>,
+    /// Patterns of the channels in which it may send client events, if the app has `client_events`.
+    #[serde(deserialize_with = "written::list", default)]
+    client_events: Vec<String>,
+    /// Whether the claims `subscribe`, `publish` and `client_events` of a token count as well. Set it only if users cannot influence them.
+    #[serde(deserialize_with = "written::boolean", default)]
+    trust_patterns: bool,
+}
+
+/// A key with an invalid value, and why.
+type Invalid = (&'static str, String);
+
+/// The issuers of an app. The error has the key, and the message with its place.
+pub(super) fn issuers(configured: &[IssuerConfig]) -> Result<Vec<Issuer>, Invalid> {
+    if configured.len() > ISSUERS_MAX {
+        return Err(("issuers", format!("issuers: at most {ISSUERS_MAX}")));
+    }
+    let issuer = |(at, config): (usize, &IssuerConfig)| {
+        let is_repeated = configured[..at]
+            .iter()
+            .any(|other| other.issuer == config.issuer);
+        let issuer = if is_repeated {
+            Err(("issuer", "an earlier entry has this issuer".into()))
+        } else if configured.len() > 1 && config.user.is_none() {
+            let why = "required with several issuers, whose subjects may collide; for example \"staff-{sub}\"";
+            Err(("user", why.into()))
+        } else {
+            config.issuer()
+        };
+        issuer.map_err(|(key, why)| (key, format!("issuers[{at}].{key}: {why}")))
+    };
+    configured.iter().enumerate().map(issuer).collect()
+}
+
+impl IssuerConfig {
+    fn issuer(&self) -> Result<Issuer, Invalid> {
+        let patterns = |key: &'static str, texts: &[String]| -> Result<Vec<Template>, Invalid> {
+            let pattern = |text: &String| {
+                let template: Template = text.parse()?;
+                template.check_pattern().map(|()| template)
+            };
+            let patterns: Result<_, String> = texts.iter().map(pattern).collect();
+            patterns.map_err(|why| (key, why))
+        };
+        let user: Template =
+            (self.user.as_deref().unwrap_or("{sub}").parse()).map_err(|why| ("user", why))?;
+        if user.placeholders.is_empty() {
+            return Err(("user", "expected a placeholder, such as {sub}".into()));
+        }
+        let is_scalar =
+            |value: &Value| value.is_string() || value.is_boolean() || value.is_number();
+        if !self.require.values().all(is_scalar) {
+            let why = "expected texts, numbers, true or false; name a nested claim as \"/a/b\"";
+            return Err(("require", why.into()));
+        }
+        Ok(Issuer {
+            name: self.issuer.clone(),
+            keys: self.keys()?,
+            audience: (self.audience.clone()).map(|value| (self.audience_claim.clone(), value)),
+            required: self.require.clone().into_iter().collect(),
+            user,
+            info: self.info.clone(),
+            subscribe: patterns("subscribe", &self.subscribe)?,
+            publish: patterns("publish", &self.publish)?,
+            client_events: patterns("client_events", &self.client_events)?,
+            trusts_patterns: self.trust_patterns,
+        })
+    }
+
+    fn keys(&self) -> Result<Keys, Invalid> {
+        match (&self.jwks_url, &self.public_key, &self.secret) {
+            (Some(_), None, None) if self.audience.is_none() => {
+                let why = "required with jwks_url; otherwise the tokens of other applications would be valid";
+                Err(("audience", why.into()))
+            }
+            (Some(url), None, None) => key_set(url).map_err(|why| ("jwks_url", why)),
+            (None, Some(pem), None) => gateway::tokens::pem::public_key(pem)
+                .map(Keys::One)
+                .map_err(|why| ("public_key", why)),
+            (None, None, Some(secret)) => {
+                shared(secret).map(Keys::One).map_err(|why| ("secret", why))
+            }
+            _ => Err((
+                "issuer",
+                "set exactly one of jwks_url, public_key and secret".into(),
+            )),
+        }
+    }
+}
+
+fn key_set(SecretUrl(url): &SecretUrl) -> Result<Keys, String> {
+    if !["http", "https"].contains(&url.scheme()) || url.authority().contains('@') {
+        return Err("expected https:// or http://, without a user".into());
+    }
+    Ok(Keys::Set(url.as_str().into()))
+}
+
+fn shared(MaskedSecret(secret): &MaskedSecret) -> Result<Key, String> {
+    match secret.expose() {
+        "" => Err("must not be empty".into()),
+        text if text.contains("-----BEGIN") => {
+            Err("this is a key in PEM, with which everybody could sign; use public_key".into())
+        }
+        _ => Ok(Key::Secret(secret.clone())),
+    }
+}
+
+fn audience_claim() -> String {
+    "aud".into()
+}

@@ -1,0 +1,98 @@
+//! `dunlin token check`: verifies a token as a gateway would.
+
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use dunlin_config::exit::{Exit, Failure};
+use dunlin_config::outgoing;
+use gateway::core::token::{self, Error, Grant};
+use proto::app::App;
+use proto_bus::outgoing::http::Client;
+
+use super::now;
+use crate::cli::{AppOption, runtime};
+use crate::terminal::{json, note};
+
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    /// Check it against the apps and issuers in this configuration file, instead of --app.
+    #[arg(long, env = "DUNLIN_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    app: AppOption,
+}
+
+pub(super) fn run(options: &Options) -> Result<(), Failure> {
+    let mut apps = match &options.config {
+        Some(path) => dunlin_config::file::apps(path)?,
+        None => Vec::new(),
+    };
+    if apps.is_empty() {
+        let app = options.app.parse()?;
+        let id = app.id.parse().map_err(|error| Exit::Usage.with(error))?;
+        apps.push(App::new(id, &app.key, app.secret.expose()));
+    }
+    outgoing::install_trust(None).into_iter().for_each(note);
+    let token = read_token()?;
+    let mut refusals = Vec::new();
+    for app in &apps {
+        match runtime()?.block_on(verify(app, &token)) {
+            Ok(grant) => {
+                let mut grant = grant.to_json();
+                grant["app"] = app.id.as_str().into();
+                println!("{}", json(&grant));
+                return Ok(());
+            }
+            Err(why) => refusals.push((app, why)),
+        }
+    }
+    // The apps that know the issuer have the more exact reasons.
+    let unknown = Error::UnknownIssuer.to_string();
+    if refusals.iter().any(|(_, why)| *why != unknown) {
+        refusals.retain(|(_, why)| *why != unknown);
+    }
+    let lines = refusals.iter().map(|(app, why)| {
+        let issuers = app
+            .issuers
+            .iter()
+            .map(|issuer| format!("{:?}", issuer.name));
+        match Vec::from_iter(issuers.filter(|_| *why == unknown)).join(", ") {
+            issuers if issuers.is_empty() => format!("app {}: {why}", app.id),
+            issuers => format!("app {}: {why}; it has {issuers}", app.id),
+        }
+    });
+    Err(Exit::Data.because(Vec::from_iter(lines).join("\n")))
+}
+
+/// The token as people paste it: also in quotes, or as a header.
+fn read_token() -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().take(1 << 20).read_to_end(&mut bytes);
+    read.map_err(|error| Exit::Io.because(format!("could not read stdin: {error}")))?;
+    let text = proto::text::decode(&bytes).map_err(|error| Exit::Usage.with(error))?;
+    let words = text
+        .split_whitespace()
+        .map(|word| word.trim_matches(['"', '\'']));
+    let is_header = |word: &&str| ["authorization:", "bearer"].contains(&&*word.to_lowercase());
+    let token: String = words.skip_while(is_header).collect();
+    if token.is_empty() {
+        return Err(Exit::Usage.because("expected a token on stdin"));
+    }
+    Ok(token)
+}
+
+async fn verify(app: &App, token: &str) -> Result<Grant, String> {
+    let verified = match token::verify(app, &|_| None, token, now()) {
+        Err(Error::UnknownKey(missing)) => {
+            let set = gateway::tokens::fetch(&Client::new(outgoing::proxies()), &missing.url).await;
+            let set =
+                set.map_err(|why| format!("could not fetch the keys of the issuer: {why}"))?;
+            let set = Arc::new(set);
+            token::verify(app, &|_| Some(Arc::clone(&set)), token, now())
+        }
+        verified => verified,
+    };
+    verified.map_err(|error| error.to_string())
+}

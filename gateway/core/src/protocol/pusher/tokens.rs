@@ -1,0 +1,222 @@
+//! The tokens of one connection: what each has opened, and until when.
+//!
+//! A command with a new token waits until the shell has verified it, and is then handled again. The
+//! connection remembers that token, so forty subscriptions cost one verification.
+//!
+//! The first token with a user also subscribes to the user's channel, and the command waits for that
+//! too. The client receives nothing from there, but the backend can end its connection.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::channel::ChannelName;
+use proto::time::Timestamp;
+use sha2::{Digest, Sha256};
+
+use super::broadcasts::PLAIN;
+use super::message::ServerMessage;
+use crate::protocol::{Action, Close, CloseReason, Context, Opaque, Recover, Subscription};
+use crate::token::{Error, Grant, Verified, Verify};
+
+/// How long before an expiry the client is asked for a new token.
+const WARNING: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct Tokens {
+    /// The hash of the latest token, and what is known about it.
+    latest: Option<([u8; 32], Status)>,
+    /// The channel of the tokens' user, and whether its subscription is acknowledged.
+    user: Option<(ChannelName, bool)>,
+    /// What tokens have opened. The sign-in has the channel of its user.
+    leases: BTreeMap<ChannelName, Lease>,
+    /// The `exp` about which the client was warned.
+    warned: Option<u64>,
+}
+
+#[derive(Debug)]
+enum Status {
+    Unverified,
+    Valid(Lease),
+    Refused(Error),
+}
+
+/// A valid token, with its times by the clock of the gateway.
+#[derive(Debug, Clone)]
+pub(super) struct Lease {
+    pub(super) grant: Arc<Grant>,
+    ends_at: Timestamp,
+    warns_at: Timestamp,
+}
+
+/// Why a command with a token is not performed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error("the token is not verified yet")]
+    Waits,
+    #[error(transparent)]
+    Invalid(Error),
+    #[error("this connection belongs to another user; open a new one")]
+    OtherUser,
+}
+
+/// Whether `auth` is a token. A signature has a colon.
+pub(super) fn is_token(auth: &str) -> bool {
+    !auth.contains(':') && auth.contains('.')
+}
+
+impl Tokens {
+    /// Takes a token. `signed_in`: the channel of the user that the client has signed in as.
+    pub(super) fn show(
+        &mut self,
+        token: &str,
+        signed_in: Option<&ChannelName>,
+        context: &mut Context<'_>,
+    ) -> Result<Lease, Obstacle> {
+        let hash: [u8; 32] = Sha256::digest(token).into();
+        let lease = match self.latest.take().filter(|(known, _)| *known == hash) {
+            Some((_, Status::Valid(lease))) if lease.ends_at <= context.now => {
+                return Err(Obstacle::Invalid(Error::Expired));
+            }
+            Some((_, Status::Valid(lease))) => lease,
+            Some((_, Status::Refused(error))) => return Err(Obstacle::Invalid(error)),
+            Some((_, Status::Unverified)) | None => {
+                self.latest = Some((hash, Status::Unverified));
+                let (app, token) = (Arc::clone(context.connection.app()), token.to_owned());
+                let (question, request) = (Opaque::new(Verify { app, token }), None);
+                context.act(Action::Lookup { question, request });
+                return Err(Obstacle::Waits);
+            }
+        };
+        self.latest = Some((hash, Status::Valid(lease.clone())));
+        let Some(user) = &lease.grant.user else {
+            return Ok(lease);
+        };
+        match signed_in.or(self.user_channel()) {
+            Some(known) if known.user() == Some(&user.id) => Ok(lease),
+            Some(_) => Err(Obstacle::OtherUser),
+            None => {
+                let channel = lease.grant.user_channel().ok_or(Obstacle::OtherUser)?;
+                context.act(Action::Subscribe(Subscription {
+                    is_filtered: true,
+                    recover: Recover::OptIn,
+                    ..Subscription::new(channel.clone(), PLAIN)
+                }));
+                self.user = Some((channel, false));
+                Err(Obstacle::Waits)
+            }
+        }
+    }
+
+    /// The shell has verified the latest token. A token of the connection's user extends all that it
+    /// covers.
+    pub(super) fn verified(
+        &mut self,
+        verified: &Verified,
+        signed_in: Option<&ChannelName>,
+        now: Timestamp,
+    ) {
+        let status = match verified {
+            Ok(grant) => Status::Valid(Lease {
+                grant: Arc::clone(grant),
+                ends_at: now + grant.valid_for,
+                warns_at: now
+                    + grant
+                        .valid_for
+                        .saturating_sub(WARNING)
+                        .max(grant.valid_for / 2),
+            }),
+            Err(error) => Status::Refused(error.clone()),
+        };
+        if let Status::Valid(new) = &status {
+            let own = new.grant.user_channel();
+            let known = signed_in.or(self.user_channel());
+            if own.is_none() || known.is_none() || own.as_ref() == known {
+                for (channel, lease) in &mut self.leases {
+                    let is_covered = match channel.user() {
+                        Some(_) => own.as_ref() == Some(channel),
+                        None => new.grant.may_subscribe(channel),
+                    };
+                    if is_covered {
+                        lease.clone_from(new);
+                    }
+                }
+            }
+        }
+        if let Some((_, latest)) = &mut self.latest {
+            *latest = status;
+        }
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.latest, Some((_, Status::Unverified)))
+            || matches!(self.user, Some((_, false)))
+    }
+
+    /// The channel of the tokens' user.
+    pub(super) fn user_channel(&self) -> Option<&ChannelName> {
+        self.user.as_ref().map(|(channel, _)| channel)
+    }
+
+    /// The subscription to the user's channel has begun.
+    pub(super) fn reach_user(&mut self) {
+        if let Some((_, is_acknowledged)) = &mut self.user {
+            *is_acknowledged = true;
+        }
+    }
+
+    /// Forgets the subscription to the user's channel, which a sign-in replaces.
+    pub(super) fn take_user(&mut self) -> Option<ChannelName> {
+        self.user.take().map(|(channel, _)| channel)
+    }
+
+    /// A token has opened a channel.
+    pub(super) fn open(&mut self, channel: ChannelName, lease: Lease) {
+        self.leases.insert(channel, lease);
+    }
+
+    /// A channel no longer depends on a token.
+    pub(super) fn close(&mut self, channel: &ChannelName) {
+        self.leases.remove(channel);
+    }
+
+    pub(super) fn may_send_events(&self, channel: &ChannelName) -> bool {
+        let lease = self.leases.get(channel);
+        lease.is_none_or(|lease| lease.grant.may_send_events(channel))
+    }
+
+    /// The `exp` at which the connection ends.
+    pub(super) fn earliest_exp(&self) -> Option<u64> {
+        self.earliest().map(|lease| lease.grant.exp)
+    }
+
+    /// When [`Self::tick`] has something to do.
+    pub(super) fn due(&self) -> Option<Timestamp> {
+        self.earliest().map(|lease| match self.warned {
+            Some(exp) if exp == lease.grant.exp => lease.ends_at,
+            _ => lease.warns_at,
+        })
+    }
+
+    pub(super) fn tick(&mut self, context: &mut Context<'_>) {
+        let is_due = self.due().is_some_and(|due| due <= context.now);
+        let Some(lease) = self.earliest().filter(|_| is_due) else {
+            return;
+        };
+        if lease.ends_at <= context.now {
+            let message = "a token has expired; connect again with a new one";
+            context.act(Action::Close(Close::new(
+                CloseReason::TokenExpired,
+                message,
+            )));
+        } else {
+            let exp = lease.grant.exp;
+            context.send(ServerMessage::TokenExpiring { exp }.frame());
+            self.warned = Some(exp);
+        }
+    }
+
+    fn earliest(&self) -> Option<&Lease> {
+        self.leases.values().min_by_key(|lease| lease.ends_at)
+    }
+}

@@ -1,0 +1,164 @@
+//! What a valid token allows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proto::app::issuer::Issuer;
+use proto::app::template::Template;
+use proto::channel::ChannelName;
+use proto::presence::User;
+use proto::time::UnixTime;
+use serde_json::{Value, json};
+
+use super::jwt::Members;
+use super::pattern::{Pattern, text_of};
+use super::{Error, PATTERNS_MAX, SKEW_SECS};
+
+/// The user and the rights of a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Grant {
+    /// `None`: the token names no valid user.
+    pub user: Option<User>,
+    /// When it expires, in seconds since 1970.
+    pub exp: u64,
+    /// How long it was still valid when it was verified.
+    pub valid_for: Duration,
+    subscribe: Vec<Pattern>,
+    publish: Vec<Pattern>,
+    client_events: Vec<Pattern>,
+}
+
+impl Grant {
+    /// Whether the token may subscribe to a channel, and read its history.
+    pub fn may_subscribe(&self, channel: &ChannelName) -> bool {
+        self.subscribe.iter().any(|pattern| pattern.covers(channel))
+    }
+
+    /// Whether the token may publish to a channel by HTTP.
+    pub fn may_publish(&self, channel: &ChannelName) -> bool {
+        self.publish.iter().any(|pattern| pattern.covers(channel))
+    }
+
+    /// Whether a client may send events in a channel that the token has opened.
+    pub fn may_send_events(&self, channel: &ChannelName) -> bool {
+        let mut patterns = self.client_events.iter();
+        patterns.any(|pattern| pattern.covers(channel))
+    }
+
+    /// The channel by which the backend ends the connections of its user.
+    pub fn user_channel(&self) -> Option<ChannelName> {
+        ChannelName::of_user(&self.user.as_ref()?.id).ok()
+    }
+
+    /// All of it, for operators.
+    pub fn to_json(&self) -> Value {
+        let texts = |patterns: &[Pattern]| Vec::from_iter(patterns.iter().map(Pattern::to_string));
+        let info = self.user.as_ref().and_then(|user| user.info.as_deref());
+        json!({
+            "user": self.user.as_ref().map(|user| &user.id),
+            "info": info.and_then(|info| serde_json::from_str::<Value>(info).ok()),
+            "exp": self.exp,
+            "valid_for_s": self.valid_for.as_secs(),
+            "subscribe": texts(&self.subscribe),
+            "publish": texts(&self.publish),
+            "client_events": texts(&self.client_events),
+        })
+    }
+
+    /// The grant of a token that the app has signed.
+    pub(super) fn of_app(claims: &Members, now: UnixTime) -> Result<Self, Error> {
+        let info = claims.raw("info").map(|info| info.get().to_owned());
+        let mut grant = Self::new(claims, now, claims.find("sub").and_then(text_of), info)?;
+        grant.add_own_patterns(claims)?;
+        Ok(grant)
+    }
+
+    /// The grant of a token that an issuer has signed.
+    pub(super) fn of_issuer(
+        issuer: &Issuer,
+        claims: &Members,
+        now: UnixTime,
+    ) -> Result<Self, Error> {
+        // The last part of a pointer names its value.
+        let info = issuer.info.iter().filter_map(|claim| {
+            let name = claim
+                .strip_prefix('/')
+                .and_then(|path| path.rsplit('/').next());
+            Some((name.unwrap_or(claim), claims.find(claim)?))
+        });
+        let info = BTreeMap::from_iter(info);
+        let info = (!info.is_empty()).then(|| json!(info).to_string());
+        let patterns = |templates: &[Template]| {
+            let filled = templates.iter();
+            filled
+                .filter_map(|template| Pattern::of(template, claims))
+                .collect()
+        };
+        let mut grant = Self {
+            subscribe: patterns(&issuer.subscribe),
+            publish: patterns(&issuer.publish),
+            client_events: patterns(&issuer.client_events),
+            ..Self::new(claims, now, filled(&issuer.user, claims), info)?
+        };
+        if issuer.trusts_patterns {
+            grant.add_own_patterns(claims)?;
+        }
+        Ok(grant)
+    }
+
+    /// A grant without channels, if the token is valid now.
+    fn new(
+        claims: &Members,
+        now: UnixTime,
+        user: Option<String>,
+        info: Option<String>,
+    ) -> Result<Self, Error> {
+        let exp = claims.date("exp")?.ok_or(Error::Malformed("has no exp"))?;
+        let begins_at = claims.date("nbf")?.unwrap_or_default();
+        if exp <= now.secs() {
+            return Err(Error::Expired);
+        }
+        if begins_at > now.secs() + SKEW_SECS {
+            return Err(Error::Malformed("is not valid yet"));
+        }
+        let user = user.filter(|id| ChannelName::of_user(id).is_ok());
+        Ok(Self {
+            user: user.map(|id| User {
+                id: id.into(),
+                info: info.map(Into::into),
+            }),
+            exp,
+            valid_for: UnixTime(exp.saturating_mul(1_000_000)).since(now),
+            subscribe: Vec::new(),
+            publish: Vec::new(),
+            client_events: Vec::new(),
+        })
+    }
+
+    fn add_own_patterns(&mut self, claims: &Members) -> Result<(), Error> {
+        let patterns = |claim| match claims.get::<Vec<String>>(claim) {
+            Ok(Some(texts)) if texts.len() > PATTERNS_MAX => {
+                Err(Error::Malformed("has more than 64 patterns"))
+            }
+            Ok(texts) => Ok(texts.into_iter().flatten().map(Pattern::plain)),
+            Err(_) => Err(Error::Malformed(
+                "has invalid claims: subscribe and publish are lists of patterns",
+            )),
+        };
+        self.subscribe.extend(patterns("subscribe")?);
+        self.publish.extend(patterns("publish")?);
+        // Tokens that use this name for something else stay valid, without this right.
+        self.client_events
+            .extend(patterns("client_events").into_iter().flatten());
+        Ok(())
+    }
+}
+
+/// A template with the unescaped values of its claims.
+fn filled(template: &Template, claims: &Members) -> Option<String> {
+    let mut filled = String::new();
+    for (text, claim) in &template.placeholders {
+        filled.extend([text.as_str(), &text_of(claims.find(claim)?)?]);
+    }
+    Some(filled + &template.rest)
+}

@@ -1,0 +1,172 @@
+//! The compact form of a signed token ([RFC 7515](https://www.rfc-editor.org/rfc/rfc7515)).
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::Mac;
+use proto::app::issuer::Key;
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
+    UnparsedPublicKey,
+};
+use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::{Error, TOKEN_BYTES_MAX, keyed};
+
+/// A token that is decoded, and not verified. Keys and addresses of keys in its header are ignored.
+pub(super) struct Jwt<'a> {
+    pub(super) algorithm: String,
+    pub(super) key_id: Option<String>,
+    pub(super) claims: Members,
+    signed: &'a [u8],
+    signature: Vec<u8>,
+}
+
+/// A JSON object in which no name occurs twice. Values are parsed when they are needed.
+pub(super) struct Members(BTreeMap<String, Box<RawValue>>);
+
+impl<'a> Jwt<'a> {
+    pub(super) fn parse(token: &'a str) -> Result<Self, Error> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(Error::Malformed("has more than 8192 bytes"));
+        }
+        let mut parts = token.split('.');
+        let [Some(header), Some(claims), Some(signature), None] = [(); 4].map(|()| parts.next())
+        else {
+            return Err(Error::Malformed("is not three parts separated by dots"));
+        };
+        let signed = &token.as_bytes()[..header.len() + 1 + claims.len()];
+        let invalid_header = || Error::Malformed("has an invalid header");
+        let header: Members =
+            serde_json::from_slice(&decoded(header)?).map_err(|_| invalid_header())?;
+        if header.raw("crit").is_some() {
+            return Err(Error::Malformed("needs an extension (crit)"));
+        }
+        Ok(Self {
+            algorithm: header
+                .get("alg")
+                .ok()
+                .flatten()
+                .ok_or_else(invalid_header)?,
+            key_id: header.get("kid").map_err(|_| invalid_header())?,
+            claims: serde_json::from_slice(&decoded(claims)?).map_err(|_| {
+                Error::Malformed("has claims that are no JSON object, or has a claim twice")
+            })?,
+            signed,
+            signature: decoded(signature)?,
+        })
+    }
+
+    /// Whether this key has signed the token, with the key's own algorithm.
+    pub(super) fn is_signed_by(&self, key: &Key) -> bool {
+        let (signed, signature) = (self.signed, &*self.signature);
+        self.has_algorithm_of(key)
+            && match key {
+                Key::Secret(secret) => {
+                    let mac = keyed(secret).chain_update(signed);
+                    mac.verify_slice(signature).is_ok()
+                }
+                Key::Rsa { n, e } => RsaPublicKeyComponents { n, e }
+                    .verify(&RSA_PKCS1_2048_8192_SHA256, signed, signature)
+                    .is_ok(),
+                Key::P256(point) => UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point)
+                    .verify(signed, signature)
+                    .is_ok(),
+                Key::Ed25519(point) => UnparsedPublicKey::new(&ED25519, point)
+                    .verify(signed, signature)
+                    .is_ok(),
+            }
+    }
+
+    pub(super) fn has_algorithm_of(&self, key: &Key) -> bool {
+        is_algorithm_of(&self.algorithm, key)
+    }
+}
+
+/// The algorithm of a key.
+pub(super) fn algorithm(key: &Key) -> &'static str {
+    match key {
+        Key::Secret(_) => "HS256",
+        Key::Rsa { .. } => "RS256",
+        Key::P256(_) => "ES256",
+        Key::Ed25519(_) => "EdDSA",
+    }
+}
+
+/// RFC 9864 has given EdDSA with Ed25519 a second name.
+pub(super) fn is_algorithm_of(name: &str, key: &Key) -> bool {
+    name == algorithm(key) || name == "Ed25519" && matches!(key, Key::Ed25519(_))
+}
+
+fn decoded(part: &str) -> Result<Vec<u8>, Error> {
+    URL_SAFE_NO_PAD
+        .decode(part)
+        .map_err(|_| Error::Malformed("has a part that is not base64url"))
+}
+
+impl Members {
+    /// The JSON of a member, unless it is missing or null.
+    pub(super) fn raw(&self, name: &str) -> Option<&RawValue> {
+        let raw = self.0.get(name).map(AsRef::as_ref);
+        raw.filter(|raw: &&RawValue| raw.get() != "null")
+    }
+
+    /// A member. The error: it has another type.
+    pub(super) fn get<T: DeserializeOwned>(&self, name: &str) -> serde_json::Result<Option<T>> {
+        let parsed = self.raw(name).map(|raw| serde_json::from_str(raw.get()));
+        parsed.transpose()
+    }
+
+    /// The value with this name, or at this JSON pointer if it begins with a slash.
+    pub(super) fn find(&self, path: &str) -> Option<Value> {
+        let Some(pointer) = path.strip_prefix('/') else {
+            return self.get(path).ok()?;
+        };
+        let (first, rest) = pointer.split_at(pointer.find('/').unwrap_or(pointer.len()));
+        let first = first.replace("~1", "/").replace("~0", "~");
+        let mut value: Value = self.get(&first).ok()??;
+        value.pointer_mut(rest).map(Value::take)
+    }
+
+    /// A time in seconds since 1970. Decimals are valid (RFC 7519, NumericDate), but ignored.
+    pub(super) fn date(&self, name: &str) -> Result<Option<u64>, Error> {
+        match self.get::<f64>(name) {
+            Ok(None) => Ok(None),
+            Ok(Some(secs)) if secs >= 0.0 => Ok(Some(secs as u64)),
+            _ => Err(Error::Malformed(
+                "has an exp or nbf that is no number of seconds since 1970",
+            )),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Members {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Unique;
+
+        impl<'de> Visitor<'de> for Unique {
+            type Value = Members;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members, A::Error> {
+                let mut members = BTreeMap::new();
+                while let Some((name, value)) = map.next_entry()? {
+                    if members.insert(name, value).is_some() {
+                        return Err(A::Error::custom("a name occurs twice"));
+                    }
+                }
+                Ok(Members(members))
+            }
+        }
+
+        deserializer.deserialize_map(Unique)
+    }
+}

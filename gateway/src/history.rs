@@ -1,0 +1,139 @@
+//! Shell: reads and clears histories, for all protocols.
+//!
+//! Equal reads share a question to the owner. One is on its way, and those that arrive meanwhile wait
+//! for the next, so no answer is older than its request.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use proto::channel::ChannelKey;
+use proto::error::ErrorCode;
+use proto::message::{CommandKind, HistoryPage, QueryAnswer, QueryKind, Read};
+use proto::namespace::Namespaces;
+use proto::position::Position;
+use proto::time::UnixTime;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::core::history::Rewound;
+use crate::core::uplink::Order;
+use crate::mesh;
+
+/// The pause between equal rewinds. A crowd that arrives costs the owner 20 reads per second and
+/// gateway.
+const REWIND_PAUSE: Duration = Duration::from_millis(50);
+/// The pause before a worker learns of a failure, because it asks again at once.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The way to the histories. Clones share their questions.
+#[derive(Debug, Clone)]
+pub(crate) struct Histories {
+    mesh: mesh::Handle,
+    namespaces: Arc<Namespaces>,
+    pages: Arc<Callers<HistoryPage>>,
+    rewinds: Arc<Callers<Rewound>>,
+}
+
+type Caller<T> = oneshot::Sender<Result<Arc<T>, ErrorCode>>;
+
+/// The callers that wait for the next question. A read has an entry while a task asks for it.
+#[derive(Debug)]
+struct Callers<T>(Mutex<HashMap<Read, Vec<Caller<T>>>>);
+
+impl Histories {
+    pub(crate) fn new(mesh: mesh::Handle, namespaces: &Namespaces) -> Self {
+        Self {
+            mesh,
+            namespaces: Arc::new(namespaces.clone()),
+            pages: Arc::new(Callers(Mutex::default())),
+            rewinds: Arc::new(Callers(Mutex::default())),
+        }
+    }
+
+    /// Reads a page.
+    pub(crate) async fn read(&self, read: Read) -> Result<Arc<HistoryPage>, ErrorCode> {
+        self.ask(&self.pages, read, Duration::ZERO, |_, _, page| page)
+            .await
+    }
+
+    /// Reads the page of a rewind.
+    pub(crate) async fn rewind(&self, read: Read) -> Result<Arc<Rewound>, ErrorCode> {
+        let prepare = |namespaces: &Namespaces, key: &ChannelKey, page: HistoryPage| {
+            Rewound::new(key, &page, &namespaces.rules(key))
+        };
+        let rewound = self.ask(&self.rewinds, read, REWIND_PAUSE, prepare).await;
+        if matches!(rewound, Err(code) if code != ErrorCode::UpgradePending) {
+            sleep(RETRY_PAUSE).await;
+        }
+        rewound
+    }
+
+    /// Clears a history. Returns the position of the channel.
+    pub(crate) async fn clear(&self, key: ChannelKey) -> Result<Position, ErrorCode> {
+        let order = Order {
+            accepted_at: UnixTime::now(),
+            ..Order::command(key, CommandKind::ClearHistory)
+        };
+        Ok(self.mesh.publish(order).await?.position)
+    }
+
+    async fn ask<T: Send + Sync + 'static>(
+        &self,
+        callers: &Arc<Callers<T>>,
+        read: Read,
+        pause: Duration,
+        prepare: fn(&Namespaces, &ChannelKey, HistoryPage) -> T,
+    ) -> Result<Arc<T>, ErrorCode> {
+        let (caller, answer) = oneshot::channel();
+        if callers.insert(read.clone(), caller) {
+            let (histories, callers) = (self.clone(), Arc::clone(callers));
+            // A task, because the first caller may leave.
+            tokio::spawn(async move {
+                while let Some(waiting) = callers.take(&read) {
+                    let page = histories.mesh.query(None, QueryKind::Read(read.clone()));
+                    let result = page.await.and_then(|answer| match answer {
+                        QueryAnswer::History(page) => {
+                            Ok(Arc::new(prepare(&histories.namespaces, &read.key, page)))
+                        }
+                        _ => Err(ErrorCode::Unavailable),
+                    });
+                    for caller in waiting {
+                        let _ = caller.send(result.clone());
+                    }
+                    if !pause.is_zero() {
+                        sleep(pause).await;
+                    }
+                }
+            });
+        }
+        answer.await.unwrap_or(Err(ErrorCode::Unavailable))
+    }
+}
+
+impl<T> Callers<T> {
+    /// Returns whether the read needs a task.
+    fn insert(&self, read: Read, caller: Caller<T>) -> bool {
+        let mut all = self.lock();
+        let entry = all.entry(read);
+        let is_new = matches!(entry, Entry::Vacant(_));
+        entry.or_default().push(caller);
+        is_new
+    }
+
+    /// `None`: nobody waits, and the task must end.
+    fn take(&self, read: &Read) -> Option<Vec<Caller<T>>> {
+        let mut all = self.lock();
+        let waiting = std::mem::take(all.get_mut(read)?);
+        if waiting.is_empty() {
+            all.remove(read);
+            return None;
+        }
+        Some(waiting)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Read, Vec<Caller<T>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

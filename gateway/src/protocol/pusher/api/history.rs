@@ -1,0 +1,142 @@
+//! The history of a channel: `GET …/history` and `POST …/clear_history`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
+use axum::http::Method;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use hyper::body::Body as _;
+use proto::app::App;
+use proto::channel::{ChannelKey, ChannelKind};
+use proto::error::ErrorCode;
+use proto::message::Read;
+use serde_json::{Value, json};
+
+use super::BODY_OVERHEAD;
+use super::access::{authenticate, check_body, refused, unknown_app};
+use super::channel::{answer, channel_name};
+use crate::body::read_body;
+use crate::context::Context;
+use crate::core::history;
+use crate::cors;
+use crate::problem::Problem;
+use crate::protocol::pusher::page;
+use crate::request::{bearer, origin};
+
+pub(super) fn routes() -> Router<Context> {
+    Router::new()
+        .route("/apps/{id}/channels/{name}/history", any(history))
+        .route(
+            "/apps/{id}/channels/{name}/clear_history",
+            any(clear_history),
+        )
+}
+
+async fn history(
+    State(context): State<Context>,
+    Path((id, name)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    let (head, body) = request.into_parts();
+    let app = context.apps().by_id(&id).cloned();
+    if head.method == Method::OPTIONS {
+        return cors::preflight(app.as_deref(), &head.headers, "GET", "authorization");
+    }
+    let headers = [
+        (CONTENT_TYPE, "application/json"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    let mut response = match read(&context, &id, &name, &head).await {
+        Ok(page) => (headers, page).into_response(),
+        Err(problem) => refused(problem, !body.is_end_stream()),
+    };
+    if let Some(app) = &app {
+        cors::allow_origin(response.headers_mut(), app, origin(&head.headers));
+    }
+    response
+}
+
+async fn read(context: &Context, id: &str, name: &str, head: &Parts) -> Result<String, Problem> {
+    if head.method != Method::GET {
+        return Err(Problem::method_not_allowed("GET, OPTIONS"));
+    }
+    let key = match bearer(&head.headers) {
+        Some(token) => authorize(context, id, name, head, token).await?,
+        None => {
+            let meant = format!("/apps/{id}/channels/{name}/history");
+            let (app, _) = authenticate(context, id, head, Some(&meant))?;
+            app.channel(channel_name(name)?)
+        }
+    };
+    let (from, limit) = history::parse_query(head.uri.query().unwrap_or_default())
+        .map_err(|message| Problem::new(ErrorCode::BadRequest, message))?;
+    let read = context.histories.read(Read { key, from, limit }).await;
+    Ok(page::encode(&*read.map_err(Problem::of_owner)?))
+}
+
+/// The channel, if a client may read it with this token.
+async fn authorize(
+    context: &Context,
+    id: &str,
+    name: &str,
+    head: &Parts,
+    token: &str,
+) -> Result<ChannelKey, Problem> {
+    let checked = context.admission.check_rate(context.counted_address(head));
+    checked.map_err(|refusal| context.too_often(refusal, "too many requests from this address"))?;
+    let app: Arc<App> = context.apps().by_id(id).cloned().ok_or_else(unknown_app)?;
+    let grant = context.verify_token(&app, token).await?;
+    context.admit_request(&app)?;
+    let key = app.channel(channel_name(name)?);
+    let refusal = |(code, why)| Problem::new(code, format!("{name}: {why}"));
+    if key.channel.kind() != ChannelKind::Public && !grant.may_subscribe(&key.channel) {
+        let why = "this token may not read this channel";
+        return Err(refusal((ErrorCode::ForbiddenChannel, why)));
+    }
+    history::check_read(&context.config.namespaces.rules(&key)).map_err(refusal)?;
+    Ok(key)
+}
+
+async fn clear_history(
+    State(context): State<Context>,
+    Path((id, name)): Path<(String, String)>,
+    request: Request,
+) -> Response {
+    let (head, mut body) = request.into_parts();
+    let cleared = clear(&context, &id, &name, &head, &mut body).await;
+    answer(cleared, &body)
+}
+
+async fn clear(
+    context: &Context,
+    id: &str,
+    name: &str,
+    head: &Parts,
+    body: &mut Body,
+) -> Result<Value, Problem> {
+    if head.method != Method::POST {
+        return Err(Problem::method_not_allowed("POST"));
+    }
+    let meant = format!("/apps/{id}/channels/{name}/clear_history");
+    let (app, signed) = authenticate(context, id, head, Some(&meant))?;
+    let (body, permit) = (std::mem::take(body), context.bodies.permit(&app.id));
+    let body = read_body(&head.headers, body, BODY_OVERHEAD, permit).await?;
+    check_body(context, &signed, &body)?;
+    match context
+        .histories
+        .clear(app.channel(channel_name(name)?))
+        .await
+    {
+        Ok(position) => Ok(json!({ "position": position.to_string() })),
+        Err(code @ ErrorCode::UpgradePending) => Err(Problem::of_owner(code)),
+        Err(code) => {
+            let message = "the history may not be cleared; repeat the request";
+            Err(Problem::new(code, message))
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Shell: verifies tokens by the wall clock, with the key sets that this gateway has fetched. A token
+//! with an unknown key waits for the next fetch, so the rotation of a key refuses no client.
+
+mod fetching;
+pub mod pem;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use proto::app::App;
+use proto::time::UnixTime;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::timeout;
+
+use crate::core::token::key_set::{KeySet, PATIENCE};
+use crate::core::token::{self, Error, Grant, MissingKey, Verified, Verify};
+use crate::protocol::Opaque;
+pub use fetching::fetch;
+
+/// Most tokens that wait for a key set. Anyone can send tokens with invented keys.
+const WAITING_MAX: usize = 1_024;
+
+/// The key sets of all apps. Clones share them.
+#[derive(Debug, Clone)]
+pub(crate) struct Tokens {
+    sources: watch::Sender<HashMap<Arc<str>, Arc<Source>>>,
+    waiting: Arc<Semaphore>,
+}
+
+/// The key set at one URL.
+#[derive(Debug, Default)]
+struct Source {
+    /// `None`: no fetch has succeeded lately.
+    set: watch::Sender<Option<Arc<KeySet>>>,
+    /// A token has named a key that the set lacks.
+    wanted: Notify,
+}
+
+impl Tokens {
+    pub(crate) fn new() -> Self {
+        Self {
+            sources: watch::Sender::default(),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+        }
+    }
+
+    /// Checks a token. Returns at once, unless its key is unknown.
+    pub(crate) async fn verify(&self, app: &App, token: &str) -> Result<Grant, Error> {
+        let sets = |url: &str| self.sources.borrow().get(url)?.set.borrow().clone();
+        let verify = || token::verify(app, &sets, token, UnixTime::now());
+        let missing = match verify() {
+            Err(Error::UnknownKey(missing)) => missing,
+            verified => return verified,
+        };
+        let Ok(_permit) = self.waiting.try_acquire() else {
+            return Err(Error::KeysUnavailable);
+        };
+        let verified = timeout(PATIENCE, self.await_key(&missing, verify)).await;
+        verified
+            .ok()
+            .flatten()
+            .unwrap_or(Err(Error::KeysUnavailable))
+    }
+
+    /// Answers the question of a session, if it is a [`Verify`].
+    pub(crate) fn look_up(&self, question: &Opaque) -> Option<BoxFuture<'static, Opaque>> {
+        let Verify { app, token } = question.get()?;
+        let (tokens, app, token) = (self.clone(), Arc::clone(app), token.clone());
+        Some(Box::pin(async move {
+            Opaque::new::<Verified>(tokens.verify(&app, &token).await.map(Arc::new))
+        }))
+    }
+
+    /// Verifies again with each new set, until one has the key or excludes it.
+    async fn await_key(
+        &self,
+        missing: &MissingKey,
+        verify: impl Fn() -> Result<Grant, Error>,
+    ) -> Option<Result<Grant, Error>> {
+        let arrived_at = UnixTime::now();
+        // The app may be newer than the list of sources.
+        let mut sources = self.sources.subscribe();
+        let has_source = |sources: &HashMap<_, _>| sources.contains_key(&missing.url);
+        let source = Arc::clone(&sources.wait_for(has_source).await.ok()?[&missing.url]);
+        let mut sets = source.set.subscribe();
+        loop {
+            let set = sets.borrow_and_update().clone();
+            let is_excluded = set.is_some_and(|set| set.excludes(missing, arrived_at));
+            match verify() {
+                Err(Error::UnknownKey(_)) if !is_excluded => source.wanted.notify_one(),
+                verified => return Some(verified),
+            }
+            sets.changed().await.ok()?;
+        }
+    }
+}

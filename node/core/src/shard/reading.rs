@@ -1,0 +1,143 @@
+//! Pages of a history. The time for a page follows its length, not that of the history.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::message::{HistoryPage, PAGE_MESSAGES_MAX, Read, ReadFrom};
+use proto::position::{Epoch, GapReason, Offset, Position};
+use proto::publication::Publication;
+use proto::shard::Fence;
+use proto::time::Timestamp;
+
+use super::history::History;
+
+/// Most bytes of a page with several messages, so that it fits into a message on the bus.
+const BYTES_MAX: usize = 400 * 1_024;
+/// Most entries that are examined for a page. A channel can have long runs of other entries.
+const EXAMINED_MAX: usize = 10_000;
+
+/// A channel, as far as pages need it.
+pub(super) struct Reader<'a> {
+    history: &'a History,
+    head: Position,
+    /// The reason of the gap for a position that the channel has never had.
+    other_epoch: GapReason,
+    /// The end of each earlier epoch: the offset of its branch. The oldest first.
+    branches: Vec<(Offset, Epoch)>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(history: &'a History, head: Position, other_epoch: GapReason) -> Self {
+        let mut branches: Vec<_> = history.kept_branches().collect();
+        branches.reverse();
+        Self {
+            history,
+            head,
+            other_epoch,
+            branches,
+        }
+    }
+
+    pub(super) fn page(&self, now: Timestamp, fence: Fence, read: &Read) -> HistoryPage {
+        let mut page = HistoryPage {
+            fence,
+            position: self.head,
+            messages: Vec::new(),
+            next: None,
+            gap: None,
+        };
+        let limit = usize::from(read.limit.min(PAGE_MESSAGES_MAX));
+        let (earliest, end) = (self.earliest(), self.head.offset.next());
+        let kept = |offsets| self.history.kept(offsets);
+        match read.from {
+            ReadFrom::Oldest => self.fill(&mut page, limit, kept(earliest..end)),
+            ReadFrom::After(position) => {
+                let is_expired = position.offset.0 < earliest.0 - 1;
+                page.gap = self.check(position, position.offset);
+                page.gap = page.gap.or(is_expired.then_some(GapReason::Expired));
+                let first = page
+                    .gap
+                    .map_or_else(|| position.offset.next(), |_| earliest);
+                self.fill(&mut page, limit, kept(first..end));
+            }
+            ReadFrom::Newest => self.fill_backwards(&mut page, limit, end),
+            ReadFrom::Before(position) => {
+                page.gap = self.check(position, Offset(position.offset.0.saturating_sub(1)));
+                if page.gap.is_none() {
+                    self.fill_backwards(&mut page, limit, position.offset);
+                }
+            }
+            ReadFrom::Younger(age_ms) => {
+                let age = Duration::from_millis(age_ms);
+                let young = kept(earliest..end).rev();
+                self.fill(
+                    &mut page,
+                    limit,
+                    young.take_while(|(at, _)| now.since(*at) < age),
+                );
+                page.messages.reverse();
+            }
+        }
+        page
+    }
+
+    fn earliest(&self) -> Offset {
+        self.history.earliest(self.head.offset)
+    }
+
+    /// The gap for a reader that relies on the epoch of `position` up to the offset `last`.
+    fn check(&self, position: Position, last: Offset) -> Option<GapReason> {
+        if position.epoch == self.head.epoch {
+            return (last > self.head.offset).then_some(GapReason::Ahead);
+        }
+        let mut ends = self.branches.iter();
+        let is_continued = ends.any(|(end, epoch)| *epoch == position.epoch && last < *end);
+        (!is_continued).then_some(self.other_epoch)
+    }
+
+    fn fill_backwards(&self, page: &mut HistoryPage, limit: usize, end: Offset) {
+        let earliest = self.earliest();
+        self.fill(page, limit, self.history.kept(earliest..end).rev());
+        page.messages.reverse();
+        let lacks_beginning = earliest.min(end) > Offset(1);
+        if limit > 0 && page.next.is_none() && lacks_beginning {
+            page.gap = Some(GapReason::Expired);
+        }
+    }
+
+    /// Adds messages until the page is full. It gets a `next` if entries are left.
+    fn fill(
+        &self,
+        page: &mut HistoryPage,
+        limit: usize,
+        entries: impl Iterator<Item = &'a (Timestamp, Arc<Publication>)>,
+    ) {
+        let (mut bytes, mut last) = (0, None);
+        for (examined, (_, publication)) in entries.enumerate() {
+            let is_message = publication.content().is_some();
+            bytes += if is_message { publication.bytes() } else { 0 };
+            if page.messages.len() == limit
+                || examined == EXAMINED_MAX
+                || bytes > BYTES_MAX && !page.messages.is_empty()
+            {
+                page.next = last;
+                return;
+            }
+            let position = self.position_of(publication.offset);
+            if is_message {
+                page.messages
+                    .push((position.epoch, Arc::clone(publication)));
+            }
+            last = Some(position);
+        }
+    }
+
+    fn position_of(&self, offset: Offset) -> Position {
+        let ended = self.branches.iter().find(|(end, _)| offset < *end);
+        let epoch = ended.map_or(self.head.epoch, |(_, epoch)| *epoch);
+        Position { epoch, offset }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,150 @@
+use proptest::prelude::*;
+use proto::channel::ChannelKey;
+use proto::content::Content;
+use proto::namespace::HistoryLimits;
+use proto::publication::Body;
+
+use super::*;
+use crate::shard::channel::Channel;
+
+const EPOCH: Epoch = Epoch(1);
+
+fn at(offset: u64) -> Position {
+    Position {
+        epoch: EPOCH,
+        offset: Offset(offset),
+    }
+}
+
+fn message(bytes: usize) -> Body {
+    Body::Message(Content::new("e", "x".repeat(bytes)))
+}
+
+/// Entry n is appended at n seconds.
+fn append(channel: &mut Channel, kept: u32, bodies: impl IntoIterator<Item = Body>) {
+    let limits = HistoryLimits {
+        publications: kept,
+        age: Duration::from_secs(1_000_000),
+        bytes: u32::MAX,
+    };
+    for body in bodies {
+        let now = Timestamp(channel.position().offset.next().0 * 1_000);
+        channel.append(now, &limits, |offset| Publication::of_owner(offset, body));
+    }
+}
+
+fn channel(kept: u32, bodies: impl IntoIterator<Item = Body>) -> Channel {
+    let mut channel = Channel::new(EPOCH, false);
+    append(&mut channel, kept, bodies);
+    channel
+}
+
+fn page(channel: &Channel, from: ReadFrom, limit: u16) -> HistoryPage {
+    let key = ChannelKey {
+        app: "a".parse().unwrap(),
+        channel: "c".parse().unwrap(),
+    };
+    let now = Timestamp(channel.position().offset.0 * 1_000);
+    channel
+        .reader()
+        .page(now, Fence(1), &Read { key, from, limit })
+}
+
+fn offsets(page: &HistoryPage) -> Vec<u64> {
+    page.iter().map(|(position, _)| position.offset.0).collect()
+}
+
+#[test]
+fn each_gap_is_announced() {
+    use GapReason::{Ahead, Expired, NewEpoch};
+    use ReadFrom::{After, Before, Newest, Oldest, Younger};
+    let channel = channel(5, vec![message(1); 10]);
+    let foreign = Position {
+        epoch: Epoch(9),
+        ..at(7)
+    };
+    for (from, limit, expected, next, gap) in [
+        (Newest, 2, vec![9, 10], Some(9), None),
+        (Newest, 5, vec![6, 7, 8, 9, 10], None, Some(Expired)),
+        (Newest, 0, vec![], None, None),
+        (Oldest, 2, vec![6, 7], Some(7), None),
+        (Younger(2_500), 9, vec![8, 9, 10], None, None),
+        (After(at(5)), 2, vec![6, 7], Some(7), None),
+        (After(at(4)), 2, vec![6, 7], Some(7), Some(Expired)),
+        (After(at(10)), 2, vec![], None, None),
+        (After(at(u64::MAX)), 1, vec![6], Some(6), Some(Ahead)),
+        (After(foreign), 1, vec![6], Some(6), Some(NewEpoch)),
+        (Before(at(11)), 1, vec![10], Some(10), None),
+        (Before(at(12)), 1, vec![], None, Some(Ahead)),
+        (Before(at(7)), 2, vec![6], None, Some(Expired)),
+        (Before(at(3)), 2, vec![], None, Some(Expired)),
+        (Before(at(1)), 2, vec![], None, None),
+        (Before(at(0)), 2, vec![], None, None),
+        (Before(foreign), 2, vec![], None, Some(NewEpoch)),
+    ] {
+        let page = page(&channel, from, limit);
+        assert_eq!(
+            (offsets(&page), page.next, page.gap, page.position),
+            (expected, next.map(at), gap, at(10)),
+            "{from:?} {limit}"
+        );
+    }
+}
+
+#[test]
+fn a_page_ends_at_its_bytes_and_at_its_work() {
+    let large = channel(9, vec![message(400 * 1_024); 2]);
+    let first = page(&large, ReadFrom::Oldest, 9);
+    assert_eq!((offsets(&first), first.next), (vec![1], Some(at(1))));
+
+    let sparse = channel(20_000, vec![Body::Blank; 10_001]);
+    let first = page(&sparse, ReadFrom::Oldest, 9);
+    assert_eq!((offsets(&first), first.next), (vec![], Some(at(10_000))));
+}
+
+#[test]
+fn nothing_before_a_clear_is_read() {
+    let channel = channel(9, [message(1), message(1), Body::Clear, message(1)]);
+    assert_eq!(offsets(&page(&channel, ReadFrom::Oldest, 9)), [4]);
+    let after = |offset| page(&channel, ReadFrom::After(at(offset)), 9).gap;
+    assert_eq!((after(1), after(2)), (Some(GapReason::Expired), None));
+}
+
+#[test]
+fn messages_before_a_branch_keep_their_epoch() {
+    let mut channel = channel(9, [message(1), message(1)]);
+    channel.replace_epoch(Epoch(2));
+    append(&mut channel, 9, [Body::Branch(EPOCH), message(1)]);
+    let rest = page(&channel, ReadFrom::After(at(1)), 9);
+    let positions: Vec<_> = rest.iter().map(|(position, _)| position).collect();
+    assert_eq!(
+        (positions, rest.gap),
+        (vec![at(2), channel.position()], None)
+    );
+    let lost = page(&channel, ReadFrom::After(at(3)), 9);
+    assert_eq!(lost.gap, Some(GapReason::NewEpoch));
+}
+
+proptest! {
+    #[test]
+    fn following_next_gives_each_kept_message_once(
+        are_messages in prop::collection::vec(any::<bool>(), 0..40),
+        kept in 0_u32..50,
+        limit in 1_u16..8,
+        is_forward: bool,
+    ) {
+        let body = |is_message: &bool| if *is_message { message(1) } else { Body::Blank };
+        let channel = channel(kept, are_messages.iter().map(body));
+        let all = page(&channel, ReadFrom::Oldest, 1_000);
+        let mut from = Some(if is_forward { ReadFrom::Oldest } else { ReadFrom::Newest });
+        let mut read = Vec::new();
+        for _ in 0..=are_messages.len() {
+            let Some(one) = from.map(|from| page(&channel, from, limit)) else { break };
+            from = one.next.map(if is_forward { ReadFrom::After } else { ReadFrom::Before });
+            let place = if is_forward { read.len() } else { 0 };
+            read.splice(place..place, offsets(&one));
+        }
+        prop_assert_eq!(from, None);
+        prop_assert_eq!(read, offsets(&all));
+    }
+}
