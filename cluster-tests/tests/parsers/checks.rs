@@ -154,7 +154,7 @@ fn signatures(bytes: &[u8]) {
         query,
     };
     assert!(auth::verify_request(&app, request("/a", &text), NOW).is_err());
-    assert!(token::verify(&app, &text, NOW).is_err());
+    assert!(token::verify(&app, &|_| None, &text, NOW).is_err());
     let (connection, channel) = ("1.2".parse().unwrap(), "private-a".parse().unwrap());
     assert!(auth::verify_channel(&app, connection, &channel, None, Some(&text)).is_err());
 
