@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::header::ORIGIN;
+use axum::http::header::{ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
@@ -46,6 +46,8 @@ const ORIGIN_CHARS_SHOWN: usize = 200;
 pub(crate) struct Attempt {
     pub(crate) context: Context,
     pub(crate) request: Parts,
+    /// The subprotocol of a WebSocket that the response accepts.
+    pub(crate) subprotocol: Option<&'static str>,
     transport: Transport,
 }
 
@@ -62,11 +64,22 @@ pub(crate) enum RefusalCause {
     Path,
 }
 
+impl RefusalCause {
+    pub(crate) fn of(code: ErrorCode) -> Self {
+        match code {
+            ErrorCode::RateLimited => Self::Rate,
+            ErrorCode::OverQuota | ErrorCode::OverCapacity => Self::Capacity,
+            _ => Self::Request(code.into()),
+        }
+    }
+}
+
 impl Attempt {
     pub(crate) fn new(context: Context, request: Request, transport: Transport) -> Self {
         Self {
             context,
             request: request.into_parts().0,
+            subprotocol: None,
             transport,
         }
     }
@@ -150,8 +163,11 @@ impl Attempt {
             .get::<OnUpgrade>()
             .filter(|_| is_upgrade)
             .cloned();
-        let agreed = compression::negotiate(self);
+        let mut agreed = compression::negotiate(self);
         client.compresses = !agreed.is_empty();
+        if let Some(name) = self.subprotocol {
+            agreed.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
+        }
         head.headers_mut().extend(agreed.clone());
         let handover = Handover {
             head,

@@ -18,7 +18,7 @@ use crate::admission::SharedAdmission;
 use crate::config::{Config, Mode};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
-use crate::core::token::Grant;
+use crate::core::token::{Grant, Purpose};
 use crate::history::Histories;
 use crate::in_flight::SharedInFlight;
 use crate::mesh;
@@ -40,6 +40,7 @@ pub(crate) struct Context {
     /// Limits the bodies of all requests together.
     pub(crate) bodies: SharedInFlight,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) started: Instant,
     /// Whether load balancers should send clients to other gateways.
     pub(crate) draining: watch::Receiver<bool>,
 }
@@ -52,10 +53,13 @@ impl Context {
 
     /// Returns what a token of this app allows. Counts an invalid token.
     pub(crate) async fn verify_token(&self, app: &App, token: &str) -> Result<Grant, Problem> {
-        self.tokens.verify(app, token).await.map_err(|error| {
-            self.metrics.count_auth_failure(error.reason());
-            Problem::new(error.code(), error.to_string())
-        })
+        self.tokens
+            .verify(Purpose::App, app, token)
+            .await
+            .map_err(|error| {
+                self.metrics.count_auth_failure(error.reason());
+                Problem::new(error.code(), error.to_string())
+            })
     }
 
     /// The address of a client, behind the trusted proxies.

@@ -203,6 +203,7 @@ async fn serve(
     });
     let _probe = lag::start(probed).map_err(Error::Thread)?;
     let context = context::Context {
+        started: std::time::Instant::now(),
         config: Arc::clone(&config),
         mesh: mesh.handle(),
         admission: mesh.admission(),

@@ -10,6 +10,7 @@
 //!
 //! A new protocol is a folder here that implements `Frontend`, and a line in `Frontends::of`.
 
+pub mod centrifuge;
 #[cfg(test)]
 mod lines;
 pub mod mastodon;
@@ -119,6 +120,7 @@ impl Frontends {
             None => vec![
                 Arc::new(pusher::PusherFrontend),
                 Arc::new(sse::SseFrontend),
+                Arc::new(centrifuge::CentrifugeFrontend::default()),
                 #[cfg(test)]
                 Arc::new(lines::LinesFrontend),
             ],

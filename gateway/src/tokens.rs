@@ -14,7 +14,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::core::token::key_set::{KeySet, PATIENCE};
-use crate::core::token::{self, Error, Grant, MissingKey, Verified, Verify};
+use crate::core::token::{self, Error, Grant, MissingKey, Purpose, Verified, Verify};
 use crate::protocol::Opaque;
 pub use fetching::fetch;
 
@@ -46,9 +46,14 @@ impl Tokens {
     }
 
     /// Checks a token. Returns at once, unless its key is unknown.
-    pub(crate) async fn verify(&self, app: &App, token: &str) -> Result<Grant, Error> {
+    pub(crate) async fn verify(
+        &self,
+        purpose: Purpose,
+        app: &App,
+        token: &str,
+    ) -> Result<Grant, Error> {
         let sets = |url: &str| self.sources.borrow().get(url)?.set.borrow().clone();
-        let verify = || token::verify(app, &sets, token, UnixTime::now());
+        let verify = || token::verify_for(purpose, app, &sets, token, UnixTime::now());
         let missing = match verify() {
             Err(Error::UnknownKey(missing)) => missing,
             verified => return verified,
@@ -65,10 +70,14 @@ impl Tokens {
 
     /// Answers the question of a session, if it is a [`Verify`].
     pub(crate) fn look_up(&self, question: &Opaque) -> Option<BoxFuture<'static, Opaque>> {
-        let Verify { app, token } = question.get()?;
+        let &Verify {
+            ref app,
+            ref token,
+            purpose,
+        } = question.get()?;
         let (tokens, app, token) = (self.clone(), Arc::clone(app), token.clone());
         Some(Box::pin(async move {
-            Opaque::new::<Verified>(tokens.verify(&app, &token).await.map(Arc::new))
+            Opaque::new::<Verified>(tokens.verify(purpose, &app, &token).await.map(Arc::new))
         }))
     }
 

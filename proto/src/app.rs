@@ -14,6 +14,7 @@ use crate::id::AppId;
 use crate::presence::INFO_BYTES_MAX;
 use crate::webhook::HiddenText;
 
+pub mod centrifuge;
 pub mod changes;
 pub mod issuer;
 pub mod origin;
@@ -90,6 +91,8 @@ pub struct App {
     pub authentication_timeout: Option<Duration>,
     /// The identity providers whose tokens it accepts.
     pub issuers: Vec<issuer::Issuer>,
+    /// `None`: it does not serve the Centrifuge protocol.
+    pub centrifuge: Option<Arc<centrifuge::Settings>>,
 }
 
 /// A token bucket's size and refill rate.
@@ -194,6 +197,7 @@ impl App {
             client_event_rate: None,
             authentication_timeout: None,
             issuers: Vec::new(),
+            centrifuge: None,
         }
     }
 
@@ -201,6 +205,24 @@ impl App {
     pub fn channel(&self, channel: ChannelName) -> ChannelKey {
         let app = self.id.clone();
         ChannelKey { app, channel }
+    }
+
+    /// Whether a client may subscribe to a channel without a signature or a token, in any protocol.
+    pub fn is_open(&self, channel: &ChannelName) -> bool {
+        match &self.centrifuge {
+            Some(settings) => settings.options_if_open(channel).is_some(),
+            None => channel.kind() == ChannelKind::Public,
+        }
+    }
+
+    /// Whether such a client may also get what was published before it subscribed.
+    pub fn is_past_open(&self, channel: &ChannelName) -> bool {
+        match &self.centrifuge {
+            Some(settings) => settings
+                .options_if_open(channel)
+                .is_some_and(|options| options.allows_past(true) && !options.is_cache),
+            None => self.is_open(channel),
+        }
     }
 
     /// The secrets that are valid.
@@ -234,6 +256,7 @@ pub struct Apps {
     /// The number of apps whose webhooks the cluster has not stored yet.
     pub undeclared: usize,
     all: Vec<Arc<App>>,
+    of_bare_paths: Option<Arc<App>>,
     by_key: HashMap<Arc<str>, Arc<App>>,
     by_id: HashMap<AppId, Arc<App>>,
 }
@@ -243,7 +266,15 @@ impl Apps {
     /// configuration refuses that earlier.
     pub fn new(apps: impl IntoIterator<Item = App>) -> Self {
         let all: Vec<_> = apps.into_iter().map(Arc::new).collect();
+        let serving = all
+            .iter()
+            .filter_map(|app| Some((app, app.centrifuge.as_ref()?)));
+        let is_only = serving.clone().count() == 1;
+        let of_bare_paths = serving
+            .clone()
+            .find(|(_, settings)| is_only || settings.bare_paths);
         Self {
+            of_bare_paths: of_bare_paths.map(|(app, _)| Arc::clone(app)),
             is_partial: false,
             undeclared: 0,
             by_key: all
@@ -269,6 +300,12 @@ impl Apps {
     /// All apps, in the order of the configuration.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<App>> {
         self.all.iter()
+    }
+
+    /// The app of Centrifuge's paths without a key: the first that asks for them, or the only one with
+    /// this protocol.
+    pub fn of_bare_paths(&self) -> Option<&Arc<App>> {
+        self.of_bare_paths.as_ref()
     }
 
     /// Finds the app of a client by its public key.

@@ -91,6 +91,12 @@ pub enum ChannelKind {
 }
 
 impl ChannelKind {
+    /// Whether the members of such a channel are connections, each with its own information, and not
+    /// users. Their joins and leaves do not count against its history. Since format 2.
+    pub fn lists_connections(self) -> bool {
+        !matches!(self, Self::Presence | Self::User)
+    }
+
     /// The kind of the channel with this name.
     pub fn of(name: &str) -> Self {
         // Longest prefix first: `private-encrypted-` also begins with `private-`.

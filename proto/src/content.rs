@@ -97,6 +97,23 @@ pub struct Content {
 struct Details {
     tags: Tags,
     publisher: Option<Publisher>,
+    keeping: Keeping,
+}
+
+/// How the owner treats a message, if not as usual. Since format 2.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Keeping {
+    /// Whether only connected subscribers get it. For all others it only occupies an offset.
+    pub is_transient: bool,
+    /// An epoch of the publisher, and a number. The message is dropped unless it is later than the
+    /// last version in the history.
+    pub version: Option<(Box<str>, u64)>,
+}
+
+impl Keeping {
+    pub(crate) fn is_usual(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl Content {
@@ -130,6 +147,26 @@ impl Content {
             self.details_mut().tags.append(&mut tags);
         }
         self
+    }
+
+    /// Sets how the owner treats it.
+    #[must_use]
+    pub fn with_keeping(mut self, keeping: Keeping) -> Self {
+        if !keeping.is_usual() {
+            self.details_mut().keeping = keeping;
+        }
+        self
+    }
+
+    /// How the owner treats it.
+    pub fn keeping(&self) -> &Keeping {
+        static USUAL: Keeping = Keeping {
+            is_transient: false,
+            version: None,
+        };
+        self.details
+            .as_ref()
+            .map_or(&USUAL, |details| &details.keeping)
     }
 
     /// The client that has published the message. `None`: a backend has.
@@ -167,7 +204,10 @@ impl Details {
         let tags = tags.map(|(name, value)| name.len() + value.len() + TAG_OVERHEAD);
         let publisher = self.publisher.iter();
         let texts = publisher.flat_map(|publisher| [&publisher.user, &publisher.info]);
-        size_of::<Self>()
+        let version = self.keeping.version.as_ref();
+        // Messages of format 1 count as much in each release.
+        size_of::<Self>() - size_of::<Keeping>()
+            + version.map_or(0, |(epoch, _)| size_of::<Keeping>() + epoch.len())
             + tags
                 .chain(texts.flatten().map(|text| text.len()))
                 .sum::<usize>()

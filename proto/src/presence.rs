@@ -58,6 +58,9 @@ pub enum Change {
         user: Arc<str>,
         /// Whether this was the user's last connection in the channel.
         is_last: bool,
+        /// What the member has joined with, where [each has its own](crate::channel::ChannelKind::lists_connections).
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        info: Option<Arc<str>>,
     },
 }
 
@@ -67,6 +70,14 @@ impl Change {
         match self {
             Self::Came { member, .. } => &member.user.id,
             Self::Went { user, .. } => user,
+        }
+    }
+
+    /// The connection of the member.
+    pub fn connection(&self) -> ConnectionId {
+        match self {
+            Self::Came { member, .. } => member.connection,
+            Self::Went { connection, .. } => *connection,
         }
     }
 
@@ -83,10 +94,11 @@ impl Change {
         }
     }
 
-    fn info(&self) -> Option<&str> {
+    /// What the others learn about the member.
+    pub fn info(&self) -> Option<&str> {
         match self {
             Self::Came { member, .. } => member.user.info.as_deref(),
-            Self::Went { .. } => None,
+            Self::Went { info, .. } => info.as_deref(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! One entry in the sequence of a channel.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::compat::PublicationWire;
@@ -97,17 +99,31 @@ impl Publication {
 
     /// Whether a cache channel keeps it for new subscribers: it is a message of a backend.
     pub fn is_cached(&self) -> bool {
-        self.content()
+        self.kept_content()
             .is_some_and(|content| content.publisher().is_none())
     }
 
-    /// The publication for a watcher of users: each change of connections is one of users.
+    /// The message, if this is one that clients can get later.
+    pub fn kept_content(&self) -> Option<&Content> {
+        self.content()
+            .filter(|content| !content.keeping().is_transient)
+    }
+
+    /// The publication for a client that was not connected: a transient message becomes a blank.
+    pub fn for_later(self: &Arc<Self>) -> Arc<Self> {
+        match (self.content(), self.kept_content()) {
+            (Some(_), None) => Arc::new(self.blank()),
+            _ => Arc::clone(self),
+        }
+    }
+
+    /// The publication, with a change of connections that is one of users, or is none.
     #[must_use]
-    pub fn of_users(&self) -> Self {
+    pub fn of_users(&self, is_of_users: bool) -> Self {
         let mut all = self.clone();
         match &mut all.body {
-            Body::Member(Change::Came { is_first, .. }) => *is_first = true,
-            Body::Member(Change::Went { is_last, .. }) => *is_last = true,
+            Body::Member(Change::Came { is_first, .. }) => *is_first = is_of_users,
+            Body::Member(Change::Went { is_last, .. }) => *is_last = is_of_users,
             _ => {}
         }
         all

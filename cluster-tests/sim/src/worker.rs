@@ -125,6 +125,7 @@ impl Worker {
                     cursor,
                     envelope: subscriptions.len() > 1,
                     rewind: None,
+                    forbidden: Vec::new(),
                     user: None,
                     valid_for: None,
                     restores_retry: false,

@@ -1,5 +1,6 @@
 //! The configuration of an app.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::app::AppLimits;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use super::app_argument::AppText;
+use super::centrifuge::CentrifugeConfig;
 use super::issuer::{IssuerConfig, issuers};
 use super::webhook::WebhookConfig;
 use super::written;
@@ -109,6 +111,9 @@ pub struct AppConfig {
     /// The identity providers whose tokens the app accepts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     issuers: Vec<IssuerConfig>,
+    /// The settings of the Centrifuge protocol.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) centrifuge: Option<CentrifugeConfig>,
 }
 
 /// A secret that is printed as `***`.
@@ -140,6 +145,7 @@ impl AppConfig {
             connections_scope: ConnectionsScope::default(),
             webhooks: Vec::new(),
             issuers: Vec::new(),
+            centrifuge: None,
             allowed_origins: any_origin(),
             connections_max: 0,
             connects_per_s: 0,
@@ -206,6 +212,10 @@ impl AppConfig {
         if let Some((name, least, most)) = self.out_of_bounds() {
             return Err((name.into(), format!("{name}: expected {least} to {most}")));
         }
+        self.centrifuge
+            .as_ref()
+            .map(CentrifugeConfig::settings)
+            .transpose()?;
         issuers(&self.issuers).map_err(|(key, message)| (key.into(), message))?;
         self.webhooks
             .iter()
@@ -237,7 +247,8 @@ impl AppConfig {
 
     /// A key that gateways of format 1 reject, if it has one.
     pub fn key_of_format_2(&self) -> Option<&'static str> {
-        (!self.issuers.is_empty()).then_some("issuers")
+        let issuers = (!self.issuers.is_empty()).then_some("issuers");
+        issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"))
     }
 
     /// Whether gateways have to share their numbers of connections.
@@ -337,6 +348,8 @@ impl AppConfig {
         let patience = u64::from(self.user_authentication_timeout_s);
         app.authentication_timeout = (patience > 0).then(|| Duration::from_secs(patience));
         app.issuers = issuers(&self.issuers).unwrap_or_default();
+        app.centrifuge =
+            (self.centrifuge.as_ref()).and_then(|config| config.settings().ok().map(Arc::new));
         app
     }
 }
@@ -349,7 +362,7 @@ fn mask<S: Serializer>(_: &Secret, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str("***")
 }
 
-fn yes() -> bool {
+pub(super) fn yes() -> bool {
     true
 }
 

@@ -16,12 +16,20 @@ use super::environment;
 use super::file::read_text;
 use super::values::trim;
 
-/// The keys whose value can be a reference, in addition to the headers of webhooks.
-const KEYS: [&str; 11] = [
+/// The keys whose value can be a reference, in addition to those of proxies and the headers of
+/// webhooks.
+const KEYS: [&str; 18] = [
     "apps[].id",
     "apps[].key",
     "apps[].secret",
     "apps[].previous_secret",
+    "apps[].centrifuge.api_key",
+    "apps[].centrifuge.tokens.secret",
+    "apps[].centrifuge.tokens.previous_secret",
+    "apps[].centrifuge.tokens.public_keys[]",
+    "apps[].centrifuge.subscription_tokens.secret",
+    "apps[].centrifuge.subscription_tokens.previous_secret",
+    "apps[].centrifuge.subscription_tokens.public_keys[]",
     "apps[].issuers[].public_key",
     "apps[].issuers[].secret",
     "apps[].webhooks[].url",
@@ -94,8 +102,15 @@ impl fmt::Display for Reference {
 /// A table in the place of a text, and its key.
 type ReferenceSite<'a, 'i> = (String, &'a mut Spanned<DeValue<'i>>);
 
+fn is_secret(key: &str) -> bool {
+    let of_proxy = key.strip_prefix("apps[].centrifuge.proxies.");
+    KEYS.contains(&key)
+        || key.starts_with(HEADERS)
+        || of_proxy.is_some_and(|key| key.ends_with(".url") || key.contains(".static_headers."))
+}
+
 fn find<'a, 'i>(key: String, value: &'a mut Spanned<DeValue<'i>>) -> Vec<ReferenceSite<'a, 'i>> {
-    if value.get_ref().is_table() && (KEYS.contains(&key.as_str()) || key.starts_with(HEADERS)) {
+    if value.get_ref().is_table() && is_secret(&key) {
         return vec![(key, value)];
     }
     match value.get_mut() {

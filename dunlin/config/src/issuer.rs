@@ -1,6 +1,7 @@
 //! The configuration of an identity provider.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proto::app::issuer::{ISSUERS_MAX, Issuer, Key, Keys};
 use proto::app::template::Template;
@@ -142,7 +143,7 @@ impl IssuerConfig {
                 let why = "required with jwks_url; otherwise the tokens of other applications would be valid";
                 Err(("audience", why.into()))
             }
-            (Some(url), None, None) => key_set(url).map_err(|why| ("jwks_url", why)),
+            (Some(url), None, None) => key_set(url).map(Keys::Set).map_err(|why| ("jwks_url", why)),
             (None, Some(pem), None) => gateway::tokens::pem::public_key(pem)
                 .map(Keys::One)
                 .map_err(|why| ("public_key", why)),
@@ -157,14 +158,14 @@ impl IssuerConfig {
     }
 }
 
-fn key_set(SecretUrl(url): &SecretUrl) -> Result<Keys, String> {
+pub(super) fn key_set(SecretUrl(url): &SecretUrl) -> Result<Arc<str>, String> {
     if !["http", "https"].contains(&url.scheme()) || url.authority().contains('@') {
         return Err("expected https:// or http://, without a user".into());
     }
-    Ok(Keys::Set(url.as_str().into()))
+    Ok(url.as_str().into())
 }
 
-fn shared(MaskedSecret(secret): &MaskedSecret) -> Result<Key, String> {
+pub(super) fn shared(MaskedSecret(secret): &MaskedSecret) -> Result<Key, String> {
     match secret.expose() {
         "" => Err("must not be empty".into()),
         text if text.contains("-----BEGIN") => {

@@ -46,6 +46,7 @@ mod address;
 pub mod app;
 pub mod app_argument;
 mod bus_login;
+mod centrifuge;
 pub mod database;
 pub mod early_log;
 pub mod environment;
@@ -518,6 +519,7 @@ impl Dev {
             // The default app of Soketi and Sockudo.
             let mut app = AppConfig::new("app-id", "app-key", Secret::new("app-secret"))?;
             app.client_events = true;
+            app.centrifuge = Some(centrifuge::CentrifugeConfig::for_development("app-secret"));
             file.sections.apps.push(app);
         }
         checked(&file, Self::from_file)

@@ -94,7 +94,7 @@ pub fn page() -> String {
          bytes, or has a unit: `64k`, `10MB`, `1GiB`. k, M and G are always powers of 1024. The items of a list are separated by commas, spaces or line ends. \
          In the file, a number can be in quotes, and a text can be a number.\n\n\
          **Secrets** need not be in the file. `{ env = \"NAME\" }` or `{ file = \"PATH\" }` can replace the text of `apps_database`, `bus`, `bus_user` and `bus_password`, \
-         of an app's `id`, `key`, `secret` and `previous_secret`, of an issuer's `public_key` and `secret`, and of a webhook's `url` and headers. A missing or empty secret is an error for the commands \
+         of an app's `id`, `key`, `secret` and `previous_secret`, of an issuer's `public_key` and `secret`, of Centrifuge's `api_key`, secrets and public keys, and of the `url` and headers of a webhook or proxy. A missing or empty secret is an error for the commands \
          that use it; only `previous_secret` may be empty. When such a file of an app changes, the app is read again.\n\n\
          ## Top level\n\nThe columns `dev`, `server`, `gateway` and `node` contain the default of each command, or – if the command does not use the key.\n",
     );
@@ -115,6 +115,10 @@ pub fn page() -> String {
         ("`[[apps]]`", "AppConfig"),
         ("`[[apps.webhooks]]`", "WebhookConfig"),
         ("`[[apps.issuers]]`", "IssuerConfig"),
+        ("`[apps.centrifuge]`", "CentrifugeConfig"),
+        ("`[apps.centrifuge.tokens]`", "CentrifugeTokens"),
+        ("`[[apps.centrifuge.namespaces]]`", "CentrifugeNamespace"),
+        ("`[apps.centrifuge.proxies.NAME]`", "CentrifugeProxy"),
         ("`[limits]`", "LimitsConfig"),
         ("`[[namespaces]]`", "NamespaceConfig"),
     ] {

@@ -196,6 +196,6 @@ fn all_events() -> Vec<Kind> {
     Kind::ALL.into()
 }
 
-fn number<const N: u32>() -> u32 {
+pub(super) fn number<const N: u32>() -> u32 {
     N
 }

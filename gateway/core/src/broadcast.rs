@@ -17,6 +17,10 @@ use proto::time::Timestamp;
 use crate::protocol::{Encoded, Encoding};
 use crate::retained::Retained;
 
+/// In the channel of a user: the event of a message for sessions, which no client receives. Backends
+/// cannot publish this name.
+pub const ORDER: &str = "dunlin:order";
+
 /// A step of a channel, and its encodings.
 #[derive(Debug)]
 pub struct Broadcast {
@@ -31,6 +35,7 @@ pub struct Broadcast {
     keeps: Keeps,
     /// Whether the subscribers are the connections of one user, and clients that watch the user.
     is_of_user: bool,
+    has_history: bool,
     slow: Slow,
     encodings: [OnceLock<Encoded>; Encoding::COUNT],
 }
@@ -84,6 +89,7 @@ impl Broadcast {
             position,
             keeps: Keeps::AsBefore,
             is_of_user: false,
+            has_history: true,
             slow: Slow::default(),
             encodings: Default::default(),
         }
@@ -114,6 +120,7 @@ impl Broadcast {
     pub fn under(self, rules: &ChannelRules<'_>) -> Self {
         Self {
             is_of_user: rules.is_of_user(),
+            has_history: rules.history.publications > 0,
             slow: rules.slow,
             ..self
         }
@@ -186,6 +193,11 @@ impl Broadcast {
         matches!(self.keeps, Keeps::Itself(since) if now.since(since) < CACHE_AGE)
     }
 
+    /// Whether its channel keeps publications.
+    pub fn has_history(&self) -> bool {
+        self.has_history
+    }
+
     /// What happens to subscribers that have no room for it.
     pub fn slow(&self) -> Slow {
         self.slow
@@ -214,8 +226,12 @@ impl Broadcast {
     /// several connections.
     pub fn is_silent(&self) -> bool {
         match self.body() {
-            Some(Body::Message(_)) => false,
-            Some(Body::Member(change)) => self.is_of_user || !change.is_of_users(),
+            Some(Body::Message(content)) => self.is_of_user && &*content.event == ORDER,
+            Some(Body::Member(change)) => {
+                self.is_of_user
+                    || !change.is_of_users()
+                    || self.key.channel.kind().lists_connections()
+            }
             Some(
                 Body::Disconnect | Body::Branch(_) | Body::Echo(_) | Body::Clear | Body::Blank,
             ) => true,

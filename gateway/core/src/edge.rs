@@ -182,6 +182,18 @@ impl Edge {
                         members.enter((key, connection), membership, uplink);
                     });
             }
+            Input::Register {
+                place,
+                key,
+                member: Member { connection, user },
+                users_max,
+            } => {
+                let membership = Membership::new(place, user, users_max).without_list();
+                self.uplinks
+                    .change(now, self.owners.of(&key), effects, |uplink, members| {
+                        members.enter((key, connection), membership, uplink);
+                    });
+            }
             Input::Attend {
                 place,
                 key,

@@ -13,6 +13,9 @@ use proto::rules::ChannelRules;
 
 use crate::broadcast::Broadcast;
 
+/// The message for an unsigned client, in a channel whose past is not open to all.
+pub const NEEDS_TOKEN: &str = "the history of this channel needs a token that names it";
+
 /// The messages from before its subscription that a client wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rewind {

@@ -55,6 +55,11 @@ impl<'a> Key<'a> {
         Ok(Self(value))
     }
 
+    /// A key of any characters, from a body. `None`: it is empty.
+    pub fn any(text: &'a str) -> Option<Self> {
+        (!text.is_empty()).then_some(Self(text.as_bytes()))
+    }
+
     /// The digests for one event of a batch, if the key belongs to the whole batch.
     pub fn of_event(self, at: usize, channel: &ChannelKey, body: Digest) -> Idempotency {
         let Idempotency { key, body } = self.in_channel(channel, body);

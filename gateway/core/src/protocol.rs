@@ -13,6 +13,7 @@
 //! A protocol is a folder here with a session and its encoders, and an entry in `PROTOCOLS`.
 //! The smallest example is `lines`.
 
+pub mod centrifuge;
 mod close;
 mod context;
 mod encoding;
@@ -42,6 +43,7 @@ const PROTOCOLS: &[&[Encoder]] = &[
     pusher::ENCODERS,
     sse::ENCODERS,
     mastodon::ENCODERS,
+    centrifuge::ENCODERS,
     lines::ENCODERS,
 ];
 

@@ -76,6 +76,15 @@ pub enum Step {
         /// What it has missed, if it resumes. Changes of the member list are not included.
         missed: Option<MissedPublications>,
     },
+    /// The owner has answered about a member that needs no list.
+    Registered {
+        /// Its place.
+        place: Place,
+        /// Its connection.
+        connection: ConnectionId,
+        /// Whether it is a member.
+        result: Result<(), ErrorCode>,
+    },
     /// A client may not become a member.
     Refused {
         /// Its place.
@@ -120,9 +129,9 @@ impl Step {
     pub fn workers(&self) -> Workers {
         match self {
             Self::Attached { worker, .. } | Self::Resumed { worker, .. } => Workers::only(*worker),
-            Self::Welcome { place, .. } | Self::Refused { place, .. } => {
-                Workers::only(place.worker)
-            }
+            Self::Welcome { place, .. }
+            | Self::Registered { place, .. }
+            | Self::Refused { place, .. } => Workers::only(place.worker),
             Self::Deliver { workers, .. }
             | Self::Gap { workers, .. }
             | Self::Members { workers, .. }

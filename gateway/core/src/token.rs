@@ -4,6 +4,7 @@
 //! The key decides the algorithm, never the token. Only `iss` and `kid` are used before the
 //! signature holds, to choose that key.
 
+mod centrifuge;
 mod grant;
 mod issuer;
 mod jwt;
@@ -113,9 +114,30 @@ pub type KeySets<'a> = &'a dyn Fn(&str) -> Option<Arc<KeySet>>;
 
 /// Checks a token of an app or of one of its issuers. Returns what it allows.
 pub fn verify(app: &App, sets: KeySets<'_>, token: &str, now: UnixTime) -> Result<Grant, Error> {
+    verify_for(Purpose::App, app, sets, token, now)
+}
+
+/// Checks a token of any kind.
+pub fn verify_for(
+    purpose: Purpose,
+    app: &App,
+    sets: KeySets<'_>,
+    token: &str,
+    now: UnixTime,
+) -> Result<Grant, Error> {
     let jwt = Jwt::parse(token)?;
     // The key is public, so the comparison need not take constant time.
-    if jwt.algorithm == "HS256" && jwt.key_id.as_deref() == Some(&*app.key) {
+    let is_own = jwt.algorithm == "HS256" && jwt.key_id.as_deref() == Some(&*app.key);
+    if purpose != Purpose::App {
+        if is_own {
+            return Err(Error::Malformed(
+                "is one of the app, not one for Centrifuge",
+            ));
+        }
+        if let Some(keys) = centrifuge::keys(purpose, app, &jwt)? {
+            return centrifuge::verify(purpose, keys, sets, &jwt, now);
+        }
+    } else if is_own {
         let mut keys = app.secrets().cloned().map(Key::Secret);
         if !keys.any(|key| jwt.is_signed_by(&key)) {
             return Err(Error::WrongSignature);
@@ -128,6 +150,17 @@ pub fn verify(app: &App, sets: KeySets<'_>, token: &str, now: UnixTime) -> Resul
     Grant::of_issuer(issuer, &jwt.claims, now)
 }
 
+/// For what a token is shown. Each has its own keys and claims, so none is valid for another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Pusher clients, event streams and the HTTP API.
+    App,
+    /// The connection of a Centrifuge client. The app's issuers are valid here too.
+    Connection,
+    /// One subscription of a Centrifuge client.
+    Subscription,
+}
+
 /// The question of a session to the shell, which has the clock and the key sets. The answer is a
 /// [`Verified`].
 pub struct Verify {
@@ -135,6 +168,8 @@ pub struct Verify {
     pub app: Arc<App>,
     /// The token.
     pub token: String,
+    /// For what it is shown.
+    pub purpose: Purpose,
 }
 
 impl fmt::Debug for Verify {

@@ -457,6 +457,18 @@ impl<S: io::Write> Worker<S> {
                     welcome.send(&mut self.delivery(), place.index, key);
                 }
             }
+            Step::Registered {
+                place,
+                connection,
+                result,
+            } => {
+                if self.clients.is_connected(place.index, connection) {
+                    let (clients, hub) = (&mut self.clients, &self.channels.hub);
+                    self.presence
+                        .registered(clients, hub, place.index, key, result);
+                    self.timers.schedule_session(clients, place.index);
+                }
+            }
             Step::Refused {
                 place,
                 connection,
@@ -499,6 +511,7 @@ impl<S: io::Write> Worker<S> {
             Task::Join(subscription, user) => {
                 presence.join(clients, channels, client, &subscription, user)
             }
+            Task::Enter(channel, user) => presence.register(clients, client, channel, user),
             Task::Unsubscribe(channel) => {
                 if let Some(connection) = clients.connection(client) {
                     let key = connection.key(channel);

@@ -25,6 +25,7 @@ use crate::metrics::Metrics;
 use crate::problem::{Problem, shown_path};
 use crate::request::wants_websocket;
 use crate::server::counted;
+pub(super) use api::refused;
 
 #[derive(Debug)]
 pub(super) struct PusherFrontend;
@@ -66,6 +67,10 @@ pub(crate) fn prime_metrics(metrics: &Metrics) {
         "unsubscribe",
         "signin",
         "refresh",
+        "connect",
+        "presence",
+        "history",
+        "rpc",
         "ping",
         "pong",
         "unsupported",
@@ -112,7 +117,7 @@ async fn connect(
 }
 
 /// The response for a path without a route.
-async fn unknown_path(State(context): State<Context>, request: Request) -> Response {
+pub(super) async fn unknown_path(State(context): State<Context>, request: Request) -> Response {
     if wants_websocket(&request) {
         return refuse_path(&context, request).await;
     }
@@ -120,7 +125,7 @@ async fn unknown_path(State(context): State<Context>, request: Request) -> Respo
         return health::options(State(context)).await;
     }
     let problem = Problem::unknown_route(request.uri().path());
-    api::refused(problem, !request.body().is_end_stream())
+    refused(problem, !request.body().is_end_stream())
 }
 
 /// Refuses a WebSocket at a path that has none. The client gets a close code, because after an

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 pub use gateway_core::protocol::sse::*;
 use proto::app::App;
-use proto::channel::ChannelKind;
+use proto::channel::{ChannelKind, ChannelName};
 use proto::error::ErrorCode;
 
 use super::Frontend;
@@ -74,7 +74,15 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     let stream = stream_parameters(&request.uri, &request.headers, &app.bounds)
         .map_err(|(code, message)| Problem::new(code, message))?;
     let grant = authorize(attempt, app, &stream).await?;
-    check_rewind(&attempt.context, app, &stream)?;
+    let is_named = |channel| {
+        grant
+            .as_ref()
+            .is_some_and(|grant| grant.may_subscribe(channel))
+    };
+    let forbidden =
+        (stream.channels.iter()).filter(|channel| !app.is_past_open(channel) && !is_named(channel));
+    let forbidden: Vec<_> = forbidden.cloned().collect();
+    check_rewind(&attempt.context, app, &stream, &forbidden)?;
 
     let mut head = axum::http::Response::new(());
     head.headers_mut().extend(STREAM_HEAD);
@@ -86,6 +94,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
                 cursor: stream.cursor,
                 envelope: stream.envelope,
                 rewind: stream.rewind,
+                forbidden,
                 user: grant.as_ref().and_then(Grant::user_channel),
                 valid_for: grant.map(|grant| grant.valid_for),
                 restores_retry: permit.may_have_been_shed(),
@@ -105,12 +114,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
 
 fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
     let code = problem.code;
-    let cause = match code {
-        ErrorCode::RateLimited => RefusalCause::Rate,
-        ErrorCode::OverQuota | ErrorCode::OverCapacity => RefusalCause::Capacity,
-        _ => RefusalCause::Request(code.into()),
-    };
-    attempt.count_refusal(app, cause);
+    attempt.count_refusal(app, RefusalCause::of(code));
     let mut response = problem.into_response();
     // Without this header the page cannot read the reason.
     if let Some(app) = app.filter(|_| code != ErrorCode::ForbiddenOrigin) {
@@ -135,7 +139,7 @@ async fn authorize(
     };
     for channel in &stream.channels {
         let why = match (channel.kind(), &grant) {
-            (ChannelKind::Public, _) => continue,
+            _ if app.is_open(channel) => continue,
             (ChannelKind::Presence | ChannelKind::User, _) => {
                 "presence channels and user channels need a WebSocket connection"
             }
@@ -150,7 +154,12 @@ async fn authorize(
 }
 
 /// Checks the rewind of each channel without a cursor.
-fn check_rewind(context: &Context, app: &App, stream: &Stream) -> Result<(), Problem> {
+fn check_rewind(
+    context: &Context,
+    app: &App,
+    stream: &Stream,
+    forbidden: &[ChannelName],
+) -> Result<(), Problem> {
     let channels = stream.channels.iter().zip(&stream.cursor);
     for (channel, _) in channels.filter(|(_, cursor)| stream.rewind.is_some() && cursor.is_none()) {
         let rules = context
@@ -159,6 +168,10 @@ fn check_rewind(context: &Context, app: &App, stream: &Stream) -> Result<(), Pro
             .rules(&app.channel(channel.clone()));
         history::check_rewind(&rules)
             .map_err(|(code, why)| Problem::new(code, format!("{channel}: {why}")))?;
+        if forbidden.contains(channel) {
+            let message = format!("{channel}: {}", history::NEEDS_TOKEN);
+            return Err(Problem::new(ErrorCode::ForbiddenHistory, message));
+        }
         if context.format.borrow().is_one() {
             return Err(Problem::of_owner(ErrorCode::UpgradePending));
         }

@@ -109,10 +109,21 @@ impl Tokens {
 /// The app and the issuer of each key set, and its URL.
 fn key_sets(apps: &Apps) -> impl Iterator<Item = ([&str; 2], &Arc<str>)> {
     apps.iter().filter(|app| app.enabled).flat_map(|app| {
-        app.issuers.iter().filter_map(|issuer| match &issuer.keys {
+        let of_issuers = app.issuers.iter().filter_map(|issuer| match &issuer.keys {
             Keys::Set(url) => Some(([app.id.as_str(), &issuer.name], url)),
             Keys::One(_) => None,
-        })
+        });
+        let of_centrifuge = app.centrifuge.iter().flat_map(|settings| {
+            [
+                ("centrifuge", &settings.tokens),
+                ("centrifuge subscriptions", &settings.subscription_tokens),
+            ]
+        });
+        of_issuers.chain(
+            of_centrifuge.filter_map(|(name, keys)| {
+                Some(([app.id.as_str(), name], keys.jwks_url.as_ref()?))
+            }),
+        )
     })
 }
 

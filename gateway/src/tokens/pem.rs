@@ -2,11 +2,12 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use proto::app::issuer::Key;
-use x509_parser::oid_registry::{OID_EC_P256, OID_SIG_ED25519};
+use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_SIG_ED25519};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
-const EXPECTED: &str = "expected a public key or a certificate in PEM, for RSA, P-256 or Ed25519";
+const EXPECTED: &str =
+    "expected a public key or a certificate in PEM, for RSA, P-256, P-384 or Ed25519";
 
 /// Reads a public key or a certificate: PEM, also in one line with `\n`, or only its base64.
 ///
@@ -38,6 +39,7 @@ fn of_info(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
     match (info.parsed(), bytes.len()) {
         (Ok(PublicKey::RSA(rsa)), _) => Key::rsa(rsa.modulus, rsa.exponent),
         (_, 65) if curve == Some(OID_EC_P256) => Ok(Key::P256(bytes)),
+        (_, 97) if curve == Some(OID_NIST_EC_P384) => Ok(Key::P384(bytes)),
         (_, 32) if info.algorithm.algorithm == OID_SIG_ED25519 => Ok(Key::Ed25519(bytes)),
         _ => Err(EXPECTED.into()),
     }

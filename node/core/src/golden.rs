@@ -485,6 +485,7 @@ fn golden_presence_records() {
         connection,
         user: "u".into(),
         is_last: true,
+        info: None,
     };
     let records = vec![
         Record::Presence(Box::new(PresencePiece {

@@ -58,6 +58,8 @@ pub enum Key {
     },
     /// An uncompressed point on the curve P-256.
     P256(Vec<u8>),
+    /// An uncompressed point on the curve P-384.
+    P384(Vec<u8>),
     /// A public key of Ed25519.
     Ed25519(Vec<u8>),
 }

@@ -1121,6 +1121,7 @@ fn golden_marks() {
         connection: member().connection,
         user: "u".into(),
         is_last: true,
+        info: None,
     };
     check(
         &marked(Body::Member(went)),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::TERMINATE;
 use crate::channel::ChannelKey;
-use crate::content::{Content, Payload, Publisher, Tags};
+use crate::content::{Content, Keeping, Payload, Publisher, Tags};
 use crate::format::Format;
 use crate::id::ConnectionId;
 use crate::message::{Idempotency, Publish, SequenceNumber};
@@ -70,6 +70,8 @@ struct Extension {
     binary: Option<Bytes>,
     tags: Tags,
     publisher: Option<Publisher>,
+    #[serde(default, skip_serializing_if = "Keeping::is_usual")]
+    keeping: Keeping,
 }
 
 /// A message in the fields that publishes and publications share.
@@ -91,7 +93,11 @@ impl Content {
                 && publisher.info.is_none()
         };
         let is_text = matches!(self.data, Payload::Text(_));
-        if is_text && self.tags().is_empty() && self.publisher().is_none_or(is_implied) {
+        if is_text
+            && self.tags().is_empty()
+            && self.keeping().is_usual()
+            && self.publisher().is_none_or(is_implied)
+        {
             Format::One
         } else {
             Format::Two
@@ -109,6 +115,7 @@ impl From<&Content> for Fields {
             binary,
             tags: content.tags().clone(),
             publisher: content.publisher().cloned(),
+            keeping: content.keeping().clone(),
         });
         Self {
             event: Arc::clone(&content.event),
@@ -129,7 +136,9 @@ impl From<Fields> for Content {
                 if let Some(bytes) = extension.binary {
                     content.data = bytes.into();
                 }
-                content = content.with_tags(extension.tags);
+                content = content
+                    .with_tags(extension.tags)
+                    .with_keeping(extension.keeping);
                 extension.publisher
             }
             None => is_of_client.then_some(Publisher {

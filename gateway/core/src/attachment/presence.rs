@@ -254,7 +254,7 @@ impl Presence {
 }
 
 /// Applies a publication that is being delivered. Returns what the workers receive: a change of
-/// the members that they must not show becomes a blank.
+/// the members is one of users exactly if it changes their view.
 pub(super) fn apply(
     presence: Option<&mut Presence>,
     epoch: Epoch,
@@ -267,12 +267,11 @@ pub(super) fn apply(
         }
         return publication;
     };
-    match roster.is_some_and(|roster| roster.apply(epoch, publication.offset, change)) {
-        true if change.is_of_users() => publication,
-        // After a gap the view of the members was wrong.
-        true => Arc::new(publication.of_users()),
-        false => Arc::new(publication.blank()),
+    let is_of_users = roster.is_some_and(|roster| roster.apply(epoch, publication.offset, change));
+    if is_of_users == change.is_of_users() {
+        return publication;
     }
+    Arc::new(publication.of_users(is_of_users))
 }
 
 impl Entrant {

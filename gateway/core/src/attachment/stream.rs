@@ -139,7 +139,7 @@ impl Stream {
     }
 
     fn store(&mut self, publication: &Arc<Publication>, steps: &mut Vec<Step>) {
-        self.window.push(Arc::clone(publication));
+        self.window.push(publication.for_later());
         steps.push(Step::Stored {
             offset: publication.offset,
             bytes: publication.bytes(),

@@ -70,6 +70,17 @@ pub enum Input {
         /// The position from which it resumes.
         cursor: Option<Position>,
     },
+    /// A client wants to become a member of a channel, and needs no list of its users.
+    Register {
+        /// Its place.
+        place: Place,
+        /// The channel.
+        key: ChannelKey,
+        /// The connection and its user.
+        member: Member,
+        /// The limit of members, if the app has a lower one than the server.
+        users_max: Option<u32>,
+    },
     /// A client wants to become a member of a channel whose members are only counted.
     Attend {
         /// Its place.

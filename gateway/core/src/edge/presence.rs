@@ -42,6 +42,8 @@ pub(super) struct Membership {
     users_max: Option<u32>,
     /// Whether an owner may have received it.
     is_stated: bool,
+    /// Whether its client waits for the list of users.
+    has_list: bool,
 }
 
 impl Members {
@@ -51,6 +53,15 @@ impl Members {
 
     pub(super) fn contains(&self, member: &MemberKey) -> bool {
         self.all.contains_key(member)
+    }
+
+    /// The place of a member whose client only waits for the answer of the owner.
+    pub(super) fn without_list(&self, member: &MemberKey) -> Option<Place> {
+        let membership = self
+            .all
+            .get(member)
+            .filter(|membership| !membership.has_list);
+        membership.map(|membership| membership.place)
     }
 
     pub(super) fn enter(
@@ -132,6 +143,14 @@ impl Membership {
             user,
             users_max,
             is_stated: false,
+            has_list: true,
+        }
+    }
+
+    pub(super) fn without_list(self) -> Self {
+        Self {
+            has_list: false,
+            ..self
         }
     }
 

@@ -253,6 +253,19 @@ impl Edge {
         effects: &mut Vec<Effect>,
     ) {
         let route = &self.owners[shard];
+        if let Some(place) = self.uplinks.members(shard).without_list(&member)
+            && result != Err(ErrorCode::UnknownOutcome)
+        {
+            // The session ends a membership that is refused.
+            let (key, connection) = member;
+            let result = result.map(drop);
+            let step = Step::Registered {
+                place,
+                connection,
+                result,
+            };
+            return effects.push(Effect::Step { key, step });
+        }
         match result {
             Ok(position) if self.uplinks.members(shard).contains(&member) => {
                 let (key, connection) = member;

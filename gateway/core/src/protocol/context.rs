@@ -97,6 +97,11 @@ pub enum Action {
     /// Subscribe as a member. [`Notice::Joined`](super::Notice::Joined) or
     /// [`Notice::NotJoined`](super::Notice::NotJoined) follows.
     Join(Subscription, User),
+    /// Become a member of a channel without its list of users. [`Notice::Entered`](super::Notice::Entered)
+    /// or [`Notice::NotJoined`](super::Notice::NotJoined) follows. [`Self::Unsubscribe`] ends it.
+    Enter(ChannelName, User),
+    /// Handle a message that the client has sent by another way.
+    Receive(Bytes),
     /// End a subscription, if there is one.
     Unsubscribe(ChannelName),
     /// Report when users go online or offline.
@@ -126,6 +131,8 @@ pub enum Action {
     },
     /// Tell the shell of the protocol something that needs no answer.
     Report(Opaque),
+    /// Ask [`Session::due`](super::Session::due) again, after a notice or a broadcast has started a timer.
+    Schedule,
     /// Update a metric.
     Count(Metric),
     /// End the connection.
@@ -163,6 +170,8 @@ pub enum Recover {
     From(Position),
     /// It first receives some earlier messages, and can resume later.
     Rewind(Rewind),
+    /// It has a cursor and may not resume, so it begins with a gap.
+    Forbidden,
 }
 
 /// What only a session can count. The texts are labels of metrics.
@@ -186,6 +195,12 @@ impl Context<'_> {
     pub fn send(&mut self, bytes: Bytes) {
         self.output.push(bytes, self.now);
         self.writes.has_queued = true;
+    }
+
+    /// Queues the answer to a request. It can be long, and does not count as slow reading.
+    pub fn send_answer(&mut self, bytes: Bytes) {
+        self.send(bytes);
+        self.output.outbox.owe();
     }
 
     /// Queues the shared frame of a broadcast, if it has one. This does not count as a delivery.
@@ -314,7 +329,7 @@ impl Recover {
     pub fn cursor(self) -> Option<Position> {
         match self {
             Self::From(cursor) => Some(cursor),
-            Self::No | Self::OptIn | Self::Rewind(_) => None,
+            Self::No | Self::OptIn | Self::Rewind(_) | Self::Forbidden => None,
         }
     }
 }

@@ -28,6 +28,7 @@ pub enum Encoded {
     /// Subscribers receive nothing.
     Nothing,
     /// A value from which the [filter](super::Session::filter) of each session chooses the bytes.
+    /// Subscriptions without a filter get this call too.
     Parsed(Opaque),
 }
 

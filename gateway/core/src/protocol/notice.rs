@@ -25,6 +25,8 @@ pub enum Notice<'a> {
         /// The number of members, if these are only some of them.
         count: Option<u32>,
     },
+    /// The client is a member of this channel, without a subscription.
+    Entered(&'a ChannelName),
     /// The client could not become a member of a channel, or could not rewind it.
     NotJoined {
         /// The channel.

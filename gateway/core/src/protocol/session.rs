@@ -1,11 +1,12 @@
 //! The state that a protocol keeps for one connection, and the calls that the worker makes to it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::time::Timestamp;
 
-use super::{Activity, Close, Context, Farewell, Notice, Opaque};
+use super::{Acknowledgement, Activity, Close, Context, Farewell, Notice, Opaque};
 use crate::broadcast::Broadcast;
 
 /// The protocol of one connection. No call may wait: a session that needs an answer from outside
@@ -33,8 +34,20 @@ pub trait Session: fmt::Debug + Send {
     /// Handles the result of an action, or news for the client.
     fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>);
 
+    /// Acknowledges a subscription. Returns how many of the first `missed` steps the acknowledgement
+    /// includes. The others follow as deliveries.
+    fn acknowledge(
+        &mut self,
+        acknowledgement: Acknowledgement<'_>,
+        _missed: &[Arc<Broadcast>],
+        context: &mut Context<'_>,
+    ) -> usize {
+        self.notify(Notice::Subscribed(acknowledgement), context);
+        0
+    }
+
     /// Chooses what the client receives of a broadcast, and [delivers](Context::deliver) it. Only
-    /// called for filtered subscriptions.
+    /// called for filtered subscriptions, and for [parsed](super::Encoded::Parsed) forms.
     fn filter(&mut self, _broadcast: &Broadcast, _context: &mut Context<'_>) {}
 
     /// The time until the next [`tick`](Self::tick). The worker asks again after each tick,

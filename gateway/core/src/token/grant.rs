@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::jwt::Members;
 use super::pattern::{Pattern, text_of};
 use super::{Error, PATTERNS_MAX, SKEW_SECS};
+use crate::protocol::centrifuge::Terms;
 
 /// The user and the rights of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub struct Grant {
     pub exp: u64,
     /// How long it was still valid when it was verified.
     pub valid_for: Duration,
+    /// What a token for Centrifuge says besides.
+    pub terms: Option<Box<Terms>>,
     subscribe: Vec<Pattern>,
     publish: Vec<Pattern>,
     client_events: Vec<Pattern>,
@@ -106,6 +109,23 @@ impl Grant {
         Ok(grant)
     }
 
+    /// The grant of a token for Centrifuge. It has no patterns.
+    pub(super) fn of_terms(terms: Terms, now: UnixTime) -> Self {
+        let user = Some(&terms.user).filter(|id| !id.is_empty());
+        Self {
+            user: user.map(|id| User {
+                id: id.as_str().into(),
+                info: None,
+            }),
+            exp: terms.expire_at.filter(|at| *at > 0).unwrap_or(u64::MAX),
+            valid_for: terms.valid_for(now).unwrap_or(Duration::MAX),
+            terms: Some(Box::new(terms)),
+            subscribe: Vec::new(),
+            publish: Vec::new(),
+            client_events: Vec::new(),
+        }
+    }
+
     /// A grant without channels, if the token is valid now.
     fn new(
         claims: &Members,
@@ -129,6 +149,7 @@ impl Grant {
             }),
             exp,
             valid_for: UnixTime(exp.saturating_mul(1_000_000)).since(now),
+            terms: None,
             subscribe: Vec::new(),
             publish: Vec::new(),
             client_events: Vec::new(),

@@ -1,5 +1,7 @@
 //! Whether a token comes from an issuer of the app, and is meant for the app.
 
+use std::sync::Arc;
+
 use proto::app::App;
 use proto::app::issuer::{Issuer, Key, Keys};
 use serde_json::Value;
@@ -31,34 +33,41 @@ pub(super) fn check_signature(
         Keys::One(key) => return check(key),
         Keys::Set(url) => url,
     };
-    if !["RS256", "ES256", "EdDSA", "Ed25519"].contains(&&*jwt.algorithm) {
+    if !["RS256", "ES256", "ES384", "EdDSA", "Ed25519"].contains(&&*jwt.algorithm) {
         return Err(Error::WrongAlgorithm("RS256, ES256 or EdDSA"));
     }
+    check(&key_of_set(url, sets, jwt)?)
+}
+
+/// The key that a token names in the set at a URL.
+pub(super) fn key_of_set(url: &Arc<str>, sets: KeySets<'_>, jwt: &Jwt<'_>) -> Result<Key, Error> {
     let set = sets(url);
     let key = set.as_ref().map(|set| set.find(jwt)).transpose()?;
-    check(key.flatten().ok_or_else(|| {
+    key.flatten().cloned().ok_or_else(|| {
         Error::UnknownKey(MissingKey {
-            url: url.clone(),
+            url: Arc::clone(url),
             issued_at: jwt.claims.date("iat").unwrap_or_default(),
         })
-    })?)
+    })
 }
 
 pub(super) fn check_claims(issuer: &Issuer, claims: &Members) -> Result<(), Error> {
-    let check = |claim: &String, wanted: &Value| {
-        let has = match claims.find(claim) {
-            Some(Value::Array(values)) => values.contains(wanted),
-            Some(Value::String(words)) if SCOPES.contains(&&**claim) => {
-                words == *wanted || words.split(' ').any(|word| wanted == word)
-            }
-            value => value.as_ref() == Some(wanted),
-        };
-        has.then_some(())
-            .ok_or_else(|| Error::WrongClaim(claim.clone()))
-    };
     if let Some((claim, audience)) = &issuer.audience {
-        check(claim, &audience.as_str().into())?;
+        check_claim(claims, claim, &audience.as_str().into())?;
     }
     let mut required = issuer.required.iter();
-    required.try_for_each(|(claim, wanted)| check(claim, wanted))
+    required.try_for_each(|(claim, wanted)| check_claim(claims, claim, wanted))
+}
+
+/// Checks that a claim has or lists a value.
+pub(super) fn check_claim(claims: &Members, claim: &str, wanted: &Value) -> Result<(), Error> {
+    let has = match claims.find(claim) {
+        Some(Value::Array(values)) => values.contains(wanted),
+        Some(Value::String(words)) if SCOPES.contains(&claim) => {
+            words == *wanted || words.split(' ').any(|word| wanted == word)
+        }
+        value => value.as_ref() == Some(wanted),
+    };
+    has.then_some(())
+        .ok_or_else(|| Error::WrongClaim(claim.into()))
 }

@@ -5,18 +5,15 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hmac::Mac;
+use proto::app::Secret;
 use proto::app::issuer::Key;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
-    UnparsedPublicKey,
-};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{Error, TOKEN_BYTES_MAX, keyed};
+use super::{Error, TOKEN_BYTES_MAX};
 
 /// A token that is decoded, and not verified. Keys and addresses of keys in its header are ignored.
 pub(super) struct Jwt<'a> {
@@ -64,23 +61,35 @@ impl<'a> Jwt<'a> {
 
     /// Whether this key has signed the token, with the key's own algorithm.
     pub(super) fn is_signed_by(&self, key: &Key) -> bool {
+        self.has_algorithm_of(key) && self.is_signed_with(key)
+    }
+
+    /// Whether this key has signed the token, with any algorithm for its type.
+    pub(super) fn is_signed_with(&self, key: &Key) -> bool {
         let (signed, signature) = (self.signed, &*self.signature);
-        self.has_algorithm_of(key)
-            && match key {
-                Key::Secret(secret) => {
-                    let mac = keyed(secret).chain_update(signed);
-                    mac.verify_slice(signature).is_ok()
-                }
-                Key::Rsa { n, e } => RsaPublicKeyComponents { n, e }
-                    .verify(&RSA_PKCS1_2048_8192_SHA256, signed, signature)
-                    .is_ok(),
-                Key::P256(point) => UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point)
-                    .verify(signed, signature)
-                    .is_ok(),
-                Key::Ed25519(point) => UnparsedPublicKey::new(&ED25519, point)
-                    .verify(signed, signature)
-                    .is_ok(),
-            }
+        let hmac = |algorithm, secret: &Secret| {
+            let key = ring::hmac::Key::new(algorithm, secret.expose().as_bytes());
+            ring::hmac::verify(&key, signed, signature)
+        };
+        let rsa = |algorithm, n, e| {
+            RsaPublicKeyComponents::<&[u8]> { n, e }.verify(algorithm, signed, signature)
+        };
+        let curve = |algorithm: &'static dyn VerificationAlgorithm, point| {
+            UnparsedPublicKey::new(algorithm, point).verify(signed, signature)
+        };
+        match (&*self.algorithm, key) {
+            ("HS256", Key::Secret(secret)) => hmac(ring::hmac::HMAC_SHA256, secret),
+            ("HS384", Key::Secret(secret)) => hmac(ring::hmac::HMAC_SHA384, secret),
+            ("HS512", Key::Secret(secret)) => hmac(ring::hmac::HMAC_SHA512, secret),
+            ("RS256", Key::Rsa { n, e }) => rsa(&signature::RSA_PKCS1_2048_8192_SHA256, n, e),
+            ("RS384", Key::Rsa { n, e }) => rsa(&signature::RSA_PKCS1_2048_8192_SHA384, n, e),
+            ("RS512", Key::Rsa { n, e }) => rsa(&signature::RSA_PKCS1_2048_8192_SHA512, n, e),
+            ("ES256", Key::P256(point)) => curve(&signature::ECDSA_P256_SHA256_FIXED, point),
+            ("ES384", Key::P384(point)) => curve(&signature::ECDSA_P384_SHA384_FIXED, point),
+            ("EdDSA" | "Ed25519", Key::Ed25519(point)) => curve(&signature::ED25519, point),
+            _ => return false,
+        }
+        .is_ok()
     }
 
     pub(super) fn has_algorithm_of(&self, key: &Key) -> bool {
@@ -94,6 +103,7 @@ pub(super) fn algorithm(key: &Key) -> &'static str {
         Key::Secret(_) => "HS256",
         Key::Rsa { .. } => "RS256",
         Key::P256(_) => "ES256",
+        Key::P384(_) => "ES384",
         Key::Ed25519(_) => "EdDSA",
     }
 }
@@ -120,6 +130,14 @@ impl Members {
     pub(super) fn get<T: DeserializeOwned>(&self, name: &str) -> serde_json::Result<Option<T>> {
         let parsed = self.raw(name).map(|raw| serde_json::from_str(raw.get()));
         parsed.transpose()
+    }
+
+    /// The object of these members.
+    pub(super) fn select<T: DeserializeOwned>(&self, names: &[&str]) -> serde_json::Result<T> {
+        let members = names
+            .iter()
+            .filter_map(|name| Some((name, self.raw(name)?)));
+        serde_json::from_str(&serde_json::to_string(&BTreeMap::from_iter(members))?)
     }
 
     /// The value with this name, or at this JSON pointer if it begins with a slash.

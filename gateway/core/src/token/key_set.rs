@@ -95,11 +95,14 @@ fn key(jwk: &Value) -> Option<Key> {
         let text = jwk[name].as_str()?.trim_end_matches('=');
         URL_SAFE_NO_PAD.decode(text).ok()
     };
-    let coordinate = |name| bytes(name).filter(|bytes| bytes.len() == 32);
+    let coordinate = |name, length| bytes(name).filter(|bytes| bytes.len() == length);
+    let point =
+        |length| Some([vec![4], coordinate("x", length)?, coordinate("y", length)?].concat());
     let key = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
         ("RSA", _) => Key::rsa(&bytes("n")?, &bytes("e")?).ok()?,
-        ("EC", Some("P-256")) => Key::P256([vec![4], coordinate("x")?, coordinate("y")?].concat()),
-        ("OKP", Some("Ed25519")) => Key::Ed25519(coordinate("x")?),
+        ("EC", Some("P-256")) => Key::P256(point(32)?),
+        ("EC", Some("P-384")) => Key::P384(point(48)?),
+        ("OKP", Some("Ed25519")) => Key::Ed25519(coordinate("x", 32)?),
         _ => return None,
     };
     let signs = jwk["use"].as_str().is_none_or(|usage| usage == "sig");

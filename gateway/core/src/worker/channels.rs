@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::namespace::{ClientHistory, Namespaces};
-use proto::position::Position;
+use proto::position::{Gap, Position};
 use proto::presence::User;
 use proto::rules::{ChannelRules, Source};
 
@@ -92,7 +93,7 @@ impl Channels {
             }
             // A repeated subscribe repeats the acknowledgement, if there was one.
             Subscribed::Already(Some(position)) => {
-                self.acknowledge(clients, index, &key, shown(position), None)
+                self.acknowledge(clients, index, &key, shown(position), None);
             }
             Subscribed::Already(None) => {}
         }
@@ -119,6 +120,7 @@ impl Channels {
         let past = match recover {
             Recover::Rewind(_) => Past::Awaited(self.beginnings.number(), member.cloned()),
             Recover::From(_) if self.cursor(&key, recover).is_none() => Past::Forbidden,
+            Recover::Forbidden => Past::Forbidden,
             Recover::No | Recover::OptIn | Recover::From(_) => Past::ByCursor,
         };
         let wish = SubscribeOptions {
@@ -309,15 +311,16 @@ impl Channels {
         }
     }
 
-    /// Acknowledges a subscription: the client receives all later publications.
+    /// Acknowledges a subscription: the client receives all later publications. `missed`: for a client
+    /// that resumes. Returns how many of these it has received with the acknowledgement.
     pub(super) fn acknowledge<S: io::Write>(
         &mut self,
         clients: &mut Clients<S>,
         index: ConnectionIndex,
         key: &ChannelKey,
         position: Option<Position>,
-        recovered: Option<bool>,
-    ) {
+        missed: Option<Result<&[Arc<Broadcast>], Gap>>,
+    ) -> usize {
         let now = clients.now;
         if let Some(since) = clients
             .open_mut(index)
@@ -330,11 +333,15 @@ impl Channels {
         let acknowledgement = Acknowledgement {
             channel,
             position,
-            recovered,
+            recovered: missed.map(|missed| missed.is_ok()),
             request,
         };
-        clients.notify(&self.hub, index, Notice::Subscribed(acknowledgement));
+        let missed = missed.and_then(Result::ok).unwrap_or_default();
+        let included = clients.call(&self.hub, index, |session, context| {
+            session.acknowledge(acknowledgement, missed, context)
+        });
         self.send_count(clients, index, key);
+        included.unwrap_or_default()
     }
 
     /// Sends the known number of subscribers. A new subscriber may not change it, so no broadcast

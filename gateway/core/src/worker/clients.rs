@@ -64,6 +64,7 @@ pub(super) struct Clients<S> {
 pub(super) enum Task {
     Subscribe(Subscription),
     Join(Subscription, User),
+    Enter(ChannelName, User),
     Unsubscribe(ChannelName),
     Watch(Watchlist),
     /// The session waits no longer, and the client has sent more.

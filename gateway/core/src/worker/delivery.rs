@@ -137,11 +137,10 @@ impl<S: io::Write> Delivery<'_, S> {
             }
             if broadcast.excludes(open.connection.id()) {
                 self.exclude(recipient, broadcast);
-            } else if view.is_filtered {
-                let (sent, saved) = self.filter(index, broadcast, is_direct);
-                counts.add(transport, sent, saved);
-                counts.gone += u64::from(self.clients.get(index).is_none());
-            } else if let Encoded::Frame(frame) = broadcast.encoded(view.encoding) {
+                continue;
+            }
+            let shared = (!view.is_filtered).then(|| broadcast.encoded(view.encoding));
+            if let Some(Encoded::Frame(frame)) = shared {
                 let (frame, saved) = frame.for_client(deflater);
                 if client
                     .output
@@ -157,8 +156,12 @@ impl<S: io::Write> Delivery<'_, S> {
                     bytes: frame.len() as u64,
                 };
                 counts.add(transport, sent, saved);
+            } else if let None | Some(Encoded::Parsed(_)) = shared {
+                let (sent, saved) = self.filter(index, broadcast, is_direct);
+                counts.add(transport, sent, saved);
+                counts.gone += u64::from(self.clients.get(index).is_none());
             } else {
-                if let Encoded::Position(bytes) = broadcast.encoded(view.encoding) {
+                if let Some(Encoded::Position(bytes)) = shared {
                     client.output.push(bytes.clone(), now);
                 }
                 open.progress.skip_to(broadcast.position());

@@ -1,11 +1,12 @@
 //! Members of presence channels, and clients that have signed in as a user.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
+use proto::channel::{ChannelKey, ChannelName};
+use proto::error::ErrorCode;
 use proto::id::ConnectionId;
 use proto::message::MissedPublications;
 use proto::namespace;
@@ -20,7 +21,7 @@ use super::resuming::Replay;
 use super::rewinding;
 use crate::broadcast::Broadcast;
 use crate::edge;
-use crate::hub::{NewMember, ResumedSubscriber, Subscribed};
+use crate::hub::{Hub, NewMember, ResumedSubscriber, Subscribed};
 use crate::protocol::{Acknowledgement, Notice, Recover, Subscription};
 use crate::retained::Retained;
 use crate::step::Place;
@@ -37,6 +38,8 @@ const GRACE_OF_MOVED: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Presence {
     changes: VecDeque<edge::Input>,
+    /// The memberships that do not depend on a subscription.
+    registered: BTreeMap<ConnectionIndex, Vec<ChannelKey>>,
 }
 
 /// What a client receives when it has become a member, or may watch the members.
@@ -111,6 +114,62 @@ impl Presence {
         });
     }
 
+    /// A client wants to become a member of a channel, and needs no list of its users.
+    pub(super) fn register<S: io::Write>(
+        &mut self,
+        clients: &Clients<S>,
+        index: ConnectionIndex,
+        channel: ChannelName,
+        user: User,
+    ) {
+        let Some(connection) = clients.connection(index) else {
+            return;
+        };
+        let (key, worker) = (connection.key(channel), clients.worker);
+        self.registered.entry(index).or_default().push(key.clone());
+        self.changes.push_back(edge::Input::Register {
+            place: Place { worker, index },
+            key,
+            users_max: connection.app().bounds.users_max,
+            member: Member {
+                connection: connection.id(),
+                user,
+            },
+        });
+    }
+
+    /// The owner has answered that wish, perhaps again after a failover.
+    pub(super) fn registered<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        hub: &Hub,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        result: Result<(), ErrorCode>,
+    ) {
+        let (channel, request) = (&key.channel, None);
+        let notice = result.map_or_else(
+            |code| Notice::NotJoined {
+                channel,
+                code,
+                request,
+            },
+            |()| Notice::Entered(channel),
+        );
+        if self
+            .registered
+            .get(&index)
+            .is_some_and(|keys| keys.contains(key))
+        {
+            clients.notify(hub, index, notice);
+        }
+    }
+
+    fn unregister(&mut self, index: ConnectionIndex, key: &ChannelKey) -> bool {
+        let keys = self.registered.get_mut(&index);
+        keys.is_some_and(|keys| keys.extract_if(.., |other| other == key).count() > 0)
+    }
+
     /// A client wants to learn whether the user of a channel is online.
     pub(super) fn watch(&mut self, place: Place, connection: ConnectionId, key: ChannelKey) {
         self.changes.push_back(edge::Input::Watch {
@@ -128,7 +187,9 @@ impl Presence {
         connection: ConnectionId,
         key: &ChannelKey,
     ) {
-        if channels.hub.has(index, key) && channels.rules(key).has_roster() {
+        if self.unregister(index, key)
+            || channels.hub.has(index, key) && channels.rules(key).has_roster()
+        {
             self.changes.push_back(edge::Input::Exit {
                 key: key.clone(),
                 connection,
@@ -149,6 +210,16 @@ impl Presence {
         } else {
             GRACE
         };
+        for key in self.registered.remove(&index).unwrap_or_default() {
+            // A client that returns has another connection, so only users are worth waiting for.
+            let grace = (!key.channel.kind().lists_connections()).then_some(grace);
+            let connection = departure.connection;
+            self.changes.push_back(edge::Input::Exit {
+                key,
+                connection,
+                grace,
+            });
+        }
         for (key, is_watcher) in channels.hub.channels_of(index) {
             let rules = channels.rules(key);
             if rules.has_roster() && !is_watcher {
@@ -282,7 +353,7 @@ impl Welcome {
         match missed {
             Some(MissedPublications::Publications(publications)) => {
                 if let Past::Rewound(page) = &past {
-                    delivery.send_page(key, recipient, page);
+                    delivery.send_page(key, recipient, &page.broadcasts);
                 }
                 let replay = Replay {
                     key,

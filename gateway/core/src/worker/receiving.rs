@@ -86,13 +86,7 @@ impl<S: io::Write> Reader<'_, S> {
         if open.held.is_none() && !open.session.is_waiting() {
             return self.pass(frame);
         }
-        if !open.held.get_or_insert_default().push(frame) {
-            self.clients.count(Count::Limited(Limiter::Messages));
-            let message =
-                "too many messages have arrived while an earlier one waits for its answer";
-            let close = Close::new(CloseReason::TooManyMessages, message);
-            self.clients.close(self.index, &close);
-        }
+        self.clients.hold(self.index, frame);
         None
     }
 

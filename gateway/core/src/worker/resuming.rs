@@ -115,22 +115,37 @@ impl<S: io::Write> Delivery<'_, S> {
         let broadcasts = replay.broadcasts(&self.channels.rules(replay.key));
         let mut counts = Counts::default();
         for subscriber in subscribers {
-            let page = self.page_for(replay.key, subscriber);
-            let start = page.as_ref().map_or(subscriber.cursor, |page| page.start);
-            self.acknowledge(replay.key, subscriber, start, true);
             let seen = broadcasts.partition_point(|broadcast| {
                 broadcast.position().offset <= subscriber.cursor.offset
             });
             let missed = &broadcasts[seen..];
-            // A long history comes in parts, and only the first one counts.
-            if let Some(page) = page {
-                self.send_page(replay.key, subscriber.recipient, &page);
-            } else if !subscriber.told || cause == Cause::Acknowledged {
-                self.clients.count(Count::Resumed {
-                    missed: !missed.is_empty(),
-                });
-            }
-            self.send(subscriber.recipient, missed, cause, &mut counts);
+            let included = if let Some(page) = self.page_for(replay.key, subscriber) {
+                let all = Ok(&*page.broadcasts);
+                let included = self.acknowledge(replay.key, subscriber, page.start, all);
+                self.send_page(
+                    replay.key,
+                    subscriber.recipient,
+                    &page.broadcasts[included..],
+                );
+                0
+            } else {
+                let included =
+                    self.acknowledge(replay.key, subscriber, subscriber.cursor, Ok(missed));
+                // A long history comes in parts, and only the first one counts.
+                if !subscriber.told || cause == Cause::Acknowledged {
+                    self.clients.count(Count::Resumed {
+                        missed: !missed.is_empty(),
+                    });
+                }
+                included
+            };
+            counts.delivered += included as u64;
+            self.send(
+                subscriber.recipient,
+                &missed[included..],
+                cause,
+                &mut counts,
+            );
         }
         self.clients
             .count(Count::Delivered(replay.key.app.clone(), counts));
@@ -149,14 +164,14 @@ impl<S: io::Write> Delivery<'_, S> {
         }
     }
 
-    pub(super) fn send_page(&mut self, key: &ChannelKey, recipient: Recipient, page: &Rewound) {
+    pub(super) fn send_page(
+        &mut self,
+        key: &ChannelKey,
+        recipient: Recipient,
+        page: &[Arc<Broadcast>],
+    ) {
         let mut counts = Counts::default();
-        self.send(
-            recipient,
-            &page.broadcasts,
-            Cause::Acknowledged,
-            &mut counts,
-        );
+        self.send(recipient, page, Cause::Acknowledged, &mut counts);
         self.clients
             .count(Count::Delivered(key.app.clone(), counts));
     }
@@ -191,9 +206,9 @@ impl<S: io::Write> Delivery<'_, S> {
             let client = self.clients.get(subscriber.recipient.connection);
             if client.is_some_and(|client| client.transport() == Transport::Stream) {
                 self.send(subscriber.recipient, &broadcast, Cause::Missed, &mut counts);
-                self.acknowledge(key, subscriber, gap.latest, false);
+                self.acknowledge(key, subscriber, gap.latest, Err(gap));
             } else {
-                self.acknowledge(key, subscriber, gap.latest, false);
+                self.acknowledge(key, subscriber, gap.latest, Err(gap));
                 self.send(subscriber.recipient, &broadcast, Cause::Missed, &mut counts);
             }
         }
@@ -207,15 +222,16 @@ impl<S: io::Write> Delivery<'_, S> {
         key: &ChannelKey,
         subscriber: &ResumedSubscriber,
         position: Position,
-        recovered: bool,
-    ) {
+        missed: Result<&[Arc<Broadcast>], Gap>,
+    ) -> usize {
         let index = subscriber.recipient.connection;
         if subscriber.told {
             // The client may have missed a new number while it was not among the subscribers.
             self.channels.send_count(self.clients, index, key);
+            0
         } else {
             self.channels
-                .acknowledge(self.clients, index, key, Some(position), Some(recovered));
+                .acknowledge(self.clients, index, key, Some(position), Some(missed))
         }
     }
 }

@@ -12,7 +12,7 @@ mod listing;
 pub(super) mod publishing;
 mod users;
 
-pub(super) use access::refused;
+pub(crate) use access::refused;
 
 /// The label of publishes that come by the API.
 pub(super) const SOURCE: &str = "http";

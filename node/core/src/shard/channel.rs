@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use proto::channel::ChannelKey;
+use proto::channel::{ChannelKey, ChannelKind};
 use proto::inspection::ChannelState;
 use proto::message::{MissedPublications, Since};
 use proto::namespace::HistoryLimits;
@@ -222,6 +222,19 @@ impl Channel {
                 (head, MissedPublications::Publications(publications))
             }
         }
+    }
+
+    /// Sets its kind, which decides what counts against its history.
+    pub fn set_kind(&mut self, kind: ChannelKind) {
+        self.history.set_kind(kind);
+    }
+
+    /// Whether its history has this version of a publisher's epoch, or a later one.
+    pub fn has_version(&self, (epoch, number): &(Box<str>, u64)) -> bool {
+        let mut kept = self.history.kept(Offset::ZERO..self.head.next()).rev();
+        let last =
+            kept.find_map(|(_, publication)| publication.content()?.keeping().version.as_ref());
+        last.is_some_and(|(known, last)| (epoch.is_empty() || epoch == known) && number <= last)
     }
 
     /// Reads pages of its history.

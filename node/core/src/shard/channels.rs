@@ -277,6 +277,7 @@ impl Channels {
     fn insert(&mut self, key: &ChannelKey, mut channel: Channel) {
         let rules = self.namespaces.rules(key);
         channel.is_durable = rules.is_durable;
+        channel.set_kind(rules.access);
         channel.is_cache = rules.is_cache;
         channel.is_fed = matches!(rules.source, Source::Feed { .. });
         let after = channel.account(key);

@@ -9,9 +9,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use proto::channel::ChannelKind;
 use proto::namespace::HistoryLimits;
 use proto::position::{Epoch, Offset};
-use proto::publication::Publication;
+use proto::publication::{Body, Publication};
 use proto::time::Timestamp;
 
 /// How many earlier publications the answer for a client includes. Other clients that
@@ -21,6 +22,11 @@ const ALONG: usize = 32;
 /// Most bytes of these earlier publications.
 const ALONG_BYTES_MAX: usize = 32 * 1_024;
 
+/// Most entries of a history that its limits do not count. Beyond this, they push messages out.
+const UNCOUNTED_MAX: u32 = 16_384;
+/// Most blanks in one answer, in place of entries that are no longer kept.
+const BLANKS_MAX: usize = 4_096;
+
 /// The memory of an entry in the repair log, with the names in it.
 const REPAIR_ENTRY_BYTES: usize = 160;
 
@@ -28,7 +34,7 @@ const REPAIR_ENTRY_BYTES: usize = 160;
 #[derive(Debug, Default)]
 pub struct History {
     ring: VecDeque<(Timestamp, Arc<Publication>)>,
-    /// The bytes of all publications that are not retired.
+    /// The bytes of all counted publications that are not retired.
     bytes: usize,
     /// How many publications, at the front, are retired.
     retired: u32,
@@ -36,6 +42,12 @@ pub struct History {
     held: u32,
     /// How many of the publications that are not retired are branches. The limit does not count them.
     branches: u32,
+    /// Whether joins and leaves are [uncounted](Self::is_uncounted).
+    lists_connections: bool,
+    /// How many of the publications that are not retired are uncounted.
+    uncounted: u32,
+    /// How many of the last retired publications were uncounted. A client misses nothing with them.
+    skipped: u64,
     /// The [`memory`] of all publications, and of those in the repair log.
     memory: usize,
     held_memory: usize,
@@ -86,11 +98,12 @@ impl History {
         }
         self.memory += memory(&publication);
         self.held_memory += memory(&publication);
-        self.bytes += publication.bytes();
+        self.count(&publication);
         self.branches += u32::from(publication.branch().is_some());
         self.ring.push_back((now, publication));
         self.held += 1;
-        while self.len() - self.branches as usize > limits.publications as usize
+        while self.len() - (self.branches + self.uncounted) as usize > limits.publications as usize
+            || self.uncounted > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
             || self.bytes > limits.bytes as usize
         {
             self.retire();
@@ -140,7 +153,38 @@ impl History {
             bytes,
             retired,
             held,
+            ..Self::default()
         }
+    }
+
+    /// Counts the publications for a channel of this kind.
+    pub fn set_kind(&mut self, kind: ChannelKind) {
+        (self.lists_connections, self.bytes, self.uncounted) = (kind.lists_connections(), 0, 0);
+        for at in self.retired as usize..self.ring.len() {
+            self.count(&Arc::clone(&self.ring[at].1));
+        }
+    }
+
+    /// Whether no client that returns needs a publication.
+    fn is_uncounted(&self, publication: &Publication) -> bool {
+        match &publication.body {
+            Body::Member(_) => self.lists_connections,
+            Body::Message(content) => content.keeping().is_transient,
+            _ => false,
+        }
+    }
+
+    fn count(&mut self, publication: &Publication) {
+        if self.is_uncounted(publication) {
+            self.uncounted += 1;
+        } else {
+            self.bytes += publication.bytes();
+        }
+    }
+
+    /// Whether a client has missed something that is no longer kept. It has everything up to `after`.
+    pub fn has_lost(&self, after: Offset, head: Offset) -> bool {
+        after.0.saturating_add(self.skipped) < self.earliest(head).0 - 1
     }
 
     /// Retires publications that are too old.
@@ -241,7 +285,12 @@ impl History {
         let first = self.begin(audience);
         let earliest = self.first(head, audience);
         if after.next() < earliest {
-            return Past::Expired;
+            if audience == Audience::Gateway || self.has_lost(after, head) {
+                return Past::Expired;
+            }
+            let blank = |offset| Arc::new(Publication::of_owner(Offset(offset), Body::Blank));
+            let skipped = (after.next().0..earliest.0).take(BLANKS_MAX);
+            return Past::Publications(skipped.map(blank).collect());
         }
         let at = first + (after.next().0 - earliest.0) as usize;
         let along = match audience {
@@ -257,7 +306,11 @@ impl History {
         });
         let along = self.ring.range(at - along..at);
         let along = along.map(|(_, publication)| publication);
-        Past::Publications(along.chain(wanted).cloned().collect())
+        let all = along.chain(wanted);
+        Past::Publications(match audience {
+            Audience::Gateway => all.cloned().collect(),
+            Audience::Client => all.map(Publication::for_later).collect(),
+        })
     }
 
     /// How many publications before the one at `at` are included for clients.
@@ -305,7 +358,11 @@ impl History {
     /// Retires the oldest publication.
     fn retire(&mut self) {
         if let Some((_, publication)) = self.ring.get(self.retired as usize) {
-            self.bytes -= publication.bytes();
+            if self.is_uncounted(publication) {
+                (self.uncounted, self.skipped) = (self.uncounted - 1, self.skipped + 1);
+            } else {
+                (self.bytes, self.skipped) = (self.bytes - publication.bytes(), 0);
+            }
             self.branches -= u32::from(publication.branch().is_some());
             self.retired += 1;
         }

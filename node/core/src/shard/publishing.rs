@@ -67,6 +67,12 @@ impl<'a> Publishing<'a> {
         {
             return Ok(Outcome::Accepted(first));
         }
+        if let Some(version) = &content.keeping().version
+            && let Some(channel) = self.appender.channels.get(&key)
+            && channel.has_version(version)
+        {
+            return Ok(Outcome::Accepted(channel.position()));
+        }
         self.check_copies(&key, standby)?;
         let Appender {
             replication,

@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
         match read.from {
             ReadFrom::Oldest => self.fill(&mut page, limit, kept(earliest..end)),
             ReadFrom::After(position) => {
-                let is_expired = position.offset.0 < earliest.0 - 1;
+                let is_expired = self.history.has_lost(position.offset, self.head.offset);
                 page.gap = self.check(position, position.offset);
                 page.gap = page.gap.or(is_expired.then_some(GapReason::Expired));
                 let first = page
@@ -99,7 +99,8 @@ impl<'a> Reader<'a> {
         let earliest = self.earliest();
         self.fill(page, limit, self.history.kept(earliest..end).rev());
         page.messages.reverse();
-        let lacks_beginning = earliest.min(end) > Offset(1);
+        let lacks_beginning =
+            end > Offset(1) && self.history.has_lost(Offset::ZERO, self.head.offset);
         if limit > 0 && page.next.is_none() && lacks_beginning {
             page.gap = Some(GapReason::Expired);
         }
@@ -114,7 +115,7 @@ impl<'a> Reader<'a> {
     ) {
         let (mut bytes, mut last) = (0, None);
         for (examined, (_, publication)) in entries.enumerate() {
-            let is_message = publication.content().is_some();
+            let is_message = publication.kept_content().is_some();
             bytes += if is_message { publication.bytes() } else { 0 };
             if page.messages.len() == limit
                 || examined == EXAMINED_MAX

@@ -32,11 +32,15 @@ pub struct Roster {
     users: BTreeMap<Arc<str>, UserEntry>,
     /// The bytes of the ids and infos of all users.
     texts: usize,
+    /// Whether each member has its own info, and counts against the limit.
+    pub(super) lists_connections: bool,
 }
 
 #[derive(Debug)]
 struct MemberEntry {
     user: Arc<str>,
+    /// Only in a roster that lists connections. Its users have none.
+    info: Option<Arc<str>>,
     /// The gateway that last stated the member.
     gateway: GatewayRef,
     /// Whether the gateway has stated the member to this owner.
@@ -75,13 +79,14 @@ impl Roster {
             members: BTreeMap::new(),
             users: BTreeMap::new(),
             texts: 0,
+            lists_connections: false,
         };
         &EMPTY
     }
 
-    /// The ids of the users, in order.
+    /// The ids of the users, in order. Anonymous members have none.
     pub fn user_ids(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.users.keys()
+        self.users.keys().filter(|id| !id.is_empty())
     }
 
     /// Decides on a member that a gateway states. The limit of users is `users_max`, but at
@@ -100,7 +105,9 @@ impl Roster {
             };
         }
         let most = users_max.map_or(USERS_MAX, |most| USERS_MAX.min(most as usize));
-        if self.users.len() >= most && !self.users.contains_key(&member.user.id) {
+        if self.lists_connections && self.members.len() >= most
+            || self.users.len() >= most && !self.users.contains_key(&member.user.id)
+        {
             return Admission::Full;
         }
         Admission::New
@@ -124,12 +131,14 @@ impl Roster {
 
     /// The change when a member leaves. `None`: there is no such member.
     pub fn without(&self, connection: ConnectionId) -> Option<Change> {
-        let user = Arc::clone(&self.members.get(&connection)?.user);
+        let entry = self.members.get(&connection)?;
+        let (user, info) = (Arc::clone(&entry.user), entry.info.clone());
         let is_last = self.users.get(&user)?.connections == 1;
         Some(Change::Went {
             connection,
             user,
             is_last,
+            info,
         })
     }
 
@@ -151,11 +160,16 @@ impl Roster {
             Some((id, _)) => Arc::clone(id),
             None => Arc::clone(&user.id),
         };
+        let (own, of_user) = match self.lists_connections {
+            true => (user.info.clone(), None),
+            false => (None, user.info.clone()),
+        };
+        self.texts += own.as_ref().map_or(0, |info| info.len());
         let here = self
             .users
             .entry(Arc::clone(&id))
             .or_insert_with(|| UserEntry {
-                info: user.info.clone(),
+                info: of_user,
                 connections: 0,
             });
         if here.connections == 0 {
@@ -164,6 +178,7 @@ impl Roster {
         here.connections += 1;
         let entry = MemberEntry {
             user: id,
+            info: own,
             gateway: gateway.clone(),
             is_confirmed,
         };
@@ -178,6 +193,7 @@ impl Roster {
             .users
             .get_mut(&entry.user)
             .expect("each member has a user in the index");
+        self.texts -= entry.info.as_ref().map_or(0, |info| info.len());
         user.connections -= 1;
         if user.connections == 0 {
             self.texts -= user.texts(&entry.user);
@@ -269,12 +285,13 @@ impl Roster {
         for (&connection, entry) in self.members.range((from, Bound::Unbounded)) {
             let here = &self.users[&entry.user];
             bytes += MEMBER_BYTES + here.texts(&entry.user);
+            bytes += entry.info.as_ref().map_or(0, |info| info.len());
             if bytes > PAGE_BYTES_MAX && !page.is_empty() {
                 return (page, true);
             }
             let user = User {
                 id: Arc::clone(&entry.user),
-                info: here.info.clone(),
+                info: entry.info.clone().or_else(|| here.info.clone()),
             };
             page.push(Member { connection, user });
         }
@@ -297,26 +314,31 @@ impl Roster {
         let mut gateways: Vec<GatewayRef> = self.gateways().cloned().collect();
         gateways.sort_unstable();
         gateways.dedup();
-        let mut connections: BTreeMap<&Arc<str>, Vec<(ConnectionId, u32)>> = BTreeMap::new();
+        let mut connections: BTreeMap<_, Vec<(ConnectionId, u32)>> = BTreeMap::new();
         for (connection, entry) in &self.members {
             let gateway = gateways.binary_search(&entry.gateway).unwrap_or_default();
-            let of_user = connections.entry(&entry.user).or_default();
+            let of_user = connections.entry((&entry.user, &entry.info)).or_default();
             of_user.push((*connection, gateway as u32));
         }
-        let users = connections.into_iter().map(|(id, connections)| UserPiece {
-            user: User {
-                id: Arc::clone(id),
-                info: self.users.get(id).and_then(|here| here.info.clone()),
-            },
-            connections,
-        });
+        let users = connections
+            .into_iter()
+            .map(|((id, own), connections)| UserPiece {
+                user: User {
+                    id: Arc::clone(id),
+                    info: own.clone().or_else(|| self.users.get(id)?.info.clone()),
+                },
+                connections,
+            });
         let users = users.collect();
         Some(RosterPiece { gateways, users })
     }
 
     /// A roster from another process. Inconsistent members are left out.
-    pub fn of_piece(piece: &RosterPiece) -> Self {
-        let mut roster = Self::default();
+    pub fn of_piece(piece: &RosterPiece, lists_connections: bool) -> Self {
+        let mut roster = Self {
+            lists_connections,
+            ..Self::default()
+        };
         for UserPiece { user, connections } in &piece.users {
             for (connection, gateway) in connections {
                 if let Some(gateway) = piece.gateways.get(*gateway as usize) {

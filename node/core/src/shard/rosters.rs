@@ -120,6 +120,7 @@ impl Rosters {
             Some((stored_key, roster)) => (Some(stored_key), roster),
             None => (None, Roster::default()),
         };
+        roster.lists_connections = key.channel.kind().lists_connections();
         let before = account(&roster);
         change(&mut roster);
         self.usage

@@ -37,6 +37,14 @@ kinds! {
         "Check `jwks_url`, and that the gateways reach it.",
     );
 
+    /// The subject is the app and the name of the proxy.
+    BACKEND_FAILS = Kind::new(
+        "backend_fails",
+        Impact::Risk,
+        "Requests to a proxy of an app fail, so its Centrifuge clients get errors",
+        "Check the app's backend, and the proxy's `url`, `timeout_ms` and `requests_max`.",
+    );
+
     /// The subject is the id of their cluster.
     FOREIGN_NODES = Kind::new(
         "foreign_nodes",

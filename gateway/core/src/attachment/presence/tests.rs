@@ -63,6 +63,7 @@ impl Owner {
                 connection,
                 user: id.into(),
                 is_last: true,
+                info: None,
             }
         };
         self.users.apply(&change);

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::channel::{ChannelKind, ChannelName};
+use proto::app::App;
+use proto::channel::ChannelName;
 use proto::id::ConnectionId;
 use proto::position::{Gap, Position};
 use proto::presence::Users;
@@ -180,12 +181,15 @@ pub(super) enum ServerMessage {
 
 impl Command {
     /// The token that it has in place of a signature.
-    pub(super) fn token(&self) -> Option<&str> {
+    pub(super) fn token(&self, app: &App) -> Option<&str> {
         match self {
-            // Public channels ignore `auth`.
-            Self::Subscribe { channel, auth, .. } => auth
-                .as_deref()
-                .filter(|auth| is_token(auth) && ChannelKind::of(channel) != ChannelKind::Public),
+            // Open channels ignore `auth`.
+            Self::Subscribe { channel, auth, .. } => auth.as_deref().filter(|auth| {
+                is_token(auth)
+                    && !channel
+                        .parse()
+                        .is_ok_and(|channel| app.is_past_open(&channel))
+            }),
             Self::SignIn { auth, .. } if is_token(auth) => Some(auth),
             Self::Refresh { token } => Some(token),
             _ => None,

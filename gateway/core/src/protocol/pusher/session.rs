@@ -60,7 +60,7 @@ impl Session for PusherSession {
         if let Frame::Text(text) = frame {
             match decode(text) {
                 Ok(command) => {
-                    let token = command.token().map(|token| {
+                    let token = command.token(context.connection.app()).map(|token| {
                         let tokens = self.tokens.get_or_insert_default();
                         tokens.show(token, self.sign_in.channel(), context)
                     });
@@ -164,7 +164,7 @@ impl Session for PusherSession {
             Notice::Watched(news) => ServerMessage::Watched(news),
             Notice::NotPublished { event, code, .. } => not_published(event, code),
             Notice::RateLimited(message) => error(Some(MESSAGE_REJECTED), message),
-            Notice::Announcement(_) | Notice::Moving(_) => return,
+            Notice::Entered(_) | Notice::Announcement(_) | Notice::Moving(_) => return,
         };
         context.send(message.frame());
     }

@@ -51,12 +51,22 @@ impl PusherSession {
         if access == ChannelKind::User {
             return self.subscribe_to_user(channel, &request, context);
         }
-        let lease = match access {
-            ChannelKind::Public => None,
-            _ => authorize(&channel, &request, context)?,
+        let app = context.connection.app();
+        let is_signed =
+            !app.is_open(&channel) || request.auth.is_some() && !app.is_past_open(&channel);
+        let lease = match is_signed {
+            true => authorize(&channel, &request, context)?,
+            false => None,
         };
-        self.sign_in.is_authenticated |= access != ChannelKind::Public;
-        let recover = recover(&channel, &request, context)?;
+        self.sign_in.is_authenticated |= is_signed;
+        let recover = match recover(&channel, &request, context)? {
+            recover if is_signed || app.is_past_open(&channel) => recover,
+            Recover::From(_) => Recover::Forbidden,
+            Recover::Rewind(_) => {
+                return Err(Refusal::Forbidden(about(&channel, history::NEEDS_TOKEN)));
+            }
+            recover => recover,
+        };
         let encoding = if recover == Recover::No {
             PLAIN
         } else {

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::broadcasts::PLAIN;
 use super::message::ServerMessage;
 use crate::protocol::{Action, Close, CloseReason, Context, Opaque, Recover, Subscription};
-use crate::token::{Error, Grant, Verified, Verify};
+use crate::token::{Error, Grant, Purpose, Verified, Verify};
 
 /// How long before an expiry the client is asked for a new token.
 const WARNING: Duration = Duration::from_secs(60);
@@ -83,7 +83,14 @@ impl Tokens {
             Some((_, Status::Unverified)) | None => {
                 self.latest = Some((hash, Status::Unverified));
                 let (app, token) = (Arc::clone(context.connection.app()), token.to_owned());
-                let (question, request) = (Opaque::new(Verify { app, token }), None);
+                let (question, request) = (
+                    Opaque::new(Verify {
+                        app,
+                        token,
+                        purpose: Purpose::App,
+                    }),
+                    None,
+                );
                 context.act(Action::Lookup { question, request });
                 return Err(Obstacle::Waits);
             }

@@ -28,6 +28,8 @@ pub struct Request {
     pub cursor: Vec<Option<Position>>,
     /// What it first receives of the channels without a position.
     pub rewind: Option<Rewind>,
+    /// The channels in which it may not resume.
+    pub forbidden: Vec<ChannelName>,
     /// The channel of its token's user. The stream receives nothing from there, but the backend can
     /// end it.
     pub user: Option<ChannelName>,
@@ -55,6 +57,7 @@ struct EventStream {
     restores_retry: bool,
     valid_for: Option<Duration>,
     rewind: Option<Rewind>,
+    forbidden: Box<[ChannelName]>,
     user: Option<ChannelName>,
 }
 
@@ -64,6 +67,7 @@ pub fn session(request: Request) -> Box<dyn Session> {
         channels,
         cursor,
         rewind,
+        forbidden,
         user,
         envelope,
         valid_for,
@@ -81,6 +85,7 @@ pub fn session(request: Request) -> Box<dyn Session> {
     Box::new(EventStream {
         pending: channels.len() + usize::from(user.is_some()),
         rewind,
+        forbidden: forbidden.into(),
         user,
         knows_cursor: cursor.iter().all(Option::is_some),
         channels: channels.into(),
@@ -113,7 +118,11 @@ impl Session for EventStream {
         for (channel, cursor) in self.channels.iter().zip(&self.cursor) {
             context.act(Action::Subscribe(Subscription {
                 is_filtered,
-                recover: cursor.map_or(without_cursor, Recover::From),
+                recover: match cursor {
+                    Some(_) if self.forbidden.contains(channel) => Recover::Forbidden,
+                    Some(cursor) => Recover::From(*cursor),
+                    None => without_cursor,
+                },
                 ..Subscription::new(channel.clone(), encoding)
             }));
         }

@@ -7,7 +7,10 @@ use proto::time::UnixTime;
 
 use super::{Clients, Task, Watchlist};
 use crate::hub::Hub;
-use crate::protocol::{Action, Context, Metric, Notice, Session, Subscriptions};
+use crate::limits::Limiter;
+use crate::protocol::{
+    Action, Close, CloseReason, Context, Frame, Metric, Notice, Session, Subscriptions,
+};
 use crate::uplink::{self, Order};
 use crate::worker::client::Stage;
 use crate::worker::{Count, Effect, Lookup, Publisher};
@@ -88,6 +91,18 @@ impl<S: io::Write> Clients<S> {
         Some(result)
     }
 
+    /// Keeps a frame for later, or disconnects a client that has sent too much.
+    pub(in crate::worker) fn hold(&mut self, index: ConnectionIndex, frame: Frame<'_>) {
+        if let Some(open) = self.open_mut(index)
+            && !open.held.get_or_insert_default().push(frame)
+        {
+            self.count(Count::Limited(Limiter::Messages));
+            let message =
+                "too many messages have arrived while an earlier one waits for its answer";
+            self.close(index, &Close::new(CloseReason::TooManyMessages, message));
+        }
+    }
+
     /// Plans the next held command of a client, after the tasks of the earlier ones.
     pub(in crate::worker) fn continue_held(&mut self, index: ConnectionIndex) {
         if let Some(open) = self.open_mut(index)
@@ -108,6 +123,11 @@ impl<S: io::Write> Clients<S> {
         match action {
             Action::Subscribe(subscription) => self.queue(index, Task::Subscribe(subscription)),
             Action::Join(subscription, user) => self.queue(index, Task::Join(subscription, user)),
+            Action::Enter(channel, user) => self.queue(index, Task::Enter(channel, user)),
+            Action::Receive(bytes) => {
+                self.hold(index, Frame::Binary(&bytes));
+                self.continue_held(index);
+            }
             Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel)),
             Action::Watch {
                 own,
@@ -151,6 +171,7 @@ impl<S: io::Write> Clients<S> {
                     request,
                 }));
             }
+            Action::Schedule => self.queue(index, Task::Schedule),
             Action::Report(report) => self.effects.push(Effect::Report(report)),
             Action::Count(metric) => self.count(match metric {
                 Metric::Received(command) => Count::Received(command),

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use hyper::body::Body as _;
 use proto::app::App;
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::Read;
 use serde_json::{Value, json};
@@ -94,7 +94,7 @@ async fn authorize(
     context.admit_request(&app)?;
     let key = app.channel(channel_name(name)?);
     let refusal = |(code, why)| Problem::new(code, format!("{name}: {why}"));
-    if key.channel.kind() != ChannelKind::Public && !grant.may_subscribe(&key.channel) {
+    if !app.is_past_open(&key.channel) && !grant.may_subscribe(&key.channel) {
         let why = "this token may not read this channel";
         return Err(refusal((ErrorCode::ForbiddenChannel, why)));
     }

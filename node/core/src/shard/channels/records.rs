@@ -103,7 +103,10 @@ impl Channels {
         self.insert(&key, Channel::of(now, piece));
         self.schedule_at_standby(now, &key);
         if let Some(roster) = roster {
-            self.rosters.replace(&key, Roster::of_piece(roster));
+            self.rosters.replace(
+                &key,
+                Roster::of_piece(roster, key.channel.kind().lists_connections()),
+            );
         }
     }
 

@@ -128,12 +128,15 @@ impl<'a> Members<'a> {
             .channels
             .rosters
             .apply(&appended.key, &change, from);
+        let is_anonymous = change.user().is_empty();
         let kind = match change {
             Change::Came { member, .. } => Some(ChangeKind::MemberJoined(member.user.id)),
             Change::Went { user, is_last, .. } => is_last.then_some(ChangeKind::UserLeft(user)),
         };
-        self.channel_changes
-            .extend(kind.map(|kind| kind.of(&appended.key)));
+        self.channel_changes.extend(
+            kind.filter(|_| !is_anonymous)
+                .map(|kind| kind.of(&appended.key)),
+        );
         Ok(appended)
     }
 }

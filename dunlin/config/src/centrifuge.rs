@@ -1,0 +1,268 @@
+//! The configuration of the Centrifuge protocol in an app.
+
+mod namespace;
+mod proxy;
+mod tokens;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::app::centrifuge::{Anonymous, Options, Proxy, Settings};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::app::MaskedSecret;
+use super::webhook::number;
+use super::written;
+use namespace::CentrifugeNamespace;
+use proxy::CentrifugeProxy;
+use tokens::CentrifugeTokens;
+
+/// Serves the [Centrifuge protocol](../protocol/centrifuge.md) for this app. Without this table, it is off.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CentrifugeConfig {
+    /// Key of the server API. Without one, there is no server API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    api_key: Option<MaskedSecret>,
+    /// Whether errors of the server API have an HTTP status other than 200.
+    #[serde(deserialize_with = "written::boolean", default)]
+    api_errors_as_status: bool,
+    /// Whether this app also has the paths without `/app/KEY`. The only app with this table has them anyway.
+    #[serde(deserialize_with = "written::boolean", default)]
+    bare_paths: bool,
+    /// When a client may connect without a user: `never`, `with_token` or `always`.
+    #[serde(deserialize_with = "written::word", default)]
+    anonymous: AnonymousConfig,
+    /// Seconds between the pings of the server.
+    #[serde(deserialize_with = "written::seconds", default = "number::<25>")]
+    ping_interval_s: u32,
+    /// Seconds in which a client must answer a ping; 0 means that it need not.
+    #[serde(deserialize_with = "written::seconds", default = "number::<8>")]
+    pong_timeout_s: u32,
+    /// Seconds in which a client must send `connect`.
+    #[serde(deserialize_with = "written::seconds", default = "number::<10>")]
+    connect_timeout_s: u32,
+    /// Seconds after the expiry of a token in which a client can refresh it.
+    #[serde(deserialize_with = "written::seconds", default = "number::<25>")]
+    expiry_grace_s: u32,
+    /// Maximum subscriptions of a connection.
+    #[serde(deserialize_with = "written::count", default = "number::<128>")]
+    channels_max: u32,
+    /// Maximum publications in the answer to a client's `history`.
+    #[serde(deserialize_with = "written::count", default = "number::<300>")]
+    history_limit: u32,
+    /// The character that ends the namespace in a name. Choose `.` for namespaces whose channels Pusher's SDKs can name.
+    #[serde(deserialize_with = "written::text", default = "colon")]
+    namespace_boundary: char,
+    /// Whether each user is subscribed to `#USER`.
+    #[serde(deserialize_with = "written::boolean", default)]
+    personal_channel: bool,
+    /// The namespace of these channels.
+    #[serde(deserialize_with = "written::text", default)]
+    personal_namespace: String,
+    /// Name of the proxy that decides about clients without a token.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    connect_proxy: Option<String>,
+    /// Name of the proxy that extends connections when they expire.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    refresh_proxy: Option<String>,
+    /// Names of the proxies for `rpc`, by the namespace of the method, such as `{ "" = "backend" }`.
+    #[serde(default)]
+    rpc_proxies: BTreeMap<String, String>,
+    /// What verifies connection tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tokens: Option<CentrifugeTokens>,
+    /// What verifies subscription tokens; by default the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    subscription_tokens: Option<CentrifugeTokens>,
+    /// The proxies, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    proxies: BTreeMap<String, CentrifugeProxy>,
+    /// The options of channels.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    namespaces: Vec<CentrifugeNamespace>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum AnonymousConfig {
+    Never,
+    #[default]
+    WithToken,
+    Always,
+}
+
+/// The path of a key with an invalid value, and why.
+type Invalid = (String, String);
+
+/// The proxies of an app.
+struct Proxies(BTreeMap<String, Arc<Proxy>>);
+
+impl CentrifugeConfig {
+    /// The settings of `dunlin dev`: one secret, and every channel allows everything.
+    pub(crate) fn for_development(secret: &str) -> Self {
+        let mut namespace = serde_json::json!({ "name": "*", "presence": true, "join_leave": true, "allow_tags_filter": true, "allow_user_limited_channels": true });
+        for action in ["subscribe", "publish", "history", "presence"] {
+            for clients in ["client", "anonymous"] {
+                namespace[format!("allow_{action}_for_{clients}")] = true.into();
+            }
+        }
+        let settings = serde_json::json!({ "api_key": secret, "anonymous": "always", "tokens": { "secret": secret }, "namespaces": [namespace] });
+        serde_json::from_value(settings).expect("these keys exist")
+    }
+
+    /// The error has a text on the invalid line of a file, and the message.
+    pub(super) fn settings(&self) -> Result<Settings, Invalid> {
+        self.checked().map_err(|(path, why)| {
+            let key = path.rsplit('.').next().unwrap_or_default().to_owned();
+            (key, format!("centrifuge.{path}: {why}"))
+        })
+    }
+
+    fn checked(&self) -> Result<Settings, Invalid> {
+        for (key, value, least, most) in [
+            ("ping_interval_s", self.ping_interval_s, 1, 3_600),
+            ("pong_timeout_s", self.pong_timeout_s, 0, 3_600),
+            ("connect_timeout_s", self.connect_timeout_s, 1, 3_600),
+            ("channels_max", self.channels_max, 1, 100_000),
+            ("history_limit", self.history_limit, 1, 100_000),
+        ] {
+            if !(least..=most).contains(&value) {
+                return Err((key.into(), format!("expected {least} to {most}")));
+            }
+        }
+        if !self.namespace_boundary.is_ascii_punctuation()
+            || "$#,".contains(self.namespace_boundary)
+        {
+            let why = "expected a punctuation mark, except $, # and the comma";
+            return Err(("namespace_boundary".into(), why.into()));
+        }
+        let proxies = self.proxies.iter().map(|(name, proxy)| {
+            let proxy = proxy
+                .proxy(name)
+                .map_err(within(format!("proxies.{name}")))?;
+            Ok((name.clone(), Arc::new(proxy)))
+        });
+        let proxies = Proxies(proxies.collect::<Result<_, Invalid>>()?);
+        let rpc_proxies = self
+            .rpc_proxies
+            .iter()
+            .map(|(namespace, name)| Ok((namespace.clone(), proxies.get("rpc_proxies", name)?)));
+        let keys = |key: &str, tokens: &Option<CentrifugeTokens>| {
+            let keys = tokens.as_ref().map(CentrifugeTokens::keys).transpose();
+            keys.map_err(within(key.into()))
+        };
+        let tokens = keys("tokens", &self.tokens)?.unwrap_or_default();
+        let seconds = |secs: u32| Duration::from_secs(secs.into());
+        let namespaces = self.namespaces(&proxies)?;
+        Ok(Settings {
+            api_key: self
+                .api_key
+                .clone()
+                .map(|key| key.0)
+                .filter(|key| !key.expose().is_empty()),
+            api_errors_as_status: self.api_errors_as_status,
+            bare_paths: self.bare_paths,
+            anonymous: match self.anonymous {
+                AnonymousConfig::Never => Anonymous::Never,
+                AnonymousConfig::WithToken => Anonymous::WithToken,
+                AnonymousConfig::Always => Anonymous::Always,
+            },
+            ping_interval: seconds(self.ping_interval_s),
+            pong_timeout: seconds(self.pong_timeout_s),
+            connect_timeout: seconds(self.connect_timeout_s),
+            expiry_grace: seconds(self.expiry_grace_s),
+            channels_max: self.channels_max as usize,
+            history_limit: self.history_limit as usize,
+            namespace_boundary: self.namespace_boundary,
+            personal_prefix: self.personal_prefix(&namespaces)?,
+            subscription_tokens: keys("subscription_tokens", &self.subscription_tokens)?
+                .unwrap_or_else(|| tokens.clone()),
+            tokens,
+            connect_proxy: proxies.optional("connect_proxy", &self.connect_proxy)?,
+            refresh_proxy: proxies.optional("refresh_proxy", &self.refresh_proxy)?,
+            rpc_proxies: rpc_proxies.collect::<Result<_, Invalid>>()?,
+            kept_headers: (proxies.0.values())
+                .flat_map(|proxy| proxy.http_headers.clone())
+                .collect(),
+            emulated_headers: (proxies.0.values())
+                .flat_map(|proxy| proxy.emulated_headers.clone())
+                .collect(),
+            namespaces,
+        })
+    }
+
+    fn namespaces(&self, proxies: &Proxies) -> Result<BTreeMap<String, Options>, Invalid> {
+        let mut all = BTreeMap::new();
+        for (at, namespace) in self.namespaces.iter().enumerate() {
+            let (name, invalid) = (&namespace.name, within(format!("namespaces[{at}]")));
+            if name.contains(self.namespace_boundary) || all.contains_key(name) {
+                let why =
+                    "expected a name without the namespace_boundary that no earlier entry has";
+                return Err(invalid(("name".into(), why.into())));
+            }
+            all.insert(name.clone(), namespace.options(proxies).map_err(invalid)?);
+        }
+        // Channels without a namespace always exist.
+        if !all.contains_key(proto::app::centrifuge::ANY_NAMESPACE) {
+            all.entry(String::new()).or_insert_with(|| Options {
+                force_recovery: true,
+                ..Options::default()
+            });
+        }
+        Ok(all)
+    }
+
+    fn personal_prefix(
+        &self,
+        namespaces: &BTreeMap<String, Options>,
+    ) -> Result<Option<String>, Invalid> {
+        let is_known = |name: &str| namespaces.contains_key(name);
+        match &*self.personal_namespace {
+            _ if !self.personal_channel => Ok(None),
+            "" => Ok(Some(String::new())),
+            name if is_known(name) || is_known("*") => {
+                Ok(Some(format!("{name}{}", self.namespace_boundary)))
+            }
+            name => Err((
+                "personal_namespace".into(),
+                format!("no namespace has the name {name:?}"),
+            )),
+        }
+    }
+}
+
+impl Proxies {
+    fn get(&self, key: &str, name: &str) -> Result<Arc<Proxy>, Invalid> {
+        let unknown = || {
+            (
+                key.into(),
+                format!("there is no [apps.centrifuge.proxies.{name}]"),
+            )
+        };
+        self.0.get(name).cloned().ok_or_else(unknown)
+    }
+
+    fn optional(&self, key: &str, name: &Option<String>) -> Result<Option<Arc<Proxy>>, Invalid> {
+        name.as_ref().map(|name| self.get(key, name)).transpose()
+    }
+}
+
+fn within(table: String) -> impl Fn(Invalid) -> Invalid {
+    move |(key, why)| (format!("{table}.{key}"), why)
+}
+
+fn colon() -> char {
+    ':'
+}

@@ -1,0 +1,136 @@
+//! An endpoint of the backend that decides about Centrifuge clients.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hyper::header::{HeaderName, HeaderValue};
+use proto::app::Secret;
+use proto::app::centrifuge::Proxy;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Invalid;
+use crate::app::MaskedSecret;
+use crate::webhook::{SecretUrl, number};
+use crate::written;
+
+/// Headers that describe the request of the gateway, and cannot be copied from another.
+const OWN_HEADERS: [&str; 5] = [
+    "connection",
+    "content-length",
+    "content-type",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// An endpoint of the backend that the gateway asks.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CentrifugeProxy {
+    /// Its address, with `http://` or `https://`.
+    #[serde(deserialize_with = "written::text")]
+    #[schemars(with = "String")]
+    url: SecretUrl,
+    /// Milliseconds in which it must answer, 1 to 60000.
+    #[serde(deserialize_with = "written::count", default = "number::<1000>")]
+    timeout_ms: u32,
+    /// The headers of the client's request that it gets, such as `Cookie`.
+    #[serde(deserialize_with = "written::list", default)]
+    http_headers: Vec<String>,
+    /// The headers of the `connect` command that it gets. Clients choose their values.
+    #[serde(deserialize_with = "written::list", default)]
+    emulated_headers: Vec<String>,
+    /// Further headers.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, String>")]
+    static_headers: BTreeMap<String, MaskedSecret>,
+    /// Whether it gets `b64data` in place of `data`.
+    #[serde(deserialize_with = "written::boolean", default)]
+    binary_encoding: bool,
+    /// Whether it gets the `meta` of the connection.
+    #[serde(deserialize_with = "written::boolean", default)]
+    include_connection_meta: bool,
+    /// Maximum requests under way at each gateway. As many again wait; further ones get a temporary error.
+    #[serde(deserialize_with = "written::count", default = "number::<256>")]
+    requests_max: u32,
+    /// The answer that a status stands for, such as `{ 403 = { error = { code = 103, message = "no" } } }`, or one with `disconnect`.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, String>")]
+    statuses: BTreeMap<String, Value>,
+}
+
+impl CentrifugeProxy {
+    pub(super) fn proxy(&self, name: &str) -> Result<Proxy, Invalid> {
+        let is_name = |name: &String| {
+            name.parse::<HeaderName>()
+                .is_ok_and(|name| !OWN_HEADERS.contains(&name.as_str()))
+        };
+        let is_header = |(name, value): (&String, &MaskedSecret)| {
+            is_name(name) && HeaderValue::from_str(value.0.expose()).is_ok()
+        };
+        let statuses = self.statuses.iter().map(|(status, answer)| {
+            let has_code = ["error", "disconnect"]
+                .iter()
+                .any(|key| answer[key]["code"].is_u64());
+            Some((status.parse().ok().filter(|_| has_code)?, answer.clone()))
+        });
+        let (url, statuses) = (&self.url.0, statuses.collect::<Option<_>>());
+        let is_http = ["http", "https"].contains(&url.scheme()) && !url.authority().contains('@');
+        let headers = "valid headers, except Connection, Content-Length, Content-Type, Transfer-Encoding and Upgrade";
+        let rules = [
+            (
+                "url",
+                is_http,
+                "http:// or https://, without a user; put credentials into static_headers",
+            ),
+            (
+                "timeout_ms",
+                (1..=60_000).contains(&self.timeout_ms),
+                "1 to 60000",
+            ),
+            (
+                "requests_max",
+                (1..=65_536).contains(&self.requests_max),
+                "1 to 65536",
+            ),
+            (
+                "http_headers",
+                self.http_headers.iter().all(is_name),
+                headers,
+            ),
+            (
+                "emulated_headers",
+                self.emulated_headers.iter().all(is_name),
+                headers,
+            ),
+            (
+                "static_headers",
+                self.static_headers.iter().all(is_header),
+                headers,
+            ),
+            (
+                "statuses",
+                statuses.is_some(),
+                "for each status an error or a disconnect with a code",
+            ),
+        ];
+        if let Some((key, _, expected)) = rules.into_iter().find(|(_, holds, _)| !holds) {
+            return Err((key.into(), format!("expected {expected}")));
+        }
+        let lower = |names: &[String]| names.iter().map(|name| name.to_lowercase()).collect();
+        let with_secret = |(name, value): (&String, &MaskedSecret)| (name.clone(), value.0.clone());
+        Ok(Proxy {
+            name: name.into(),
+            url: Secret::new(url.as_str()),
+            timeout: Duration::from_millis(self.timeout_ms.into()),
+            http_headers: lower(&self.http_headers),
+            emulated_headers: lower(&self.emulated_headers),
+            static_headers: self.static_headers.iter().map(with_secret).collect(),
+            binary_encoding: self.binary_encoding,
+            include_connection_meta: self.include_connection_meta,
+            requests_max: self.requests_max as usize,
+            statuses: statuses.unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! The keys of Centrifuge tokens.
+
+use proto::app::centrifuge::TokenKeys;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Invalid;
+use crate::app::MaskedSecret;
+use crate::issuer::{key_set, shared};
+use crate::webhook::SecretUrl;
+use crate::written;
+
+/// What verifies the tokens of Centrifuge clients. `[apps.centrifuge.subscription_tokens]` has the same keys.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CentrifugeTokens {
+    /// Secret for HS256, HS384 and HS512.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    secret: Option<MaskedSecret>,
+    /// A second secret that is valid while backends change to `secret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    previous_secret: Option<MaskedSecret>,
+    /// Public keys in PEM, for RS256, RS384, RS512, ES256, ES384 and EdDSA.
+    #[serde(default)]
+    public_keys: Vec<String>,
+    /// Address of a key set, which replaces the keys above.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<String>")]
+    jwks_url: Option<SecretUrl>,
+    /// The value that `aud` must have or list.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    audience: Option<String>,
+    /// The value that `iss` must have.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    issuer: Option<String>,
+    /// The claim with the id of the user; by default `sub`.
+    #[serde(
+        deserialize_with = "written::optional",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    user_claim: Option<String>,
+}
+
+impl CentrifugeTokens {
+    pub(super) fn keys(&self) -> Result<TokenKeys, Invalid> {
+        let mut keys = Vec::new();
+        for (key, secret) in [
+            ("secret", &self.secret),
+            ("previous_secret", &self.previous_secret),
+        ] {
+            let secret = secret
+                .as_ref()
+                .filter(|secret| !secret.0.expose().is_empty());
+            keys.extend(
+                secret
+                    .map(shared)
+                    .transpose()
+                    .map_err(|why| (key.into(), why))?,
+            );
+        }
+        for pem in &self.public_keys {
+            let key = gateway::tokens::pem::public_key(pem);
+            keys.push(key.map_err(|why| ("public_keys".into(), why))?);
+        }
+        let url = self.jwks_url.as_ref().map(key_set).transpose();
+        Ok(TokenKeys {
+            keys,
+            jwks_url: url.map_err(|why| ("jwks_url".into(), why))?,
+            audience: self.audience.clone(),
+            issuer: self.issuer.clone(),
+            user_claim: self.user_claim.clone().unwrap_or_else(|| "sub".into()),
+        })
+    }
+}

@@ -1,0 +1,36 @@
+//! The Centrifuge protocol, version 2, in JSON and Protobuf.
+//! <https://centrifugal.dev/docs/transports/client_protocol>
+//!
+//! ```text
+//!   bytes ─▶ form ─▶ session ─┬─ connecting    token or proxy, server-side subscriptions, expiry
+//!                             ├─ subscribing   authorize ─▶ enter ─▶ subscribe ─▶ live
+//!                             ├─ requests      publish, history, presence, rpc: the shell answers
+//!                             └─ orders        what the server API tells a user's connections
+//! ```
+//!
+//! Channel names have the [wide alphabet](proto::channel::Alphabet::Wide). Positions are Dunlin's
+//! own, so offsets have holes where members have joined or left. No SDK minds that.
+
+pub mod access;
+pub mod api;
+mod broadcasts;
+pub mod codes;
+mod connecting;
+pub mod convert;
+mod expiry;
+mod filter;
+mod form;
+pub mod messages;
+mod orders;
+pub mod questions;
+mod requests;
+mod session;
+mod subscribing;
+mod subscription;
+mod terms;
+
+pub(super) use broadcasts::ENCODERS;
+pub use form::Form;
+pub use orders::{Order, session_channel};
+pub use session::{Opening, session};
+pub use terms::Terms;

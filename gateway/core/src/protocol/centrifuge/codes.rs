@@ -1,0 +1,195 @@
+//! The codes of errors, disconnects and unsubscribes, with the words that Centrifugo uses.
+
+use proto::error::ErrorCode;
+use proto::outcome::Outcome;
+
+use super::messages::{Disconnect, Error};
+use crate::protocol::CloseReason;
+
+/// A number and its words.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Code(pub u32, pub &'static str);
+
+/// SDKs try again after 100 and 111, and get a new token after 109. All others are final.
+pub mod error {
+    use super::Code;
+
+    pub const INTERNAL: Code = Code(100, "internal server error");
+    pub const UNAUTHORIZED: Code = Code(101, "unauthorized");
+    pub const UNKNOWN_CHANNEL: Code = Code(102, "unknown channel");
+    pub const PERMISSION_DENIED: Code = Code(103, "permission denied");
+    pub const METHOD_NOT_FOUND: Code = Code(104, "method not found");
+    pub const ALREADY_SUBSCRIBED: Code = Code(105, "already subscribed");
+    pub const LIMIT_EXCEEDED: Code = Code(106, "limit exceeded");
+    pub const BAD_REQUEST: Code = Code(107, "bad request");
+    pub const NOT_AVAILABLE: Code = Code(108, "not available");
+    pub const TOKEN_EXPIRED: Code = Code(109, "token expired");
+    pub const EXPIRED: Code = Code(110, "expired");
+    pub const TOO_MANY_REQUESTS: Code = Code(111, "too many requests");
+    pub const UNRECOVERABLE: Code = Code(112, "unrecoverable position");
+}
+
+/// SDKs reconnect below 3500.
+pub mod disconnect {
+    use super::Code;
+
+    pub const SHUTDOWN: Code = Code(3001, "shutdown");
+    pub const SERVER_ERROR: Code = Code(3004, "internal server error");
+    pub const CONNECTION_EXPIRED: Code = Code(3005, "connection expired");
+    pub const SUBSCRIPTION_EXPIRED: Code = Code(3006, "subscription expired");
+    pub const SLOW: Code = Code(3008, "slow");
+    pub const INSUFFICIENT_STATE: Code = Code(3010, "insufficient state");
+    pub const FORCE_RECONNECT: Code = Code(3011, "force reconnect");
+    pub const NO_PONG: Code = Code(3012, "no pong");
+    pub const TOO_MANY_REQUESTS: Code = Code(3013, "too many requests");
+    pub const INVALID_TOKEN: Code = Code(3500, "invalid token");
+    pub const BAD_REQUEST: Code = Code(3501, "bad request");
+    pub const STALE: Code = Code(3502, "stale");
+    pub const FORCE_DISCONNECT: Code = Code(3503, "force disconnect");
+    pub const CONNECTION_LIMIT: Code = Code(3504, "connection limit");
+    pub const CHANNEL_LIMIT: Code = Code(3505, "channel limit");
+    pub const PERMISSION_DENIED: Code = Code(3507, "permission denied");
+    pub const NOT_AVAILABLE: Code = Code(3508, "not available");
+}
+
+/// SDKs subscribe again from 2500 on.
+pub mod unsubscribe {
+    use super::Code;
+
+    pub const BY_SERVER: Code = Code(2000, "server unsubscribe");
+    pub const INSUFFICIENT_STATE: Code = Code(2500, "insufficient state");
+    pub const EXPIRED: Code = Code(2501, "subscription expired");
+}
+
+/// Why a command is not performed.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Refusal {
+    /// The client gets an error.
+    Error(Error),
+    /// Its connection ends.
+    Disconnect(Disconnect),
+}
+
+impl Code {
+    /// This code with the exact reason after its words.
+    pub fn because(self, why: impl std::fmt::Display) -> Error {
+        Error {
+            message: format!("{}: {why}", self.1),
+            ..self.into()
+        }
+    }
+}
+
+impl From<Code> for Error {
+    fn from(code: Code) -> Self {
+        Self {
+            code: code.0,
+            message: code.1.into(),
+            temporary: code == error::INTERNAL || code == error::TOO_MANY_REQUESTS,
+        }
+    }
+}
+
+impl From<Code> for Disconnect {
+    fn from(Code(code, reason): Code) -> Self {
+        let reason = reason.into();
+        Self { code, reason }
+    }
+}
+
+impl From<Code> for Refusal {
+    fn from(code: Code) -> Self {
+        match code.0 {
+            3_000.. => Self::Disconnect(code.into()),
+            _ => Self::Error(code.into()),
+        }
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl From<ErrorCode> for Error {
+    fn from(code: ErrorCode) -> Self {
+        match code {
+            ErrorCode::RateLimited => error::TOO_MANY_REQUESTS,
+            ErrorCode::RosterFull => error::LIMIT_EXCEEDED,
+            ErrorCode::AppDisabled => error::NOT_AVAILABLE,
+            ErrorCode::BadRequest | ErrorCode::TooLarge => error::BAD_REQUEST,
+            _ => error::INTERNAL,
+        }
+        .because(code)
+    }
+}
+
+impl Refusal {
+    /// What status counts.
+    pub fn outcome(&self) -> Outcome {
+        let (Self::Error(Error { code, .. }) | Self::Disconnect(Disconnect { code, .. })) = self;
+        match code {
+            100 | 3_004 => ErrorCode::Unavailable,
+            106 | 111 => ErrorCode::RateLimited,
+            109 | 110 => ErrorCode::ExpiredToken,
+            3_500 => ErrorCode::BadToken,
+            101 | 103 | 400.. => ErrorCode::ForbiddenChannel,
+            _ => ErrorCode::BadRequest,
+        }
+        .into()
+    }
+
+    /// The end of a connection that cannot get an error.
+    pub fn into_disconnect(self) -> Disconnect {
+        match self {
+            Self::Disconnect(disconnect) => disconnect,
+            Self::Error(Error {
+                code: 109 | 110, ..
+            }) => disconnect::CONNECTION_EXPIRED.into(),
+            Self::Error(Error { code: 111, .. }) => disconnect::TOO_MANY_REQUESTS.into(),
+            Self::Error(Error { code: 103, .. }) => disconnect::PERMISSION_DENIED.into(),
+            Self::Error(_) => disconnect::SERVER_ERROR.into(),
+        }
+    }
+}
+
+/// The code for an end that the gateway has decided.
+pub fn of_close(reason: CloseReason) -> Code {
+    use CloseReason as Reason;
+    match reason {
+        Reason::ProtocolError | Reason::InvalidText => Code(1_002, "protocol error"),
+        Reason::TooLarge => Code(1_009, "message too big"),
+        Reason::Unsupported
+        | Reason::UnknownPath
+        | Reason::InvalidVersion
+        | Reason::UnsupportedVersion => disconnect::BAD_REQUEST,
+        Reason::UnknownApp => disconnect::NOT_AVAILABLE,
+        Reason::AppDisabled | Reason::Terminated => disconnect::FORCE_DISCONNECT,
+        Reason::OverQuota => disconnect::CONNECTION_LIMIT,
+        Reason::Unauthorized => disconnect::PERMISSION_DENIED,
+        Reason::Unauthenticated => disconnect::STALE,
+        Reason::TokenExpired => disconnect::CONNECTION_EXPIRED,
+        Reason::OverCapacity => disconnect::SLOW,
+        Reason::TooManyMessages | Reason::Full => disconnect::TOO_MANY_REQUESTS,
+        Reason::Restarting | Reason::GoingAway => disconnect::SHUTDOWN,
+        Reason::Unacknowledged | Reason::KeysUnavailable => disconnect::SERVER_ERROR,
+        Reason::Rebalanced => disconnect::FORCE_RECONNECT,
+        Reason::PongMissing => disconnect::NO_PONG,
+    }
+}
+
+/// The reason that metrics count for an end that a session or a backend has decided.
+pub(super) fn reason_of(code: u32) -> CloseReason {
+    match code {
+        3_004 | 3_010 => CloseReason::GoingAway,
+        3_005 | 3_006 => CloseReason::TokenExpired,
+        3_008 => CloseReason::OverCapacity,
+        3_012 => CloseReason::PongMissing,
+        3_013 => CloseReason::TooManyMessages,
+        3_500 | 3_505 | 3_507 => CloseReason::Unauthorized,
+        3_501 | 3_508 => CloseReason::ProtocolError,
+        3_502 => CloseReason::Unauthenticated,
+        _ => CloseReason::Terminated,
+    }
+}

@@ -1,0 +1,320 @@
+//! The connect command: who the client is, and the subscriptions that the server makes for it.
+//!
+//! The reply waits until these subscriptions have begun, and until the backend can reach the client.
+//! Pushes that arrive meanwhile follow the reply.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::app::centrifuge::{Anonymous, Settings};
+use proto::channel::ChannelName;
+use proto::presence::INFO_BYTES_MAX;
+
+use super::access::{self, Verdict};
+use super::broadcasts::CHOSEN;
+use super::codes::{Refusal, disconnect, error};
+use super::expiry::Expiry;
+use super::messages::{ConnectRequest, ConnectResult, Push, Reply, SubscribeRequest};
+use super::questions::{Answer, Ask, Found, Then};
+use super::requests::ProxyRequest;
+use super::session::{Centrifuge, Stage, Wait, ask};
+use super::subscription::Origin;
+use super::{Terms, session_channel};
+use crate::protocol::{Action, Context, Recover, RequestId, Subscription};
+use crate::token::Purpose;
+
+/// Most bytes of pushes that wait for the reply.
+const HELD_BYTES_MAX: usize = 8 * 1_024 * 1_024;
+
+#[derive(Debug)]
+pub(super) struct Connecting {
+    pub(super) id: RequestId,
+    /// The positions of the client, and the channels that it wants.
+    wishes: BTreeMap<String, SubscribeRequest>,
+    pub(super) result: ConnectResult,
+    /// The channels of its user and its session that are not acknowledged yet.
+    unreached: usize,
+    held: Vec<Bytes>,
+    held_bytes: usize,
+}
+
+impl Centrifuge {
+    pub(super) fn connect(
+        &mut self,
+        id: RequestId,
+        request: ConnectRequest,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let channels: Vec<_> = request.subs.keys().cloned().collect();
+        self.stage = Stage::Connecting(Box::new(Connecting {
+            id,
+            wishes: request.subs,
+            result: ConnectResult::default(),
+            unreached: 0,
+            held: Vec::new(),
+            held_bytes: 0,
+        }));
+        let headers = request
+            .headers
+            .into_iter()
+            .map(|(name, value)| (name.to_lowercase(), value));
+        let emulated: Vec<_> = headers
+            .filter(|(name, _)| settings.emulated_headers.contains(name))
+            .collect();
+        if !emulated.is_empty() {
+            self.extras.get_or_insert_default().emulated = emulated;
+        }
+        let question = match &settings.connect_proxy {
+            _ if !request.token.is_empty() => Ask::Token(Purpose::Connection, request.token),
+            Some(proxy) => {
+                let (name, version, data) = (&*request.name, &*request.version, request.data);
+                self.ask_proxy(
+                    proxy,
+                    ProxyRequest {
+                        name,
+                        version,
+                        data,
+                        channels,
+                        ..ProxyRequest::default()
+                    },
+                    context,
+                )
+            }
+            None if settings.anonymous == Anonymous::Always => {
+                return self.admit(&Terms::default(), None, true, settings, context);
+            }
+            None => return Err(disconnect::BAD_REQUEST.into()),
+        };
+        ask(question, Then::Connect, Some(id), context);
+        Ok(())
+    }
+
+    /// The token is verified, or the proxy has answered.
+    pub(super) fn authenticated(
+        &mut self,
+        answer: &Answer,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let found = answer
+            .result
+            .as_ref()
+            .map_err(|failure| failure.refusal(disconnect::INVALID_TOKEN))?;
+        let terms = found
+            .terms()
+            .or_else(|| (settings.anonymous == Anonymous::Always).then(Terms::default));
+        let terms = terms.ok_or(disconnect::BAD_REQUEST)?;
+        let is_token = matches!(found, Found::Grant(_));
+        if is_token && terms.user.is_empty() && settings.anonymous == Anonymous::Never {
+            return Err(disconnect::PERMISSION_DENIED.into());
+        }
+        self.keep_grant(found);
+        self.admit(
+            &terms,
+            terms.valid_for(answer.now),
+            is_token,
+            settings,
+            context,
+        )
+    }
+
+    /// Remembers a token of an issuer, or forgets the last one.
+    pub(super) fn keep_grant(&mut self, found: &Found) {
+        match (found, &mut self.extras) {
+            (Found::Grant(grant), extras) if grant.terms.is_none() => {
+                extras.get_or_insert_default().grant = Some(grant.clone());
+            }
+            (Found::Grant(_), Some(extras)) => extras.grant = None,
+            _ => {}
+        }
+    }
+
+    /// `may_wish`: whether the client chooses further channels. A proxy has done that for it.
+    fn admit(
+        &mut self,
+        terms: &Terms,
+        valid_for: Option<Duration>,
+        may_wish: bool,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if valid_for.is_some_and(|left| left.is_zero()) {
+            return Err(error::EXPIRED.into());
+        }
+        let user = (!terms.user.is_empty()).then(|| ChannelName::of_user(&terms.user));
+        let user = user
+            .transpose()
+            .map_err(|why| error::BAD_REQUEST.because(why))?;
+        self.user = terms.user.as_str().into();
+        self.take_terms(terms)?;
+        self.expiry = Expiry::new(
+            valid_for,
+            settings.refresh_proxy.is_some(),
+            settings,
+            context.now,
+        );
+        let session = self.extras.as_ref().map(|extras| &extras.opening.session);
+        let session = session
+            .filter(|_| self.form.is_emulated())
+            .and_then(|id| session_channel(id));
+        let Stage::Connecting(connecting) = &mut self.stage else {
+            return Ok(());
+        };
+        connecting.result.data = terms.data().clone();
+        let mut wishes = std::mem::take(&mut connecting.wishes);
+        for channel in user.into_iter().chain(session) {
+            connecting.unreached += 1;
+            context.act(Action::Subscribe(Subscription {
+                is_filtered: true,
+                recover: Recover::OptIn,
+                ..Subscription::new(channel, CHOSEN)
+            }));
+        }
+        let mut granted = self.granted(terms, settings);
+        for name in wishes.keys().filter(|_| may_wish) {
+            let is_allowed =
+                access::channel_of_client(settings, name).is_ok_and(|(channel, options)| {
+                    self.is_named(&channel)
+                        || access::subscription(options, &channel, &self.user) == Verdict::Allowed
+                });
+            if is_allowed {
+                granted
+                    .entry(name.clone())
+                    .or_insert((Origin::Wish, Terms::default()));
+            }
+        }
+        if granted.len() > settings.channels_max {
+            return Err(disconnect::CHANNEL_LIMIT.into());
+        }
+        let channels = granted.keys().map(|name| access::channel(settings, name));
+        let channels: Vec<_> = channels.collect::<Result<_, _>>()?;
+        for ((channel, options), (name, (origin, terms))) in channels.into_iter().zip(granted) {
+            let request = wishes.remove(&name).unwrap_or_default();
+            self.subscriptions
+                .insert(channel.clone(), origin, None, request);
+            self.start(&channel, options, &terms, None, context)?;
+        }
+        self.reply_if_ready(settings, context);
+        Ok(())
+    }
+
+    /// Takes the info and the meta of a connection, if the terms have them.
+    pub(super) fn take_terms(&mut self, terms: &Terms) -> Result<(), Refusal> {
+        if terms.info().len() > INFO_BYTES_MAX {
+            return Err(error::BAD_REQUEST
+                .because(format!("info has more than {INFO_BYTES_MAX} bytes"))
+                .into());
+        }
+        if !terms.info().is_empty() {
+            self.info = terms.info().clone();
+        }
+        if !terms.meta.is_empty() {
+            self.extras.get_or_insert_default().meta = terms.meta.clone();
+        }
+        Ok(())
+    }
+
+    /// The subscriptions that terms and settings give a connection.
+    fn granted(&self, terms: &Terms, settings: &Settings) -> BTreeMap<String, (Origin, Terms)> {
+        let personal = settings
+            .personal_prefix
+            .as_ref()
+            .filter(|_| !self.user.is_empty());
+        let personal = personal.map(|prefix| {
+            (
+                format!("{prefix}#{}", self.user),
+                (Origin::Server, Terms::default()),
+            )
+        });
+        let of_terms = terms
+            .subscriptions()
+            .map(|(name, terms)| (name.clone(), (Origin::Terms, terms)));
+        personal.into_iter().chain(of_terms).collect()
+    }
+
+    /// Whether the patterns of its token open a channel.
+    pub(super) fn is_named(&self, channel: &ChannelName) -> bool {
+        let grant = self
+            .extras
+            .as_ref()
+            .and_then(|extras| extras.grant.as_ref());
+        grant.is_some_and(|grant| grant.may_subscribe(channel))
+    }
+
+    /// A channel is acknowledged.
+    pub(super) fn finish_connecting(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+        if let Stage::Connecting(connecting) = &mut self.stage {
+            connecting.unreached -= usize::from(channel.user().is_some());
+            self.attempt(None, context, |session, settings, context| {
+                session.reply_if_ready(settings, context);
+                Ok(())
+            });
+        }
+    }
+
+    /// Sends a push, after the reply to the connect command.
+    pub(super) fn send_push(&mut self, frame: Bytes, context: &mut Context<'_>) {
+        match &mut self.stage {
+            Stage::Connected => context.send(frame),
+            Stage::Connecting(connecting) if connecting.held_bytes < HELD_BYTES_MAX => {
+                connecting.held_bytes += frame.len();
+                connecting.held.push(frame);
+            }
+            Stage::Connecting(_) => self.disconnect(disconnect::SLOW.into(), context),
+            Stage::New | Stage::Refused => {}
+        }
+    }
+
+    fn reply_if_ready(&mut self, settings: &Settings, context: &mut Context<'_>) {
+        let is_reached =
+            matches!(&self.stage, Stage::Connecting(connecting) if connecting.unreached == 0);
+        if !is_reached || self.subscriptions.has_pending() {
+            return;
+        }
+        let Stage::Connecting(connecting) = std::mem::replace(&mut self.stage, Stage::Connected)
+        else {
+            return;
+        };
+        let Connecting {
+            id, result, held, ..
+        } = *connecting;
+        let opening = self.extras.as_ref().map(|extras| &extras.opening);
+        let lifetime = Expiry::lifetime(self.expiry, context.now);
+        let connect = Some(ConnectResult {
+            client: context.connection.id().to_string(),
+            version: concat!("dunlin ", env!("CARGO_PKG_VERSION")).into(),
+            expires: lifetime.expires,
+            ttl: lifetime.ttl,
+            ping: settings.ping_interval.as_secs() as u32,
+            pong: self.expects_pongs(settings),
+            session: opening
+                .map(|opening| opening.session.clone())
+                .unwrap_or_default(),
+            node: opening
+                .filter(|_| self.form.is_emulated())
+                .map(|opening| opening.node.clone())
+                .unwrap_or_default(),
+            ..result
+        });
+        if self.form.is_unidirectional() {
+            context.send_answer(self.form.push(Push {
+                connect,
+                ..Push::default()
+            }));
+        } else {
+            self.reply(
+                id,
+                Reply {
+                    connect,
+                    ..Reply::default()
+                },
+                context,
+            );
+        }
+        held.into_iter()
+            .for_each(|frame| context.send_answer(frame));
+        (self.wait, self.ping_at) = (Wait::Nothing, context.now + settings.ping_interval);
+    }
+}

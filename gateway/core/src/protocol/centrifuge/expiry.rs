@@ -1,0 +1,380 @@
+//! The end of connections and subscriptions, and how clients or the backend extend them.
+
+use std::time::Duration;
+
+use proto::app::centrifuge::{Options, Settings};
+use proto::channel::ChannelName;
+use proto::time::{Timestamp, UnixTime};
+
+use super::codes::{Refusal, disconnect, error, unsubscribe};
+use super::messages::{Error, Lifetime, RefreshResult, Reply, SubRefreshRequest};
+use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::requests::ProxyRequest;
+use super::session::{Centrifuge, Wait, ask};
+use super::subscription::Origin;
+use super::{Terms, access};
+use crate::protocol::{Context, RequestId};
+use crate::token::Purpose;
+
+/// The longest `ttl`. The timers of JavaScript end at about 25 days; SDKs know that.
+const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
+/// By how much an end is put off if its proxy fails.
+const POSTPONED: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Expiry {
+    /// The client should show a new token at the first time, and must have by the second.
+    ByClient(Timestamp, Timestamp),
+    /// The proxy is asked at this time.
+    ByProxy(Timestamp),
+    /// The proxy has been asked. The shell answers by its timeout.
+    Asked,
+}
+
+impl Expiry {
+    pub(super) fn new(
+        valid_for: Option<Duration>,
+        has_proxy: bool,
+        settings: &Settings,
+        now: Timestamp,
+    ) -> Option<Self> {
+        let at = now + valid_for?;
+        Some(if has_proxy {
+            Self::ByProxy(at)
+        } else {
+            Self::ByClient(at, at + settings.expiry_grace)
+        })
+    }
+
+    pub(super) fn of_subscription(
+        terms: &Terms,
+        wall: UnixTime,
+        options: &Options,
+        settings: &Settings,
+        now: Timestamp,
+    ) -> Result<Option<Self>, Refusal> {
+        match terms.valid_for(wall) {
+            Some(Duration::ZERO) => Err(error::EXPIRED.into()),
+            valid_for => Ok(Self::new(
+                valid_for,
+                options.sub_refresh_proxy.is_some(),
+                settings,
+                now,
+            )),
+        }
+    }
+
+    pub(super) fn due(self) -> Timestamp {
+        match self {
+            Self::ByClient(_, at) | Self::ByProxy(at) => at,
+            Self::Asked => Timestamp(u64::MAX),
+        }
+    }
+
+    /// What the client learns. Python fails on a `ttl` of zero.
+    pub(super) fn lifetime(expiry: Option<Self>, now: Timestamp) -> Lifetime {
+        match expiry {
+            Some(Self::ByClient(at, _)) => Lifetime {
+                expires: true,
+                ttl: at.since(now).min(TTL_MAX).as_secs_f64().ceil().max(1.0) as u32,
+            },
+            _ => Lifetime::default(),
+        }
+    }
+}
+
+impl Centrifuge {
+    pub(super) fn refresh(
+        &mut self,
+        id: RequestId,
+        token: String,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if token.is_empty() {
+            return Err(disconnect::BAD_REQUEST.into());
+        }
+        self.wait = Wait::Answer;
+        ask(
+            Ask::Token(Purpose::Connection, token),
+            Then::Refresh,
+            Some(id),
+            context,
+        );
+        Ok(())
+    }
+
+    pub(super) fn check_expiry(
+        &mut self,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        match (
+            self.expiry.filter(|expiry| expiry.due() <= context.now),
+            &settings.refresh_proxy,
+        ) {
+            (None, _) => {}
+            (Some(Expiry::ByProxy(_)), Some(proxy)) => {
+                self.expiry = Some(Expiry::Asked);
+                ask(
+                    self.ask_proxy(proxy, ProxyRequest::default(), context),
+                    Then::Refresh,
+                    None,
+                    context,
+                );
+            }
+            (Some(_), _) => return Err(disconnect::CONNECTION_EXPIRED.into()),
+        }
+        Ok(())
+    }
+
+    /// A new token is verified, or the proxy has answered. `id`: the command with the token.
+    pub(super) fn refreshed(
+        &mut self,
+        id: Option<RequestId>,
+        answer: &Answer,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if id.is_some() {
+            self.wait = Wait::Nothing;
+        }
+        let found = match &answer.result {
+            Ok(found) => found,
+            Err(Failure::Backend) => {
+                self.expiry = Some(Expiry::ByProxy(context.now + POSTPONED));
+                return Ok(());
+            }
+            Err(Failure::Token(crate::token::Error::Expired)) => {
+                return Err(disconnect::CONNECTION_EXPIRED.into());
+            }
+            Err(failure) => return Err(failure.refusal(disconnect::INVALID_TOKEN)),
+        };
+        let terms = found.terms().ok_or(disconnect::CONNECTION_EXPIRED)?;
+        if let Found::Grant(_) = found {
+            self.keep_grant(found);
+            self.check_token(&terms, settings, context)?;
+        }
+        self.extend(&terms, answer.now, settings, context)?;
+        if let Some(id) = id {
+            let Lifetime { expires, ttl } = Expiry::lifetime(self.expiry, context.now);
+            self.reply(
+                id,
+                Reply {
+                    refresh: Some(RefreshResult { expires, ttl }),
+                    ..Reply::default()
+                },
+                context,
+            );
+        }
+        Ok(())
+    }
+
+    /// Gives the connection a new end, or none.
+    pub(super) fn extend(
+        &mut self,
+        terms: &Terms,
+        wall: UnixTime,
+        settings: &Settings,
+        context: &Context<'_>,
+    ) -> Result<(), Refusal> {
+        let valid_for = terms.valid_for(wall);
+        if terms.expired || valid_for == Some(Duration::ZERO) {
+            return Err(disconnect::CONNECTION_EXPIRED.into());
+        }
+        self.take_terms(terms)?;
+        self.expiry = Expiry::new(
+            valid_for,
+            settings.refresh_proxy.is_some(),
+            settings,
+            context.now,
+        );
+        Ok(())
+    }
+
+    /// A new token must have the same user, and ends what only the last one has allowed.
+    fn check_token(
+        &mut self,
+        terms: &Terms,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if terms.user != *self.user {
+            return Err(disconnect::INVALID_TOKEN.into());
+        }
+        let names: Vec<_> = terms.subscriptions().map(|(name, _)| name).collect();
+        let is_withdrawn = |known: &super::subscription::Subscription| match known.origin {
+            Origin::Terms => !names.iter().any(|name| *name == known.channel.as_str()),
+            Origin::Wish => {
+                let is_open = |(options, _)| {
+                    access::subscription(options, &known.channel, &self.user)
+                        == access::Verdict::Allowed
+                };
+                !self.is_named(&known.channel)
+                    && !settings.options(&known.channel).is_some_and(is_open)
+            }
+            Origin::Client | Origin::Server => known.is_named && !self.is_named(&known.channel),
+        };
+        let withdrawn: Vec<_> = self
+            .subscriptions
+            .iter()
+            .filter(|known| is_withdrawn(known))
+            .map(|known| known.channel.clone())
+            .collect();
+        if names
+            .iter()
+            .any(|name| self.subscriptions.get(name).is_none())
+        {
+            return Err(disconnect::INSUFFICIENT_STATE.into());
+        }
+        for channel in withdrawn {
+            self.end_subscription(
+                &channel,
+                unsubscribe::EXPIRED,
+                disconnect::INSUFFICIENT_STATE,
+                context,
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn refresh_subscription(
+        &mut self,
+        id: RequestId,
+        request: SubRefreshRequest,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let subscription = self
+            .subscriptions
+            .get(&request.channel)
+            .ok_or(error::PERMISSION_DENIED)?;
+        if request.token.is_empty() {
+            return Err(error::BAD_REQUEST.into());
+        }
+        let then = Then::RefreshSubscription(subscription.channel.clone(), subscription.number);
+        self.wait = Wait::Answer;
+        ask(
+            Ask::Token(Purpose::Subscription, request.token),
+            then,
+            Some(id),
+            context,
+        );
+        Ok(())
+    }
+
+    /// Ends or extends the subscriptions that are due.
+    pub(super) fn check_subscriptions(&mut self, settings: &Settings, context: &mut Context<'_>) {
+        let due = self
+            .subscriptions
+            .iter()
+            .filter(|known| known.due().is_some_and(|due| due <= context.now));
+        let due: Vec<_> = due
+            .map(|known| {
+                (
+                    known.channel.clone(),
+                    known.number,
+                    known.pending.is_some(),
+                    known.expiry,
+                )
+            })
+            .collect();
+        for (channel, number, is_pending, expiry) in due {
+            let proxy = settings
+                .options(&channel)
+                .and_then(|(options, _)| options.sub_refresh_proxy.as_ref());
+            match (expiry, proxy) {
+                _ if is_pending => self.time_out(&channel, context),
+                (Some(Expiry::ByProxy(_)), Some(proxy)) => {
+                    if let Some(subscription) = self.subscriptions.get_mut(&channel) {
+                        subscription.expiry = Some(Expiry::Asked);
+                    }
+                    let question = self.ask_proxy(
+                        proxy,
+                        ProxyRequest {
+                            channel: channel.as_str(),
+                            ..ProxyRequest::default()
+                        },
+                        context,
+                    );
+                    ask(
+                        question,
+                        Then::RefreshSubscription(channel, number),
+                        None,
+                        context,
+                    );
+                }
+                _ => self.expire(&channel, context),
+            }
+        }
+    }
+
+    /// A new token of a subscription is verified, or the proxy has answered.
+    pub(super) fn subscription_refreshed(
+        &mut self,
+        id: Option<RequestId>,
+        channel: &ChannelName,
+        number: u32,
+        answer: &Answer,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if id.is_some() {
+            self.wait = Wait::Nothing;
+        }
+        let (_, options) = access::channel(settings, channel.as_str())?;
+        let renewed = match &answer.result {
+            Err(Failure::Backend) => Ok((
+                Some(Expiry::ByProxy(context.now + POSTPONED)),
+                Terms::default(),
+            )),
+            // SDKs get another token, and the subscription keeps its end.
+            Err(Failure::Token(crate::token::Error::Expired)) => Err(Error {
+                temporary: true,
+                ..error::TOKEN_EXPIRED.into()
+            }
+            .into()),
+            Err(failure) => Err(failure.refusal(disconnect::INVALID_TOKEN)),
+            Ok(Found::Terms(terms)) if terms.as_ref().is_none_or(|terms| terms.expired) => {
+                Err(error::EXPIRED.into())
+            }
+            Ok(found) => self.check_terms(channel, found).and_then(|terms| {
+                Ok((
+                    Expiry::of_subscription(&terms, answer.now, options, settings, context.now)?,
+                    terms,
+                ))
+            }),
+        };
+        let known = self
+            .subscriptions
+            .get_mut(channel)
+            .filter(|known| known.number == number);
+        match (renewed, known, id) {
+            (_, None, None) => {}
+            (_, None, Some(_)) => return Err(error::PERMISSION_DENIED.into()),
+            (Err(Refusal::Error(_)), Some(_), None) => self.expire(channel, context),
+            (Err(refusal), ..) => return Err(refusal),
+            (Ok((expiry, terms)), Some(subscription), _) => {
+                subscription.expiry = expiry;
+                if (1..=proto::presence::INFO_BYTES_MAX).contains(&terms.info().len()) {
+                    subscription.info = terms.info().clone();
+                }
+                let reply = Reply {
+                    sub_refresh: Some(Expiry::lifetime(expiry, context.now)),
+                    ..Reply::default()
+                };
+                if let Some(id) = id {
+                    self.reply(id, reply, context);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn expire(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+        self.end_subscription(
+            channel,
+            unsubscribe::EXPIRED,
+            disconnect::SUBSCRIPTION_EXPIRED,
+            context,
+        );
+    }
+}

@@ -1,0 +1,139 @@
+//! The transports and encodings: how commands are read from bytes, and replies become bytes.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::messages::{Command, ConnectRequest, EmulationRequest, Push, Reply};
+use crate::protocol::Transport;
+use crate::websocket::{binary_frame, text_frame};
+
+/// A transport with its encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    WebSocket,
+    WebSocketProtobuf,
+    Stream,
+    StreamProtobuf,
+    Events,
+    UniWebSocket,
+    UniStream,
+    UniEvents,
+}
+
+impl Form {
+    pub(super) const COUNT: usize = 8;
+
+    /// The form with this last part of its path. Unidirectional clients only have JSON.
+    pub fn of(name: &str, is_protobuf: bool) -> Option<Self> {
+        Some(match (name, is_protobuf) {
+            ("websocket", false) => Self::WebSocket,
+            ("websocket", true) => Self::WebSocketProtobuf,
+            ("http_stream", false) => Self::Stream,
+            ("http_stream", true) => Self::StreamProtobuf,
+            ("sse", _) => Self::Events,
+            ("uni_websocket", _) => Self::UniWebSocket,
+            ("uni_http_stream", _) => Self::UniStream,
+            ("uni_sse", _) => Self::UniEvents,
+            _ => return None,
+        })
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::WebSocket | Self::WebSocketProtobuf => "websocket",
+            Self::Stream | Self::StreamProtobuf => "http_stream",
+            Self::Events => "sse",
+            Self::UniWebSocket => "uni_websocket",
+            Self::UniStream => "uni_http_stream",
+            Self::UniEvents => "uni_sse",
+        }
+    }
+
+    pub fn transport(self) -> Transport {
+        match self {
+            Self::WebSocket | Self::WebSocketProtobuf | Self::UniWebSocket => Transport::WebSocket,
+            _ => Transport::Stream,
+        }
+    }
+
+    pub fn is_protobuf(self) -> bool {
+        matches!(self, Self::WebSocketProtobuf | Self::StreamProtobuf)
+    }
+
+    /// Whether the client sends no commands, and receives only pushes.
+    pub fn is_unidirectional(self) -> bool {
+        matches!(self, Self::UniWebSocket | Self::UniStream | Self::UniEvents)
+    }
+
+    /// Whether the client sends its commands by requests of their own.
+    pub fn is_emulated(self) -> bool {
+        matches!(self, Self::Stream | Self::StreamProtobuf | Self::Events)
+    }
+
+    /// The first command in any bytes, and the length of the rest. `None`: they begin with none.
+    pub fn decode(self, mut bytes: &[u8]) -> Option<(Command, usize)> {
+        if self.is_protobuf() {
+            let command = Command::decode_length_delimited(&mut bytes).ok()?;
+            return Some((command, bytes.len()));
+        }
+        // serde also reads an array as an object.
+        bytes.trim_ascii_start().starts_with(b"{").then_some(())?;
+        if self.is_unidirectional() {
+            let connect: ConnectRequest = serde_json::from_slice(bytes).ok()?;
+            return Some((
+                Command {
+                    id: 1,
+                    connect: Some(connect),
+                    ..Command::default()
+                },
+                0,
+            ));
+        }
+        let mut commands = serde_json::Deserializer::from_slice(bytes).into_iter();
+        let command = commands.next()?.ok()?;
+        Some((
+            command,
+            bytes[commands.byte_offset()..].trim_ascii_start().len(),
+        ))
+    }
+
+    /// The bytes of a reply, with their framing.
+    pub fn encode(self, reply: &Reply) -> Bytes {
+        let json = match (self, &reply.push) {
+            (Self::WebSocketProtobuf, _) => {
+                return binary_frame(&reply.encode_length_delimited_to_vec());
+            }
+            (Self::StreamProtobuf, _) => return reply.encode_length_delimited_to_vec().into(),
+            (_, Some(push)) if self.is_unidirectional() => serde_json::to_string(push),
+            _ => serde_json::to_string(reply),
+        };
+        let mut json = json.expect("texts and numbers always encode into memory");
+        // SDKs split at line ends. Embedded JSON can only have them as white space.
+        if json.contains(['\n', '\r']) {
+            json = json.replace(['\n', '\r'], "");
+        }
+        match self {
+            Self::Events | Self::UniEvents => format!("data: {json}\n\n").into(),
+            Self::Stream | Self::UniStream => (json + "\n").into(),
+            _ => text_frame(&json),
+        }
+    }
+
+    pub(super) fn push(self, push: Push) -> Bytes {
+        self.encode(&push.into())
+    }
+}
+
+impl EmulationRequest {
+    /// Reads the body of a request. `data` then has the framed commands.
+    pub fn parse(body: &[u8], is_protobuf: bool) -> Option<Self> {
+        if is_protobuf {
+            return Self::decode(body).ok();
+        }
+        let mut request: Self = serde_json::from_slice(body).ok()?;
+        if let Ok(commands) = serde_json::from_slice::<String>(&request.data) {
+            request.data = commands.into();
+        }
+        Some(request)
+    }
+}

@@ -1,0 +1,337 @@
+//! The commands that the shell answers: publish, history, presence and rpc. Also the requests to
+//! proxies.
+
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use proto::app::centrifuge::{Proxy, Settings};
+use proto::channel::ChannelName;
+use proto::content::Publisher;
+use proto::namespace::ClientHistory;
+use serde::Serialize;
+
+use super::codes::{Refusal, disconnect, error};
+use super::messages::{Command, PublishRequest, Reply, RpcRequest, RpcResult, raw};
+use super::questions::{Answer, Ask, Found, Then};
+use super::session::{Centrifuge, Wait, ask};
+use super::{Terms, access, convert};
+use crate::limits::Limiter;
+use crate::protocol::{Context, Metric, RequestId};
+
+/// Most unanswered requests of one client.
+const REQUESTS_MAX: u16 = 256;
+
+/// The body of a request to a proxy. Each kind has only some of the fields.
+#[derive(Default, Serialize)]
+pub(super) struct ProxyRequest<'a> {
+    pub(super) client: String,
+    pub(super) transport: &'a str,
+    pub(super) protocol: &'a str,
+    pub(super) encoding: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) user: Option<&'a str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(super) name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(super) version: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(super) channel: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) channels: Vec<String>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub(super) method: &'a str,
+    #[serde(
+        serialize_with = "raw::serialize",
+        skip_serializing_if = "Bytes::is_empty"
+    )]
+    pub(super) data: Bytes,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) b64data: String,
+    #[serde(
+        serialize_with = "raw::serialize",
+        skip_serializing_if = "Bytes::is_empty"
+    )]
+    pub(super) meta: Bytes,
+}
+
+impl Centrifuge {
+    pub(super) fn request(
+        &mut self,
+        id: RequestId,
+        command: Command,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if self.requests >= REQUESTS_MAX {
+            return Err(error::TOO_MANY_REQUESTS.into());
+        }
+        let (question, then) = match command {
+            Command {
+                publish: Some(request),
+                ..
+            } => self.publish(request, settings, context)?,
+            Command {
+                rpc: Some(request), ..
+            } => (self.rpc(request, settings, context)?, Then::Rpc),
+            Command {
+                history: Some(request),
+                ..
+            } => {
+                let (channel, options) = access::channel_of_client(settings, &request.channel)?;
+                let rules = context.rules(&channel);
+                let is_allowed = access::has_right(
+                    options.history,
+                    &channel,
+                    &self.user,
+                    self.is_subscribed(&channel),
+                ) || self.is_named(&channel);
+                check(
+                    rules.history.publications > 0,
+                    is_allowed && rules.client_history == ClientHistory::All,
+                )?;
+                let key = context.connection.key(channel);
+                (
+                    Ask::History(
+                        key,
+                        request,
+                        settings.history_limit,
+                        self.form.is_protobuf(),
+                    ),
+                    Then::Reply,
+                )
+            }
+            Command {
+                presence: Some(ref request),
+                ..
+            }
+            | Command {
+                presence_stats: Some(ref request),
+                ..
+            } => {
+                let (channel, options) = access::channel_of_client(settings, &request.channel)?;
+                let is_allowed = access::has_right(
+                    options.read_presence,
+                    &channel,
+                    &self.user,
+                    self.is_subscribed(&channel),
+                );
+                check(
+                    access::has_members(&context.rules(&channel), options.presence),
+                    is_allowed,
+                )?;
+                let question = if command.presence.is_some() {
+                    Ask::Presence
+                } else {
+                    Ask::PresenceStats
+                };
+                (question(context.connection.key(channel)), Then::Reply)
+            }
+            _ => return Err(disconnect::BAD_REQUEST.into()),
+        };
+        self.requests += 1;
+        ask(question, then, Some(id), context);
+        Ok(())
+    }
+
+    pub(super) fn request_answered(
+        &mut self,
+        id: RequestId,
+        then: &Then,
+        answer: &Answer,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        self.requests -= 1;
+        if let Then::Publish(..) = then {
+            self.wait = Wait::Nothing;
+        }
+        let found = answer
+            .result
+            .as_ref()
+            .map_err(|failure| failure.refusal(error::INTERNAL))?;
+        let reply = match (found, then) {
+            (Found::Reply(reply), _) => Reply::clone(reply),
+            (_, Then::Publish(channel, data)) => {
+                let terms = found.terms().unwrap_or_default();
+                let data = Some(terms.data())
+                    .filter(|other| !other.is_empty())
+                    .unwrap_or(data);
+                ask(
+                    self.publication(channel.clone(), data, &terms, context)?,
+                    Then::Reply,
+                    Some(id),
+                    context,
+                );
+                self.requests += 1;
+                return Ok(());
+            }
+            _ => {
+                let data = found.terms().unwrap_or_default().data().clone();
+                Reply {
+                    rpc: Some(RpcResult { data }),
+                    ..Reply::default()
+                }
+            }
+        };
+        self.reply(id, reply, context);
+        Ok(())
+    }
+
+    /// The question to a proxy, with what it learns about each connection.
+    pub(super) fn ask_proxy(
+        &self,
+        proxy: &Arc<Proxy>,
+        mut request: ProxyRequest<'_>,
+        context: &Context<'_>,
+    ) -> Ask {
+        let extras = self.extras.as_deref();
+        if proxy.binary_encoding {
+            request.b64data = BASE64_STANDARD.encode(std::mem::take(&mut request.data));
+        }
+        let meta = extras
+            .filter(|_| proxy.include_connection_meta)
+            .map(|extras| extras.meta.clone());
+        let request = ProxyRequest {
+            client: context.connection.id().to_string(),
+            transport: self.form.name(),
+            protocol: if self.form.is_protobuf() {
+                "protobuf"
+            } else {
+                "json"
+            },
+            encoding: if proxy.binary_encoding {
+                "binary"
+            } else {
+                "json"
+            },
+            user: matches!(self.stage, super::session::Stage::Connected).then_some(&*self.user),
+            meta: meta.unwrap_or_default(),
+            ..request
+        };
+        let of_request = extras
+            .into_iter()
+            .flat_map(|extras| &extras.opening.headers);
+        let mut headers: Vec<_> = of_request
+            .filter(|(name, _)| proxy.http_headers.contains(name))
+            .cloned()
+            .collect();
+        // A client must not replace a header that a proxy in front of the gateway has set.
+        for (name, value) in extras.into_iter().flat_map(|extras| &extras.emulated) {
+            if proxy.emulated_headers.contains(name)
+                && headers.iter().all(|(known, _)| known != name)
+            {
+                headers.push((name.clone(), value.clone()));
+            }
+        }
+        let body = serde_json::to_vec(&request).expect("texts always encode into memory");
+        Ask::Proxy(Arc::clone(proxy), body.into(), headers)
+    }
+
+    fn publish(
+        &mut self,
+        request: PublishRequest,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(Ask, Then), Refusal> {
+        let (channel, options) = access::channel_of_client(settings, &request.channel)?;
+        let (is_subscribed, data) = (self.is_subscribed(&channel), request.data);
+        let grant = self
+            .extras
+            .as_ref()
+            .and_then(|extras| extras.grant.as_ref());
+        let is_allowed = options.publish_proxy.is_some()
+            || access::has_right(options.publish, &channel, &self.user, is_subscribed)
+            || grant.is_some_and(|grant| grant.may_publish(&channel));
+        check(
+            request.r#type == 0,
+            is_allowed
+                && access::others_allow_publishing(
+                    context.connection.app(),
+                    &channel,
+                    is_subscribed,
+                ),
+        )?;
+        if context.connection.admit_publish(context.now).is_err() {
+            context.count(Metric::Limited(Limiter::ClientEvents));
+            return Err(error::TOO_MANY_REQUESTS.into());
+        }
+        let Some(proxy) = &options.publish_proxy else {
+            return Ok((
+                self.publication(channel, &data, &Terms::default(), context)?,
+                Then::Reply,
+            ));
+        };
+        // The publications of a client keep their order.
+        self.wait = Wait::Answer;
+        let request = ProxyRequest {
+            channel: channel.as_str(),
+            data: data.clone(),
+            ..ProxyRequest::default()
+        };
+        Ok((
+            self.ask_proxy(proxy, request, context),
+            Then::Publish(channel, data),
+        ))
+    }
+
+    fn publication(
+        &self,
+        channel: ChannelName,
+        data: &Bytes,
+        options: &Terms,
+        context: &Context<'_>,
+    ) -> Result<Ask, Refusal> {
+        let of_channel = self
+            .subscriptions
+            .get(channel.as_str())
+            .map(|known| known.info.clone());
+        let publisher = Publisher {
+            connection: Some(context.connection.id()),
+            user: (!self.user.is_empty()).then(|| (*self.user).into()),
+            info: convert::member_info(&channel, &self.info, &of_channel.unwrap_or_default()),
+        };
+        let content = convert::content(context.connection.app(), data, options, Some(publisher))?;
+        Ok(Ask::Publish(
+            context.connection.key(channel),
+            content,
+            options.idempotency_key.clone(),
+        ))
+    }
+
+    fn rpc(
+        &self,
+        RpcRequest { data, method }: RpcRequest,
+        settings: &Settings,
+        context: &Context<'_>,
+    ) -> Result<Ask, Refusal> {
+        let namespace = method
+            .split_once(':')
+            .map_or("", |(namespace, _)| namespace);
+        let proxy = settings.rpc_proxies.get(namespace).ok_or(match namespace {
+            _ if settings.rpc_proxies.is_empty() => error::NOT_AVAILABLE,
+            "" => error::NOT_AVAILABLE,
+            _ => error::METHOD_NOT_FOUND,
+        })?;
+        Ok(self.ask_proxy(
+            proxy,
+            ProxyRequest {
+                method: &method,
+                data,
+                ..ProxyRequest::default()
+            },
+            context,
+        ))
+    }
+
+    fn is_subscribed(&self, channel: &ChannelName) -> bool {
+        self.subscriptions.get(channel.as_str()).is_some()
+    }
+}
+
+fn check(is_available: bool, is_allowed: bool) -> Result<(), Refusal> {
+    match (is_available, is_allowed) {
+        (false, _) => Err(error::NOT_AVAILABLE.into()),
+        (true, false) => Err(error::PERMISSION_DENIED.into()),
+        (true, true) => Ok(()),
+    }
+}

@@ -1,0 +1,478 @@
+//! One connection: its state, and which part handles each input.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::app::centrifuge::Settings;
+use proto::channel::ChannelName;
+use proto::time::Timestamp;
+
+use super::Form;
+use super::codes::{self, Refusal, disconnect};
+use super::connecting::Connecting;
+use super::expiry::Expiry;
+use super::messages::{Command, Disconnect, Push, Reply};
+use super::questions::{Answer, Ask, Failure, Question, Then};
+use super::subscription::Subscriptions;
+use crate::broadcast::Broadcast;
+use crate::protocol::{
+    Acknowledgement, Action, Activity, Close, Context, Farewell, Frame, Metric, Notice, Opaque,
+    Profile, RequestId, Session, Transport,
+};
+use crate::token::Grant;
+
+/// What the request of a client has brought, besides its form.
+#[derive(Debug, Clone, Default)]
+pub struct Opening {
+    /// Its connect command, unless that follows on a WebSocket.
+    pub connect: Option<Bytes>,
+    /// Its secret name for emulation and for the server API. A bidirectional WebSocket has none.
+    pub session: String,
+    /// The name of the gateway.
+    pub node: String,
+    /// The headers that proxies get, in lower case.
+    pub headers: Vec<(String, String)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Centrifuge {
+    pub(super) form: Form,
+    pub(super) stage: Stage,
+    /// Empty: the client is anonymous.
+    pub(super) user: Box<str>,
+    pub(super) info: Bytes,
+    pub(super) expiry: Option<Expiry>,
+    pub(super) subscriptions: Subscriptions,
+    /// The parts that few connections have.
+    pub(super) extras: Option<Box<Extras>>,
+    pub(super) wait: Wait,
+    /// The number of unanswered requests.
+    pub(super) requests: u16,
+    /// When the next ping is sent. Until the client is connected, when it is stale.
+    pub(super) ping_at: Timestamp,
+    /// When the answer to the last ping must have come.
+    pong_until: Option<Timestamp>,
+    /// The end that the session has decided.
+    end: Option<Box<Disconnect>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Extras {
+    pub(super) opening: Opening,
+    /// The headers of the connect command that proxies get.
+    pub(super) emulated: Vec<(String, String)>,
+    pub(super) meta: Bytes,
+    /// The token of an issuer, whose patterns open channels.
+    pub(super) grant: Option<Arc<Grant>>,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    New,
+    Connecting(Box<Connecting>),
+    Connected,
+    /// The connect has got an error. Later commands are ignored.
+    Refused,
+}
+
+/// What the next command waits for.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    Nothing,
+    /// An answer that must take effect first.
+    Answer,
+    /// The beginning of a subscription.
+    Subscription(ChannelName),
+}
+
+/// The session of a new client.
+pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
+    let is_needed =
+        opening.connect.is_some() || !opening.session.is_empty() || !opening.headers.is_empty();
+    Box::new(Centrifuge {
+        form,
+        stage: Stage::New,
+        user: Box::default(),
+        info: Bytes::new(),
+        expiry: None,
+        subscriptions: Subscriptions::default(),
+        extras: is_needed.then(|| {
+            Box::new(Extras {
+                opening,
+                ..Extras::default()
+            })
+        }),
+        wait: Wait::Nothing,
+        requests: 0,
+        ping_at: Timestamp(0),
+        pong_until: None,
+        end: None,
+    })
+}
+
+impl Session for Centrifuge {
+    fn profile(&self) -> Profile {
+        Profile {
+            transport: self.form.transport(),
+            accepts_binary: true,
+            ..Profile::WEBSOCKET
+        }
+    }
+
+    fn open(&mut self, context: &mut Context<'_>) {
+        context.release_head();
+        self.attempt(None, context, |session, settings, context| {
+            session.ping_at = context.now + settings.connect_timeout;
+            let connect = session
+                .extras
+                .as_mut()
+                .and_then(|extras| extras.opening.connect.take());
+            connect
+                .into_iter()
+                .for_each(|connect| context.act(Action::Receive(connect)));
+            Ok(())
+        });
+    }
+
+    fn receive<'f>(&mut self, frame: Frame<'f>, context: &mut Context<'_>) -> Option<Frame<'f>> {
+        let is_done = self.form.is_unidirectional() && !matches!(self.stage, Stage::New);
+        if is_done || matches!(self.stage, Stage::Refused) {
+            return None;
+        }
+        let bytes = frame.bytes();
+        let Some((command, rest)) = self.form.decode(bytes) else {
+            context.count(Metric::Malformed);
+            self.disconnect(disconnect::BAD_REQUEST.into(), context);
+            return None;
+        };
+        self.wait = Wait::Nothing;
+        if let Some(channel) = command
+            .channel()
+            .and_then(|name| self.subscriptions.pending(name))
+        {
+            self.wait = Wait::Subscription(channel.clone());
+            return Some(frame);
+        }
+        self.attempt(
+            Some(RequestId(command.id)),
+            context,
+            |session, settings, context| session.handle(command, settings, context),
+        );
+        (rest > 0).then(|| match frame {
+            Frame::Text(text) => Frame::Text(&text[text.len() - rest..]),
+            Frame::Binary(_) => Frame::Binary(&bytes[bytes.len() - rest..]),
+        })
+    }
+
+    fn is_waiting(&self) -> bool {
+        match &self.wait {
+            Wait::Nothing => matches!(self.stage, Stage::Connecting(_)),
+            Wait::Answer => true,
+            Wait::Subscription(channel) => self.subscriptions.pending(channel.as_str()).is_some(),
+        }
+    }
+
+    fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>) {
+        match notice {
+            Notice::Answer {
+                question,
+                answer,
+                request,
+            } => {
+                if let (Some(question), Some(answer)) = (question.get(), answer.get()) {
+                    self.attempt(request, context, |session, settings, context| {
+                        session.answered(question, answer, request, settings, context)
+                    });
+                }
+            }
+            Notice::Entered(channel) => self.entered(channel, context),
+            Notice::NotJoined { channel, code, .. } => {
+                self.fail(channel, &Refusal::Error(code.into()), context)
+            }
+            // Commands were dropped, so the client would wait for their replies.
+            Notice::RateLimited(_) => {
+                self.disconnect(disconnect::TOO_MANY_REQUESTS.into(), context)
+            }
+            _ => {}
+        }
+    }
+
+    fn acknowledge(
+        &mut self,
+        acknowledgement: Acknowledgement<'_>,
+        missed: &[Arc<Broadcast>],
+        context: &mut Context<'_>,
+    ) -> usize {
+        let included = self.begin(acknowledgement, missed, context);
+        self.finish_connecting(acknowledgement.channel, context);
+        context.act(Action::Schedule);
+        included
+    }
+
+    fn filter(&mut self, broadcast: &Broadcast, context: &mut Context<'_>) {
+        match broadcast.key.channel.user() {
+            Some(_) => self.obey(broadcast, context),
+            None => self.deliver(broadcast, context),
+        }
+    }
+
+    fn due(&self, activity: &Activity) -> Duration {
+        let times = [
+            self.pong_until,
+            self.expiry.map(Expiry::due),
+            self.subscriptions.due(),
+        ];
+        times
+            .into_iter()
+            .flatten()
+            .fold(self.ping_at, Ord::min)
+            .since(activity.now)
+    }
+
+    fn tick(&mut self, context: &mut Context<'_>) {
+        self.attempt(None, context, |session, settings, context| {
+            session.check_subscriptions(settings, context);
+            session.check_expiry(settings, context)?;
+            session.ping(settings, context)
+        });
+    }
+
+    fn farewell(&self, close: &Close) -> Farewell {
+        let mut end = self
+            .end
+            .as_deref()
+            .cloned()
+            .unwrap_or_else(|| codes::of_close(close.reason).into());
+        // JS ignores a final code without a reason.
+        if end.reason.is_empty() {
+            end.reason = "disconnected".into();
+        }
+        let close = Some((end.code as u16, end.reason.clone()));
+        let last = match self.form {
+            Form::WebSocket | Form::WebSocketProtobuf => Bytes::new(),
+            form => form.push(Push {
+                disconnect: Some(end),
+                ..Push::default()
+            }),
+        };
+        match self.form.transport() {
+            Transport::WebSocket => Farewell::WebSocket { last, close },
+            Transport::Stream => Farewell::Stream(last),
+        }
+    }
+}
+
+impl Centrifuge {
+    /// Performs a step with the present settings. The client gets its refusal.
+    pub(super) fn attempt(
+        &mut self,
+        request: Option<RequestId>,
+        context: &mut Context<'_>,
+        step: impl FnOnce(&mut Self, &Settings, &mut Context<'_>) -> Result<(), Refusal>,
+    ) {
+        let settings = context.connection.app().centrifuge.clone();
+        let settings = settings.ok_or_else(|| disconnect::NOT_AVAILABLE.into());
+        if let Err(refusal) = settings.and_then(|settings| step(self, &settings, context)) {
+            self.refuse(request, refusal, context);
+        }
+    }
+
+    /// Sends an error, or ends the connection if there is no command to answer.
+    pub(super) fn refuse(
+        &mut self,
+        request: Option<RequestId>,
+        refusal: Refusal,
+        context: &mut Context<'_>,
+    ) {
+        match (refusal, request.filter(|_| !self.form.is_unidirectional())) {
+            (Refusal::Error(error), Some(request)) => {
+                if !matches!(self.stage, Stage::Connected) {
+                    (self.stage, self.wait) = (Stage::Refused, Wait::Nothing);
+                }
+                self.reply(
+                    request,
+                    Reply {
+                        error: Some(error),
+                        ..Reply::default()
+                    },
+                    context,
+                );
+            }
+            (refusal, _) => self.disconnect(refusal.into_disconnect(), context),
+        }
+    }
+
+    pub(super) fn reply(&self, RequestId(id): RequestId, reply: Reply, context: &mut Context<'_>) {
+        context.send_answer(self.form.encode(&Reply { id, ..reply }));
+    }
+
+    pub(super) fn disconnect(&mut self, end: Disconnect, context: &mut Context<'_>) {
+        let close = Close::new(
+            codes::reason_of(end.code),
+            format!("{} ({})", end.reason, end.code),
+        );
+        self.end.get_or_insert_with(|| Box::new(end));
+        context.act(Action::Close(close));
+    }
+
+    fn handle(
+        &mut self,
+        command: Command,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let (id, is_connected) = (
+            RequestId(command.id),
+            matches!(self.stage, Stage::Connected),
+        );
+        let Some(label) = command.label().filter(|_| command.channel() != Some("")) else {
+            context.count(Metric::Malformed);
+            return Err(disconnect::BAD_REQUEST.into());
+        };
+        context.count(Metric::Received(label));
+        match command {
+            Command {
+                connect: Some(connect),
+                ..
+            } if !is_connected => self.connect(id, connect, settings, context),
+            _ if !is_connected => Err(disconnect::BAD_REQUEST.into()),
+            Command { send: Some(_), .. } => Err(disconnect::NOT_AVAILABLE.into()),
+            Command { id: 0, .. } if self.pong_until.take().is_some() => Ok(()),
+            Command {
+                subscribe: Some(request),
+                ..
+            } => self.subscribe(id, request, settings, context),
+            Command {
+                unsubscribe: Some(request),
+                ..
+            } => {
+                self.unsubscribe(&request.channel, context);
+                self.reply(
+                    id,
+                    Reply {
+                        unsubscribe: Some(Default::default()),
+                        ..Reply::default()
+                    },
+                    context,
+                );
+                Ok(())
+            }
+            Command {
+                refresh: Some(request),
+                ..
+            } => self.refresh(id, request.token, context),
+            Command {
+                sub_refresh: Some(request),
+                ..
+            } => self.refresh_subscription(id, request, context),
+            command => self.request(id, command, settings, context),
+        }
+    }
+
+    fn answered(
+        &mut self,
+        question: &Question,
+        answer: &Answer,
+        request: Option<RequestId>,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        if let Err(Failure::Token(error)) = &answer.result {
+            context.count(Metric::AuthFailed(error.reason()));
+        }
+        match &question.then {
+            Then::Connect => self.authenticated(answer, settings, context),
+            Then::Refresh => self.refreshed(request, answer, settings, context),
+            Then::RefreshSubscription(channel, number) => {
+                self.subscription_refreshed(request, channel, *number, answer, settings, context)
+            }
+            Then::Authorize(channel, number) | Then::Locate(channel, number) => {
+                self.continue_subscribing(channel, *number, answer, settings, context);
+                Ok(())
+            }
+            then => request.map_or(Ok(()), |id| {
+                self.request_answered(id, then, answer, context)
+            }),
+        }
+    }
+
+    /// Pings also a busy client: most SDKs reset their timer for nothing else.
+    fn ping(&mut self, settings: &Settings, context: &mut Context<'_>) -> Result<(), Refusal> {
+        let now = context.now;
+        if self.pong_until.is_some_and(|until| until <= now) {
+            if !self.is_waiting() {
+                return Err(disconnect::NO_PONG.into());
+            }
+            // The pong may be among the commands that wait.
+            self.pong_until = Some(now + Duration::from_secs(1));
+        }
+        if now < self.ping_at {
+            return Ok(());
+        }
+        self.ping_at = now + settings.ping_interval;
+        match self.stage {
+            Stage::New | Stage::Refused => return Err(disconnect::STALE.into()),
+            Stage::Connected if self.pong_until.is_none() => {
+                context.send(self.form.encode(&Reply::default()));
+                self.pong_until = self
+                    .expects_pongs(settings)
+                    .then(|| now + settings.pong_timeout);
+            }
+            Stage::Connected | Stage::Connecting(_) => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn expects_pongs(&self, settings: &Settings) -> bool {
+        !self.form.is_unidirectional() && !settings.pong_timeout.is_zero()
+    }
+}
+
+/// Asks the shell.
+pub(super) fn ask(ask: Ask, then: Then, request: Option<RequestId>, context: &mut Context<'_>) {
+    let app = Arc::clone(context.connection.app());
+    let question = Opaque::new(Question { app, ask, then });
+    context.act(Action::Lookup { question, request });
+}
+
+impl Command {
+    /// Its label in metrics. `None`: it is no command of this protocol.
+    fn label(&self) -> Option<&'static str> {
+        let requests = [
+            (self.connect.is_some(), "connect"),
+            (self.subscribe.is_some(), "subscribe"),
+            (self.unsubscribe.is_some(), "unsubscribe"),
+            (self.publish.is_some(), "client_event"),
+            (
+                self.presence.is_some() || self.presence_stats.is_some(),
+                "presence",
+            ),
+            (self.history.is_some(), "history"),
+            (self.rpc.is_some(), "rpc"),
+            (
+                self.refresh.is_some() || self.sub_refresh.is_some(),
+                "refresh",
+            ),
+        ];
+        match (requests.into_iter().find(|(has, _)| *has), self.id) {
+            _ if self.send.is_some() => Some("unsupported"),
+            (Some((_, label)), 1..) => Some(label),
+            (None, 0) if self.ping.is_none() => Some("pong"),
+            _ => None,
+        }
+    }
+
+    /// The channel that it is about.
+    fn channel(&self) -> Option<&str> {
+        let plain = [&self.unsubscribe, &self.presence, &self.presence_stats]
+            .into_iter()
+            .flatten();
+        let mut names = (self.subscribe.iter().map(|request| &request.channel))
+            .chain(plain.map(|request| &request.channel))
+            .chain(self.publish.iter().map(|request| &request.channel))
+            .chain(self.history.iter().map(|request| &request.channel))
+            .chain(self.sub_refresh.iter().map(|request| &request.channel));
+        names.next().map(String::as_str)
+    }
+}

@@ -1,0 +1,90 @@
+//! The tokens of Centrifuge clients. Their header chooses among the configured keys, but a key is
+//! only used with the algorithms of its own type.
+
+use proto::app::App;
+use proto::app::centrifuge::TokenKeys;
+use proto::time::UnixTime;
+use serde_json::Value;
+
+use super::jwt::Jwt;
+use super::{Error, Grant, KeySets, Purpose, SKEW_SECS, issuer};
+use crate::protocol::centrifuge::Terms;
+
+/// The claims that have the names of [`Terms`].
+const TERMS: [&str; 10] = [
+    "expire_at",
+    "info",
+    "b64info",
+    "data",
+    "b64data",
+    "channel",
+    "channels",
+    "subs",
+    "meta",
+    "override",
+];
+
+/// The keys for a token. `None`: it comes from an issuer of the app.
+pub(super) fn keys<'a>(
+    purpose: Purpose,
+    app: &'a App,
+    jwt: &Jwt<'_>,
+) -> Result<Option<&'a TokenKeys>, Error> {
+    let no_keys = Error::Malformed("cannot be verified, because the app has no key for it");
+    let keys = match (&app.centrifuge, purpose) {
+        (Some(settings), Purpose::Subscription) => &settings.subscription_tokens,
+        (Some(settings), _) => &settings.tokens,
+        (None, _) => return Err(no_keys),
+    };
+    let has_keys = keys.jwks_url.is_some() || !keys.keys.is_empty();
+    let is_of_issuer = issuer::find(app, &jwt.claims).is_ok_and(|issuer| {
+        !has_keys || !issuer.name.is_empty() && keys.issuer.as_ref() != Some(&issuer.name)
+    });
+    match (is_of_issuer && purpose == Purpose::Connection, has_keys) {
+        (true, _) => Ok(None),
+        (false, true) => Ok(Some(keys)),
+        (false, false) => Err(no_keys),
+    }
+}
+
+pub(super) fn verify(
+    purpose: Purpose,
+    keys: &TokenKeys,
+    sets: KeySets<'_>,
+    jwt: &Jwt<'_>,
+    now: UnixTime,
+) -> Result<Grant, Error> {
+    let is_signed = match &keys.jwks_url {
+        Some(_) if jwt.algorithm.starts_with("HS") => false,
+        Some(url) => jwt.is_signed_with(&issuer::key_of_set(url, sets, jwt)?),
+        None => keys.keys.iter().any(|key| jwt.is_signed_with(key)),
+    };
+    if !is_signed {
+        return Err(Error::WrongSignature);
+    }
+    let claims = &jwt.claims;
+    for (claim, wanted) in [("aud", &keys.audience), ("iss", &keys.issuer)] {
+        if let Some(wanted) = wanted {
+            issuer::check_claim(claims, claim, &Value::from(wanted.as_str()))?;
+        }
+    }
+    let invalid = |_| Error::Malformed("has a claim of the wrong type");
+    let mut terms: Terms = claims.select(&TERMS).map_err(invalid)?;
+    terms.user = claims
+        .get(&keys.user_claim)
+        .map_err(invalid)?
+        .unwrap_or_default();
+    if terms.channel.is_empty() != (purpose == Purpose::Connection) {
+        return Err(Error::Malformed(
+            "needs the claim channel exactly if it is for a subscription",
+        ));
+    }
+    let exp = claims.date("exp")?;
+    if exp.is_some_and(|exp| exp <= now.secs())
+        || claims.date("nbf")? > Some(now.secs() + SKEW_SECS)
+    {
+        return Err(Error::Expired);
+    }
+    terms.expire_at = terms.expire_at.or(exp);
+    Ok(Grant::of_terms(terms, now))
+}

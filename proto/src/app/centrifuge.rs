@@ -1,0 +1,188 @@
+//! The settings of an app for the Centrifuge protocol. `docs/reference/config.md` describes the
+//! fields.
+#![expect(missing_docs, reason = "the fields are keys of the configuration")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::Secret;
+use super::issuer::Key;
+use crate::channel::{ChannelKind, ChannelName};
+
+/// The namespace that serves all names without one of their own.
+pub const ANY_NAMESPACE: &str = "*";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// `None`: there is no server API.
+    pub api_key: Option<Secret>,
+    pub api_errors_as_status: bool,
+    pub bare_paths: bool,
+    pub anonymous: Anonymous,
+    pub ping_interval: Duration,
+    pub pong_timeout: Duration,
+    pub connect_timeout: Duration,
+    pub expiry_grace: Duration,
+    pub channels_max: usize,
+    pub history_limit: usize,
+    pub namespace_boundary: char,
+    /// The text before `#user` in the names of personal channels. `None`: there are none.
+    pub personal_prefix: Option<String>,
+    pub tokens: TokenKeys,
+    pub subscription_tokens: TokenKeys,
+    pub connect_proxy: Option<Arc<Proxy>>,
+    pub refresh_proxy: Option<Arc<Proxy>>,
+    pub rpc_proxies: BTreeMap<String, Arc<Proxy>>,
+    /// The headers of a client's request that any proxy gets, in lower case.
+    pub kept_headers: Vec<String>,
+    /// The same for the headers of a connect command.
+    pub emulated_headers: Vec<String>,
+    pub namespaces: BTreeMap<String, Options>,
+}
+
+/// When a client may connect without a user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Anonymous {
+    Never,
+    WithToken,
+    Always,
+}
+
+/// What verifies one kind of token.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TokenKeys {
+    pub keys: Vec<Key>,
+    pub jwks_url: Option<Arc<str>>,
+    pub audience: Option<String>,
+    pub issuer: Option<String>,
+    pub user_claim: String,
+}
+
+/// An endpoint of the backend that decides for the server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proxy {
+    pub name: String,
+    pub url: Secret,
+    pub timeout: Duration,
+    /// In lower case, like the next.
+    pub http_headers: Vec<String>,
+    pub emulated_headers: Vec<String>,
+    pub static_headers: Vec<(String, Secret)>,
+    pub binary_encoding: bool,
+    pub include_connection_meta: bool,
+    pub requests_max: usize,
+    /// The answer that a status stands for.
+    pub statuses: BTreeMap<u16, Value>,
+}
+
+/// The options of a namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Options {
+    pub presence: bool,
+    pub join_leave: bool,
+    pub force_push_join_leave: bool,
+    pub force_positioning: bool,
+    pub allow_positioning: bool,
+    pub allow_recovery: bool,
+    pub auto_cache_recover: bool,
+    pub allow_subscribe_for_client: bool,
+    pub allow_subscribe_for_anonymous: bool,
+    pub allow_user_limited_channels: bool,
+    pub allow_tags_filter: bool,
+    pub force_recovery: bool,
+    /// Whether recovery returns only the latest publication.
+    pub is_cache: bool,
+    pub publish: Right,
+    pub history: Right,
+    pub read_presence: Right,
+    /// Matched against the name after its namespace.
+    pub channel_regex: Option<NamePattern>,
+    pub subscribe_proxy: Option<Arc<Proxy>>,
+    pub publish_proxy: Option<Arc<Proxy>>,
+    pub sub_refresh_proxy: Option<Arc<Proxy>>,
+}
+
+/// Which clients may do something in a channel.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Right {
+    pub for_client: bool,
+    pub for_subscriber: bool,
+    pub for_anonymous: bool,
+}
+
+/// A regular expression that is compared by its text.
+#[derive(Debug, Clone)]
+pub struct NamePattern(pub regex::Regex);
+
+impl PartialEq for NamePattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_str() == other.0.as_str()
+    }
+}
+
+impl Eq for NamePattern {}
+
+impl Right {
+    pub fn allows(self, is_anonymous: bool, is_subscribed: bool) -> bool {
+        (self.for_client || self.for_subscriber && is_subscribed)
+            && (self.for_anonymous || !is_anonymous)
+    }
+}
+
+impl Settings {
+    /// The options of a channel, and its name after the namespace. `None`: the namespace is unknown.
+    pub fn options<'a>(&self, channel: &'a ChannelName) -> Option<(&Options, &'a str)> {
+        let name = channel.as_str();
+        let name = name.strip_prefix('$').unwrap_or(name);
+        let (namespace, rest) = name
+            .split_once(self.namespace_boundary)
+            .unwrap_or(("", name));
+        let options = self.namespaces.get(namespace);
+        Some((
+            options.or_else(|| self.namespaces.get(ANY_NAMESPACE))?,
+            rest,
+        ))
+    }
+
+    /// The options of a channel to which everybody may subscribe.
+    pub(super) fn options_if_open(&self, channel: &ChannelName) -> Option<&Options> {
+        let (options, rest) = self.options(channel)?;
+        let is_open = !needs_token(channel)
+            && options.allow_subscribe_for_client
+            && options.allow_subscribe_for_anonymous
+            && options.subscribe_proxy.is_none()
+            && options.limited_to(channel).is_none()
+            && options.allows_name(rest);
+        is_open.then_some(options)
+    }
+}
+
+impl Options {
+    pub fn allows_name(&self, rest: &str) -> bool {
+        let pattern = self.channel_regex.as_ref();
+        pattern.is_none_or(|pattern| pattern.0.is_match(rest))
+    }
+
+    /// The users of a channel such as `dialog#42,43`.
+    pub fn limited_to<'a>(
+        &self,
+        channel: &'a ChannelName,
+    ) -> Option<impl Iterator<Item = &'a str> + use<'a>> {
+        let (_, users) = channel.as_str().rsplit_once('#')?;
+        self.allow_user_limited_channels.then(|| users.split(','))
+    }
+
+    /// Whether a subscriber may get what was published before it subscribed.
+    pub fn allows_past(&self, is_anonymous: bool) -> bool {
+        self.force_recovery || self.allow_recovery || self.history.allows(is_anonymous, true)
+    }
+}
+
+/// Whether no option of a namespace opens a channel: its name begins with `$`, or is protected in
+/// the other protocols.
+pub fn needs_token(channel: &ChannelName) -> bool {
+    channel.as_str().starts_with('$') || channel.kind() != ChannelKind::Public
+}
