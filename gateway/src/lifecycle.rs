@@ -166,8 +166,12 @@ async fn serve(
     let mut workers = Vec::new();
     let mut probed = Vec::new();
     let (histories, tokens) = (
-        Histories::new(mesh.handle(), &config.namespaces),
-        Tokens::new(),
+        Histories::new(
+            mesh.handle(),
+            &config.namespaces,
+            metrics.history_reads.clone(),
+        ),
+        Tokens::new(metrics.token_checks.clone()),
     );
     let environment = worker::Environment {
         config: Arc::clone(&config),

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use prometheus::IntCounter;
 use proto::app::App;
 use proto::time::UnixTime;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -26,6 +27,7 @@ const WAITING_MAX: usize = 1_024;
 pub(crate) struct Tokens {
     sources: watch::Sender<HashMap<Arc<str>, Arc<Source>>>,
     waiting: Arc<Semaphore>,
+    checks: IntCounter,
 }
 
 /// The key set at one URL.
@@ -38,10 +40,11 @@ struct Source {
 }
 
 impl Tokens {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(checks: IntCounter) -> Self {
         Self {
             sources: watch::Sender::default(),
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            checks,
         }
     }
 
@@ -53,7 +56,10 @@ impl Tokens {
         token: &str,
     ) -> Result<Grant, Error> {
         let sets = |url: &str| self.sources.borrow().get(url)?.set.borrow().clone();
-        let verify = || token::verify_for(purpose, app, &sets, token, UnixTime::now());
+        let verify = || {
+            self.checks.inc();
+            token::verify_for(purpose, app, &sets, token, UnixTime::now())
+        };
         let missing = match verify() {
             Err(Error::UnknownKey(missing)) => missing,
             verified => return verified,

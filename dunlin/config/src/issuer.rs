@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gateway::tokens::pem;
 use proto::app::issuer::{ISSUERS_MAX, Issuer, Key, Keys};
 use proto::app::template::Template;
 use schemars::JsonSchema;
@@ -144,7 +145,7 @@ impl IssuerConfig {
                 Err(("audience", why.into()))
             }
             (Some(url), None, None) => key_set(url).map(Keys::Set).map_err(|why| ("jwks_url", why)),
-            (None, Some(pem), None) => gateway::tokens::pem::public_key(pem)
+            (None, Some(text), None) => pem::public_key(text)
                 .map(Keys::One)
                 .map_err(|why| ("public_key", why)),
             (None, None, Some(secret)) => {
@@ -168,7 +169,7 @@ pub(super) fn key_set(SecretUrl(url): &SecretUrl) -> Result<Arc<str>, String> {
 pub(super) fn shared(MaskedSecret(secret): &MaskedSecret) -> Result<Key, String> {
     match secret.expose() {
         "" => Err("must not be empty".into()),
-        text if text.contains("-----BEGIN") => {
+        text if text.contains("-----BEGIN") || pem::public_key(text).is_ok() => {
             Err("this is a key in PEM, with which everybody could sign; use public_key".into())
         }
         _ => Ok(Key::Secret(secret.clone())),

@@ -51,7 +51,7 @@ pub enum Error {
     #[error("the token is not signed with {0}, the algorithm of its key")]
     WrongAlgorithm(&'static str),
     /// The key set of the issuer lacks the key.
-    #[error("the token's kid is not in the key set of its issuer")]
+    #[error("the token's key is not in the key set of its issuer")]
     UnknownKey(MissingKey),
     /// The key may be newer than the key set, and no later set could be fetched.
     #[error("the key of the token is not known yet; try again")]
@@ -125,11 +125,9 @@ pub fn verify_for(
     token: &str,
     now: UnixTime,
 ) -> Result<Grant, Error> {
-    let jwt = Jwt::parse(token)?;
-    // The key is public, so the comparison need not take constant time.
-    let is_own = jwt.algorithm == "HS256" && jwt.key_id.as_deref() == Some(&*app.key);
+    let jwt = Jwt::parse(token, &app.key)?;
     if purpose != Purpose::App {
-        if is_own {
+        if jwt.is_own {
             return Err(Error::Malformed(
                 "is one of the app, not one for Centrifuge",
             ));
@@ -137,7 +135,7 @@ pub fn verify_for(
         if let Some(keys) = centrifuge::keys(purpose, app, &jwt)? {
             return centrifuge::verify(purpose, keys, sets, &jwt, now);
         }
-    } else if is_own {
+    } else if jwt.is_own {
         let mut keys = app.secrets().cloned().map(Key::Secret);
         if !keys.any(|key| jwt.is_signed_by(&key)) {
             return Err(Error::WrongSignature);

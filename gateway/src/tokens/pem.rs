@@ -17,9 +17,22 @@ pub fn public_key(text: &str) -> Result<Key, String> {
     if text.contains("PRIVATE KEY") {
         return Err("this is a private key; use the output of `openssl pkey -pubout`".into());
     }
-    // In PEM, the text between the second and the third run of dashes.
-    let body = text.split("-----").nth(2).unwrap_or(text);
-    let body = body.replace("\\n", "").replace("\\r", "");
+    if text.contains("\"kty\"") {
+        return Err(
+            "this is a JSON Web Key; use its address as jwks_url, or convert it to PEM".into(),
+        );
+    }
+    // In a chain of certificates, the first has the key.
+    if text.contains("PUBLIC KEY") && text.matches("-----BEGIN").count() > 1 {
+        return Err("expected one key, but there are several; a key set needs jwks_url".into());
+    }
+    let block = text.split_once("-----BEGIN").map(|(_, block)| block);
+    let body = block.and_then(|block| block.split("-----").nth(1));
+    let body = body.unwrap_or(text).trim().trim_matches(['"', '\'']);
+    let body = body
+        .replace("\\n", "")
+        .replace("\\r", "")
+        .replace("\\/", "/");
     let body: String = body.split_whitespace().collect();
     let der = BASE64_STANDARD.decode(body).map_err(|_| EXPECTED)?;
     if let Ok((_, info)) = SubjectPublicKeyInfo::from_der(&der) {

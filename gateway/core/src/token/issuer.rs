@@ -36,18 +36,24 @@ pub(super) fn check_signature(
     if !["RS256", "ES256", "ES384", "EdDSA", "Ed25519"].contains(&&*jwt.algorithm) {
         return Err(Error::WrongAlgorithm("RS256, ES256 or EdDSA"));
     }
-    check(&key_of_set(url, sets, jwt)?)
+    check(&key_of_set(url, sets, jwt)?).map_err(|error| match jwt.key_id {
+        Some(_) => error,
+        // The issuer may have replaced its only key.
+        None => unknown_key(url, jwt),
+    })
 }
 
 /// The key that a token names in the set at a URL.
 pub(super) fn key_of_set(url: &Arc<str>, sets: KeySets<'_>, jwt: &Jwt<'_>) -> Result<Key, Error> {
     let set = sets(url);
     let key = set.as_ref().map(|set| set.find(jwt)).transpose()?;
-    key.flatten().cloned().ok_or_else(|| {
-        Error::UnknownKey(MissingKey {
-            url: Arc::clone(url),
-            issued_at: jwt.claims.date("iat").unwrap_or_default(),
-        })
+    key.flatten().cloned().ok_or_else(|| unknown_key(url, jwt))
+}
+
+fn unknown_key(url: &Arc<str>, jwt: &Jwt<'_>) -> Error {
+    Error::UnknownKey(MissingKey {
+        url: Arc::clone(url),
+        issued_at: jwt.claims.date("iat").unwrap_or_default(),
     })
 }
 

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proto::app::Secret;
 use proto::app::issuer::Key;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
-use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -19,6 +19,8 @@ use super::{Error, TOKEN_BYTES_MAX};
 pub(super) struct Jwt<'a> {
     pub(super) algorithm: String,
     pub(super) key_id: Option<String>,
+    /// Whether it names the app as its signer.
+    pub(super) is_own: bool,
     pub(super) claims: Members,
     signed: &'a [u8],
     signature: Vec<u8>,
@@ -27,8 +29,34 @@ pub(super) struct Jwt<'a> {
 /// A JSON object in which no name occurs twice. Values are parsed when they are needed.
 pub(super) struct Members(BTreeMap<String, Box<RawValue>>);
 
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    #[serde(rename = "typ")]
+    _type: Option<IgnoredAny>,
+    kid: Option<String>,
+}
+
+/// The claims that count in an app's own token if another claim is repeated or is not UTF-8.
+/// Backends may rely on it that only these four can make such a token invalid.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct BasicClaims {
+    exp: Value,
+    nbf: Value,
+    subscribe: Value,
+    publish: Value,
+}
+
+impl BasicClaims {
+    fn members(json: &[u8]) -> serde_json::Result<Members> {
+        let claims: Self = serde_json::from_slice(json)?;
+        serde_json::from_str(&serde_json::to_string(&claims)?)
+    }
+}
+
 impl<'a> Jwt<'a> {
-    pub(super) fn parse(token: &'a str) -> Result<Self, Error> {
+    pub(super) fn parse(token: &'a str, app_key: &str) -> Result<Self, Error> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::Malformed("has more than 8192 bytes"));
         }
@@ -38,20 +66,26 @@ impl<'a> Jwt<'a> {
             return Err(Error::Malformed("is not three parts separated by dots"));
         };
         let signed = &token.as_bytes()[..header.len() + 1 + claims.len()];
-        let invalid_header = || Error::Malformed("has an invalid header");
-        let header: Members =
-            serde_json::from_slice(&decoded(header)?).map_err(|_| invalid_header())?;
-        if header.raw("crit").is_some() {
-            return Err(Error::Malformed("needs an extension (crit)"));
+        let (header, claims) = (decoded(header)?, decoded(claims)?);
+        let invalid_header = |_| Error::Malformed("has an invalid header");
+        let Header { alg, kid, .. } = serde_json::from_slice(&header).map_err(invalid_header)?;
+        // The key is public, so the comparison need not take constant time.
+        let is_own = alg == "HS256" && kid.as_deref() == Some(app_key);
+        if !is_own {
+            let header: Members = serde_json::from_slice(&header).map_err(invalid_header)?;
+            if header.raw("crit").is_some() {
+                return Err(Error::Malformed("needs an extension (crit)"));
+            }
         }
+        let claims = match serde_json::from_slice(&claims) {
+            Err(_) if is_own => BasicClaims::members(&claims),
+            members => members,
+        };
         Ok(Self {
-            algorithm: header
-                .get("alg")
-                .ok()
-                .flatten()
-                .ok_or_else(invalid_header)?,
-            key_id: header.get("kid").map_err(|_| invalid_header())?,
-            claims: serde_json::from_slice(&decoded(claims)?).map_err(|_| {
+            algorithm: alg,
+            key_id: kid,
+            is_own,
+            claims: claims.map_err(|_| {
                 Error::Malformed("has claims that are no JSON object, or has a claim twice")
             })?,
             signed,
@@ -116,7 +150,10 @@ pub(super) fn is_algorithm_of(name: &str, key: &Key) -> bool {
 fn decoded(part: &str) -> Result<Vec<u8>, Error> {
     URL_SAFE_NO_PAD
         .decode(part)
-        .map_err(|_| Error::Malformed("has a part that is not base64url"))
+        .map_err(|_| match part.contains([' ', '\n', '"']) {
+            true => Error::Malformed("has white space or quotes; send it alone, without Bearer"),
+            false => Error::Malformed("has a part that is not base64url"),
+        })
 }
 
 impl Members {

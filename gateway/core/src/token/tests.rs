@@ -103,7 +103,7 @@ fn nothing_in_a_token_decides_how_it_is_verified() {
         r#"{"alg":"RS256","kid":"key"}"#,
         r#"{"alg":"HS256"}"#,
         r#"{"alg":"HS256","kid":"another"}"#,
-        r#"{"alg":"HS256","kid":"key","crit":["b64"]}"#,
+        r#"{"alg":"none","alg":"HS256","kid":"key"}"#,
         r#"{"kid":"key"}"#,
         "[]",
     ] {
@@ -121,7 +121,7 @@ fn nothing_in_a_token_decides_how_it_is_verified() {
         "{}",
         r#"{"exp":"1001"}"#,
         r#"{"exp":-1}"#,
-        r#"{"exp":1001,"sub":"a","sub":"b"}"#,
+        r#"{"exp":1,"exp":1001}"#,
         r#"{"exp":null}"#,
         r#"{"exp":1001,"nbf":"1"}"#,
         r#"{"exp":1001,"subscribe":"a"}"#,
@@ -190,6 +190,15 @@ fn claims_of_another_meaning_give_no_right_and_no_refusal() {
     .unwrap();
     assert_eq!(grant.user, None);
     assert!(!grant.may_send_events(&"private-a".parse().unwrap()));
+}
+
+#[test]
+fn only_the_basic_claims_can_make_a_token_of_the_app_invalid() {
+    let header = r#"{"alg":"HS256","kid":"key","crit":["x"],"x":1,"x":2}"#;
+    let claims = r#"{"exp":1001,"sub":"a","sub":"b","subscribe":["private-a"]}"#;
+    let grant = verify(&app(), &signed(header, claims), NOW).unwrap();
+    assert!(grant.may_subscribe(&"private-a".parse().unwrap()));
+    assert_eq!(grant.user, None);
 }
 
 /// The grant of these claims from an issuer with this rule.

@@ -30,15 +30,21 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
         None => Vec::new(),
     };
     if apps.is_empty() {
+        if let Some(path) = &options.config {
+            note(format!("{} has no apps, so --app is used", path.display()));
+        }
         let app = options.app.parse()?;
         let id = app.id.parse().map_err(|error| Exit::Usage.with(error))?;
         apps.push(App::new(id, &app.key, app.secret.expose()));
     }
     outgoing::install_trust(None).into_iter().for_each(note);
     let token = read_token()?;
-    let mut refusals = Vec::new();
+    let (runtime, mut refusals) = (runtime()?, Vec::new());
     for app in &apps {
-        match runtime()?.block_on(verify(app, &token)) {
+        match runtime.block_on(verify(app, &token)) {
+            Ok(_) if !app.enabled => {
+                refusals.push((app, "the token is valid, but the app is disabled".into()));
+            }
             Ok(grant) => {
                 let mut grant = grant.to_json();
                 grant["app"] = app.id.as_str().into();

@@ -180,6 +180,10 @@ fn data<T: DeserializeOwned>(event: &str, raw: Option<&RawValue>) -> Result<T, M
         .get();
     if raw.starts_with('"') {
         let inner: String = serde_json::from_str(raw).map_err(malformed)?;
+        // The error of serde would repeat the text, which can be a token.
+        if inner.trim_start().starts_with('"') {
+            return Err(Malformed(format!("the data of {event} is not an object")));
+        }
         return serde_json::from_str(&inner).map_err(malformed);
     }
     serde_json::from_str(raw).map_err(malformed)

@@ -52,12 +52,13 @@ impl PusherSession {
             return self.subscribe_to_user(channel, &request, context);
         }
         let app = context.connection.app();
-        let is_signed =
-            !app.is_open(&channel) || request.auth.is_some() && !app.is_past_open(&channel);
-        let lease = match is_signed {
-            true => authorize(&channel, &request, context)?,
-            false => None,
+        let proof = match app.is_open(&channel) {
+            false => Some(authorize(&channel, &request, context)?),
+            true if app.is_past_open(&channel) => None,
+            // Only the past of this channel needs a signature or a token.
+            true => authorize(&channel, &request, context).ok(),
         };
+        let (is_signed, lease) = (proof.is_some(), proof.flatten());
         self.sign_in.is_authenticated |= is_signed;
         let recover = match recover(&channel, &request, context)? {
             recover if is_signed || app.is_past_open(&channel) => recover,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::channel::ChannelName;
+use proto::channel::{ChannelKind, ChannelName};
 use proto::time::Timestamp;
 use sha2::{Digest, Sha256};
 
@@ -21,6 +21,9 @@ use crate::token::{Error, Grant, Purpose, Verified, Verify};
 
 /// How long before an expiry the client is asked for a new token.
 const WARNING: Duration = Duration::from_secs(60);
+/// How long a refusal also answers the next commands with the same token. Otherwise each of them
+/// could wait for a key set.
+const REFUSAL_AGE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Tokens {
@@ -38,7 +41,8 @@ pub(super) struct Tokens {
 enum Status {
     Unverified,
     Valid(Lease),
-    Refused(Error),
+    /// Why, and when.
+    Refused(Error, Timestamp),
 }
 
 /// A valid token, with its times by the clock of the gateway.
@@ -74,28 +78,26 @@ impl Tokens {
         context: &mut Context<'_>,
     ) -> Result<Lease, Obstacle> {
         let hash: [u8; 32] = Sha256::digest(token).into();
-        let lease = match self.latest.take().filter(|(known, _)| *known == hash) {
+        let lease = match self.latest.as_ref().filter(|(known, _)| *known == hash) {
             Some((_, Status::Valid(lease))) if lease.ends_at <= context.now => {
                 return Err(Obstacle::Invalid(Error::Expired));
             }
-            Some((_, Status::Valid(lease))) => lease,
-            Some((_, Status::Refused(error))) => return Err(Obstacle::Invalid(error)),
-            Some((_, Status::Unverified)) | None => {
+            Some((_, Status::Valid(lease))) => lease.clone(),
+            Some((_, Status::Refused(error, at))) if context.now < *at + REFUSAL_AGE_MAX => {
+                return Err(Obstacle::Invalid(error.clone()));
+            }
+            _ => {
                 self.latest = Some((hash, Status::Unverified));
-                let (app, token) = (Arc::clone(context.connection.app()), token.to_owned());
-                let (question, request) = (
-                    Opaque::new(Verify {
-                        app,
-                        token,
-                        purpose: Purpose::App,
-                    }),
-                    None,
-                );
+                let question = Opaque::new(Verify {
+                    app: Arc::clone(context.connection.app()),
+                    token: token.to_owned(),
+                    purpose: Purpose::App,
+                });
+                let request = None;
                 context.act(Action::Lookup { question, request });
                 return Err(Obstacle::Waits);
             }
         };
-        self.latest = Some((hash, Status::Valid(lease.clone())));
         let Some(user) = &lease.grant.user else {
             return Ok(lease);
         };
@@ -133,16 +135,17 @@ impl Tokens {
                         .saturating_sub(WARNING)
                         .max(grant.valid_for / 2),
             }),
-            Err(error) => Status::Refused(error.clone()),
+            Err(error) => Status::Refused(error.clone(), now),
         };
         if let Status::Valid(new) = &status {
             let own = new.grant.user_channel();
             let known = signed_in.or(self.user_channel());
             if own.is_none() || known.is_none() || own.as_ref() == known {
                 for (channel, lease) in &mut self.leases {
-                    let is_covered = match channel.user() {
-                        Some(_) => own.as_ref() == Some(channel),
-                        None => new.grant.may_subscribe(channel),
+                    let is_covered = match channel.kind() {
+                        ChannelKind::User => own.as_ref() == Some(channel),
+                        ChannelKind::Presence if own.is_none() => false,
+                        _ => new.grant.may_subscribe(channel),
                     };
                     if is_covered {
                         lease.clone_from(new);
