@@ -8,6 +8,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use prometheus::IntCounter;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{CommandKind, HistoryPage, QueryAnswer, QueryKind, Read};
@@ -32,6 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Histories {
     mesh: mesh::Handle,
     namespaces: Arc<Namespaces>,
+    /// Counts the questions to owners.
+    reads: IntCounter,
     pages: Arc<Callers<HistoryPage>>,
     rewinds: Arc<Callers<Rewound>>,
 }
@@ -43,10 +46,11 @@ type Caller<T> = oneshot::Sender<Result<Arc<T>, ErrorCode>>;
 struct Callers<T>(Mutex<HashMap<Read, Vec<Caller<T>>>>);
 
 impl Histories {
-    pub(crate) fn new(mesh: mesh::Handle, namespaces: &Namespaces) -> Self {
+    pub(crate) fn new(mesh: mesh::Handle, namespaces: &Namespaces, reads: IntCounter) -> Self {
         Self {
             mesh,
             namespaces: Arc::new(namespaces.clone()),
+            reads,
             pages: Arc::new(Callers(Mutex::default())),
             rewinds: Arc::new(Callers(Mutex::default())),
         }
@@ -92,6 +96,7 @@ impl Histories {
             // A task, because the first caller may leave.
             tokio::spawn(async move {
                 while let Some(waiting) = callers.take(&read) {
+                    histories.reads.inc();
                     let page = histories.mesh.query(None, QueryKind::Read(read.clone()));
                     let result = page.await.and_then(|answer| match answer {
                         QueryAnswer::History(page) => {
