@@ -40,8 +40,8 @@ pub struct History {
     retired: u32,
     /// How many publications, at the back, are in the repair log.
     held: u32,
-    /// How many of the publications that are not retired are branches. The limit does not count them.
-    branches: u32,
+    /// The [branches](Self::branches) that are not retired, the oldest first. The limit does not count them.
+    branches: Box<[(Offset, Epoch)]>,
     /// Whether joins and leaves are [uncounted](Self::is_uncounted).
     lists_connections: bool,
     /// How many of the publications that are not retired are uncounted.
@@ -57,6 +57,10 @@ pub struct History {
 pub(super) fn memory(publication: &Publication) -> usize {
     let bytes = publication.bytes();
     bytes + bytes / 8 + 32
+}
+
+fn branch_of(publication: &Publication) -> Option<(Offset, Epoch)> {
+    Some((publication.offset, publication.branch()?))
 }
 
 /// Who requests history.
@@ -99,10 +103,13 @@ impl History {
         self.memory += memory(&publication);
         self.held_memory += memory(&publication);
         self.count(&publication);
-        self.branches += u32::from(publication.branch().is_some());
+        if let Some(branch) = branch_of(&publication) {
+            self.branches = self.branches.iter().copied().chain([branch]).collect();
+        }
         self.ring.push_back((now, publication));
         self.held += 1;
-        while self.len() - (self.branches + self.uncounted) as usize > limits.publications as usize
+        while self.len() - self.branches.len() - self.uncounted as usize
+            > limits.publications as usize
             || self.uncounted > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
             || self.bytes > limits.bytes as usize
         {
@@ -136,8 +143,8 @@ impl History {
         let kept = ring.iter().skip(retired as usize);
         let branches = kept
             .clone()
-            .filter(|(_, publication)| publication.branch().is_some())
-            .count() as u32;
+            .filter_map(|(_, publication)| branch_of(publication))
+            .collect();
         let bytes = kept.map(|(_, publication)| publication.bytes()).sum();
         let at = |age: u64| Timestamp(now.0.saturating_sub(age));
         let sizes = || {
@@ -245,13 +252,12 @@ impl History {
     /// The offsets at which the channel got a new epoch, each with the epoch before, the latest first.
     pub fn branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
         self.latest()
-            .filter_map(|(_, publication)| Some((publication.offset, publication.branch()?)))
+            .filter_map(|(_, publication)| branch_of(publication))
     }
 
-    /// The [branches](Self::branches) that clients can get. Most histories have none, and are not
-    /// searched.
-    pub fn kept_branches(&self) -> impl Iterator<Item = (Offset, Epoch)> {
-        self.branches().take(self.branches as usize)
+    /// The [branches](Self::branches) that clients can get, the oldest first.
+    pub fn kept_branches(&self) -> &[(Offset, Epoch)] {
+        &self.branches
     }
 
     /// The publications with these offsets that clients can get, and when they were added.
@@ -363,7 +369,9 @@ impl History {
             } else {
                 (self.bytes, self.skipped) = (self.bytes - publication.bytes(), 0);
             }
-            self.branches -= u32::from(publication.branch().is_some());
+            if publication.branch().is_some() {
+                self.branches = self.branches[1..].into();
+            }
             self.retired += 1;
         }
     }

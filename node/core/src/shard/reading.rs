@@ -23,18 +23,16 @@ pub(super) struct Reader<'a> {
     /// The reason of the gap for a position that the channel has never had.
     other_epoch: GapReason,
     /// The end of each earlier epoch: the offset of its branch. The oldest first.
-    branches: Vec<(Offset, Epoch)>,
+    branches: &'a [(Offset, Epoch)],
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(history: &'a History, head: Position, other_epoch: GapReason) -> Self {
-        let mut branches: Vec<_> = history.kept_branches().collect();
-        branches.reverse();
         Self {
             history,
             head,
             other_epoch,
-            branches,
+            branches: history.kept_branches(),
         }
     }
 
