@@ -13,6 +13,7 @@ use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::values;
 use futures_util::SinkExt;
 use gateway::core::history::Rewind;
+use hyper::StatusCode;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::message::PAGE_MESSAGES_MAX;
 use proto::position::Position;
@@ -88,11 +89,21 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
         .partition(|channel| channel.kind() != ChannelKind::Public);
     let last = options.last.map(|last| Rewind::Messages(last as u16));
     let rewind = last.or(options.since.map(Rewind::Seconds));
+    let socket = |channels: &[ChannelName]| {
+        let after = options.after.map(|after| (channels[0].to_string(), after));
+        Socket {
+            channels: channels.to_vec(),
+            positions: after.into_iter().collect(),
+            rewind,
+        }
+    };
     let mut connections = tokio::task::JoinSet::new();
     for channels in public.chunks(STREAM_CHANNELS) {
         let source = Source::Stream(Stream {
             path: stream_path(&target.app.key, channels, rewind),
             last_event_id: options.after.map(|position| position.to_string()),
+            fallback: Some(socket(channels)),
+            is_forbidden: false,
         });
         connections.spawn(reconnect_until_refused(
             source,
@@ -101,15 +112,7 @@ async fn subscribe(options: &Options, target: &Target) -> Result<(), Failure> {
         ));
     }
     if !private.is_empty() {
-        let source = Source::Socket(Socket {
-            positions: options
-                .after
-                .map(|position| (private[0].to_string(), position))
-                .into_iter()
-                .collect(),
-            channels: private,
-            rewind,
-        });
+        let source = Source::Socket(socket(&private));
         connections.spawn(reconnect_until_refused(
             source,
             target.clone(),
@@ -186,6 +189,9 @@ struct Stream {
     path: String,
     /// The cursor to resume from.
     last_event_id: Option<String>,
+    /// For an app whose public channels need a signature too. `None` once a stream has opened.
+    fallback: Option<Socket>,
+    is_forbidden: bool,
 }
 
 /// Private channels, over WebSocket.
@@ -212,7 +218,14 @@ async fn reconnect_until_refused(
         };
         match ended {
             Ok(never) => match never {},
-            Err(End::Refused(error)) => return error,
+            Err(End::Refused(error)) => match source {
+                Source::Stream(Stream {
+                    fallback: Some(socket),
+                    is_forbidden: true,
+                    ..
+                }) => source = Source::Socket(socket),
+                _ => return error,
+            },
             Err(End::Lost(error)) => {
                 if was_live {
                     wait = BACKOFF[0];
@@ -250,7 +263,9 @@ impl Stream {
             None => self.path.clone(),
         };
         let response = connection.get(&path).await?;
+        self.is_forbidden = response.status() == StatusCode::FORBIDDEN;
         let mut response = opened(&server.url, response).await?;
+        self.fallback = None;
         let mut parser = Parser::default();
         loop {
             let bytes = next_bytes(&mut response, SILENCE).await?;
