@@ -49,13 +49,13 @@ serviceAccount:
   # Its annotations.
   annotations: {}
 
-# Apps that are served, with all settings of `[[apps]]`. A secret may be `{ secretKeyRef: { name: …, key: … } }`; a missing one is generated. Gateways read changes without a restart.
+# Apps that are served, with all settings of `[[apps]]`, such as `issuers` and `centrifuge`. They are kept in a Secret. Each secret in them may be `{ secretKeyRef: { name: …, key: … } }`; a missing `secret` of an app is generated. Gateways read changes without a restart.
 apps:
   - id: app-id
     key: app-key
 # Whether `apps` may be empty, because apps are stored in the cluster with `dunlin apps`.
 storedApps: false
-# Settings for channels by name, as in `[[namespaces]]`.
+# Settings for channels by name, as in `[[namespaces]]`, such as `history_publications` and `client_history`.
 namespaces: []
 
 mastodon:
@@ -110,6 +110,8 @@ gateway:
     loadBalancerClass: ""
     # Addresses that may use the load balancer; by default all.
     loadBalancerSourceRanges: []
+  # Paths of the Centrifuge protocol that the Ingress and the HTTPRoute also lead to the gateways; by default `/connection` and `/emulation` if one of `apps` has `centrifuge`. Add `/api` for backends outside the cluster.
+  centrifugePaths: null
   ingress:
     # Whether to create an Ingress.
     enabled: false
@@ -383,8 +385,10 @@ networkPolicy:
   clientsFrom: []
   # Sources for the admin addresses, which also need a token: Prometheus, KEDA, the dashboard's Ingress; by default all pods.
   monitoringFrom: [{ namespaceSelector: {} }]
-  # Whether to limit outgoing connections as well. Webhooks, databases and a DNS cache on each machine need rules of your own.
+  # Whether to limit outgoing connections as well. Gateways may reach the ports in the URLs of the key sets and proxies of `apps`. Webhooks, databases and a DNS cache on each machine need rules of your own.
   egress: false
+  # More rules for gateways, as in `egress` of a NetworkPolicy: for URLs that are not in the values, and for a Service whose pods have another port.
+  gatewayEgress: []
 
 # More objects; templates are evaluated.
 extraObjects: []

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { existsSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -217,6 +218,8 @@ const CONDITIONS = {
   "dashboard.httpRoute.enabled": { "dashboard.httpRoute": { parentRefs: [{ name: "a" }], hostnames: ["a"] } },
   "dashboard.httpRoute": { "dashboard.httpRoute": { enabled: true, parentRefs: [{ name: "a" }], hostnames: ["a"] } },
   "hooks.keepReplicas": { "gateway.autoscaling.enabled": true },
+  "gateway.centrifugePaths": { "gateway.ingress.enabled": true, "gateway.ingress.path": "/app" },
+  "networkPolicy.gatewayEgress": { "networkPolicy.egress": true },
   "metrics.interval": { "metrics.podMonitor": true },
   "metrics.labels": { "metrics.podMonitor": true },
   "metrics.dashboardLabels": { "metrics.dashboards": true },
@@ -248,6 +251,7 @@ const CHANGED = {
   "gateway.http2": false,
   "gateway.service.nodePort": 30080,
   "gateway.ingress.path": "/app",
+  "gateway.centrifugePaths": ["/api"],
   "gateway.ingress.pathType": "Exact",
   "node.updateStrategy": "OnDelete",
   "nats.image.digest": `sha256:${"0".repeat(64)}`,
@@ -326,6 +330,49 @@ test("each app gets its webhooks, with their headers", { skip: withoutServers },
   const found = stdout.match(/(?<=^id = ")\w+|(?<=\bname = ")(one|two)-\w/gm);
   assert.deepEqual(found, ["one", "one-a", "one-b", "two", "two-a", "two-b"]);
   assert.equal(stdout.match(/X-Shop\.Name/g).length, 4);
+});
+
+withHelm("Centrifuge clients reach the gateways, and gateways their key sets and proxies", async () => {
+  const files = ["ci/centrifuge.yaml"];
+  const paths = (all) => find(all, "Ingress", "gateway").spec.rules[0].http.paths.map(({ path }) => path);
+  const all = await objects({ files });
+  assert.deepEqual(paths(all), ["/app", "/connection", "/emulation"]);
+  const routes = find(all, "HTTPRoute", "gateway").spec.rules.map(({ matches, timeouts }) => `${matches[0].path.value} ${timeouts.request}`);
+  assert.deepEqual(routes, ["/app 0s", "/apps 30s", "/connection 0s", "/emulation 30s"]);
+  assert.deepEqual(find(all, "NetworkPolicy", "gateway").spec.egress.map(({ ports }) => ports.map(({ port }) => port)), [[8080], [443, 9]]);
+  const other = await objects({ files, values: { "gateway.centrifugePaths": ["/api"], "networkPolicy.egress": false } });
+  assert.deepEqual(paths(other), ["/app", "/api"]);
+  assert.deepEqual(find(other, "NetworkPolicy", "gateway").spec.policyTypes, ["Ingress"]);
+});
+
+withHelm("invalid settings of issuers, Centrifuge and client_history are refused", async () => {
+  const app = (settings) => ({ apps: [{ id: "a", key: "b", ...settings }] });
+  for (const [values, named] of [
+    [app({ issuers: [{ issuer: "a", jwksUrl: "b" }] }), /jwksUrl/],
+    [app({ centrifuge: { api_key: 1234 } }), /api_key/],
+    [app({ centrifuge: { proxies: { backend: { endpoint: "a" } } } }), /url/],
+    [{ namespaces: [{ match: "a", client_history: false }] }, /client_history/],
+  ]) await assert.rejects(render({ values }), { stderr: named });
+});
+
+test("the keys of issuers and of Centrifuge reach only the gateways, in Secrets", { skip: withoutServers }, async (t) => {
+  const pem = generateKeyPairSync("ed25519").publicKey.export({ type: "spki", format: "pem" });
+  const reference = { secretKeyRef: { name: "own", key: "pem" } };
+  const centrifuge = {
+    api_key: "hunter2-api",
+    tokens: { secret: "hunter2-tokens", public_keys: [reference, pem] },
+    proxies: { backend: { url: "http://127.0.0.1:9/hunter2", static_headers: { Authorization: "hunter2" } } },
+  };
+  const apps = [{ id: "a", key: "b", centrifuge, issuers: [{ issuer: "provider", secret: "hunter2-issuer" }] }];
+  const all = await objects({ files: ["ci/centrifuge.yaml"], values: { apps } });
+  assert.doesNotMatch(JSON.stringify(all.filter(({ kind }) => kind !== "Secret")), /hunter2|client_history/);
+  const machine = new Machine([...all, secret("own", { pem })]);
+  t.after(() => machine.stop());
+  const { words, variables } = await machine.container(find(all, "Deployment", "gateway").spec.template, "gateway-0");
+  const { stdout } = await promisify(execFile)(dunlin, ["config", ...words], { env: variables });
+  assert.equal(stdout.match(/BEGIN PUBLIC KEY/g).length, 2);
+  for (const line of ['client_history = "none"', 'issuer = "provider"', 'api_key = "***"']) assert.ok(stdout.includes(line), line);
+  assert.doesNotMatch(stdout, /hunter2/);
 });
 
 test("a cluster starts from what the chart renders, and keeps its promises", { skip: withoutServers, timeout: 150_000 }, async (t) => {

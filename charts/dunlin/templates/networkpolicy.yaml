@@ -3,13 +3,21 @@
 {{- /* An empty list means: from everywhere. */}}
 {{- $clients := empty .Values.networkPolicy.clientsFrom | ternary list (append .Values.networkPolicy.clientsFrom $release) }}
 {{- $monitoring := empty .Values.networkPolicy.monitoringFrom | ternary list (append .Values.networkPolicy.monitoringFrom $release) }}
+{{- $egress := list }}
+{{- if .Values.networkPolicy.egress }}
+{{- $egress = .Values.networkPolicy.gatewayEgress | default list }}
+{{- with include "dunlin.gateway.outgoingPorts" . | fromJsonArray }}{{ $egress = append $egress (dict "ports" .) }}{{ end }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {{- include "dunlin.metadata" (list . "gateway") | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- include "dunlin.selector" (list . "gateway") | nindent 6 }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress{{ if $egress }}, Egress{{ end }}]
+  {{- with $egress }}
+  egress: {{- toYaml . | nindent 4 }}
+  {{- end }}
   ingress:
     - ports: [{ port: client }]
       from: {{- toYaml $clients | nindent 8 }}

@@ -80,3 +80,33 @@ path: (list VALUE FOUND). Prints nothing.
 - { name: DUNLIN_COMPRESSION, value: "true" }
 {{- end }}
 {{- end }}
+
+{{/* The paths of the Centrifuge protocol that lead to the gateways, as a list in JSON. */}}
+{{- define "dunlin.gateway.centrifugePaths" -}}
+{{- $paths := list }}
+{{- range .Values.apps }}
+{{- if kindIs "map" .centrifuge }}{{ $paths = list "/connection" "/emulation" }}{{ end }}
+{{- end }}
+{{- kindIs "slice" .Values.gateway.centrifugePaths | ternary .Values.gateway.centrifugePaths $paths | toJson }}
+{{- end }}
+
+{{/* The ports in the URLs of the apps' key sets and proxies, as in a NetworkPolicy, in JSON. */}}
+{{- define "dunlin.gateway.outgoingPorts" -}}
+{{- $urls := list }}
+{{- range .Values.apps }}
+{{- range .issuers }}{{ $urls = append $urls .jwks_url }}{{ end }}
+{{- with .centrifuge }}
+{{- $urls = concat $urls (list (.tokens).jwks_url (.subscription_tokens).jwks_url) }}
+{{- range .proxies }}{{ $urls = append $urls .url }}{{ end }}
+{{- end }}
+{{- end }}
+{{- $ports := list }}
+{{- range compact $urls }}
+{{- if kindIs "string" . }}
+{{- $origin := trim . | lower | regexFind "^[a-z]+://[^/?#]+" }}
+{{- $port := regexFind ":[0-9]+$" $origin | trimPrefix ":" | default (hasPrefix "https" $origin | ternary "443" "80") }}
+{{- $ports = append $ports (dict "port" (atoi $port)) }}
+{{- end }}
+{{- end }}
+{{- uniq $ports | toJson }}
+{{- end }}

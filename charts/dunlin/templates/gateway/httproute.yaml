@@ -19,5 +19,10 @@ spec:
       timeouts: { request: 30s }
       backendRefs: [{ name: {{ include "dunlin.name" $ }}-gateway, port: {{ $.Values.gateway.service.port }} }]
     {{- end }}
+    {{- range include "dunlin.gateway.centrifugePaths" $ | fromJsonArray }}
+    - matches: [{ path: { type: PathPrefix, value: {{ . }} } }]
+      timeouts: { request: {{ eq . "/connection" | ternary "0s" "30s" }} }
+      backendRefs: [{ name: {{ include "dunlin.name" $ }}-gateway, port: {{ $.Values.gateway.service.port }} }]
+    {{- end }}
 {{- end }}
 {{- end }}

@@ -12,6 +12,7 @@
   "gce" dict
 }}
 {{- $path := .path | default (($.Values.mastodon).enabled | default false | ternary "/api/v1/streaming" "/") }}
-{{- include "dunlin.ingress" (dict "root" $ "name" "gateway" "port" "client" "path" $path "values" . "preset" (get $presets .preset)) }}
+{{- $prefixes := eq $path "/" | ternary list (without (include "dunlin.gateway.centrifugePaths" $ | fromJsonArray) $path) }}
+{{- include "dunlin.ingress" (dict "root" $ "name" "gateway" "port" "client" "path" $path "prefixes" $prefixes "values" . "preset" (get $presets .preset)) }}
 {{- end }}
 {{- end }}

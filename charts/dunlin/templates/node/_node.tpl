@@ -1,6 +1,9 @@
 {{- define "dunlin.node.config" -}}
 {{- $sums := ternary (dict "metrics_sum_shards" true) dict (eq (toString .Values.metrics.sumShards) "true") -}}
-{{- mergeOverwrite (deepCopy .Values.node.config) (dict "namespaces" .Values.namespaces) $sums | include "dunlin.toml" | trim -}}
+{{- /* Only gateways use `client_history`, so a change of it restarts no node. */ -}}
+{{- $namespaces := deepCopy (dict "namespaces" .Values.namespaces) -}}
+{{- range $namespaces.namespaces }}{{ $_ := unset . "client_history" }}{{ end -}}
+{{- mergeOverwrite (deepCopy .Values.node.config) $namespaces $sums | include "dunlin.toml" | trim -}}
 {{- end }}
 
 {{/* How many nodes found the cluster. Independent of the number of nodes, so that scaling restarts none. */}}
