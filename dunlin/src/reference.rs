@@ -108,6 +108,7 @@ fn metrics() -> Result<String, prometheus::Error> {
     node.presence_members.with_label_values(&["app-id"]);
     node.jobs.add_endpoint("app-id", "backend");
     gateway.certificate_expires_at(UnixTime(0));
+    gateway.key_set_age.with_label_values(&["app-id", "issuer"]);
     let mut later = exporter.families();
     later.retain(|family| fresh.iter().all(|known| known.name() != family.name()));
     page.push_str(
