@@ -84,13 +84,17 @@ pub(crate) async fn next_bytes(
     }
 }
 
-/// A WebSocket of a Pusher client.
+/// A WebSocket of a client.
 pub(crate) type Socket = WebSocketStream<Box<dyn Stream>>;
 
-/// Connects to a server as a client of this app.
+/// Connects to a server as a Pusher client of this app.
 pub(crate) async fn open_socket(server: &Server, key: &str) -> anyhow::Result<Socket> {
+    open_socket_at(server, &format!("/app/{key}?protocol=7&client=dunlin")).await
+}
+
+pub(crate) async fn open_socket_at(server: &Server, path: &str) -> anyhow::Result<Socket> {
     let stream = server.open().await?;
-    let url = server.websocket(&format!("/app/{key}?protocol=7&client=dunlin"));
+    let url = server.websocket(path);
     let connecting = tokio_tungstenite::client_async(url, stream);
     let connected = timeout(ANSWER_TIMEOUT, connecting)
         .await

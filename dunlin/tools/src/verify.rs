@@ -1,6 +1,6 @@
 //! `dunlin verify`: checks that a running cluster keeps its guarantees.
 //!
-//! Publishes through every gateway and subscribes at every gateway with both protocols.
+//! Publishes through every gateway and subscribes at every gateway with each protocol.
 //! The subscribers disconnect at random and resume, often at another gateway. The
 //! `ledger` records everything and finds the errors.
 //!
@@ -21,11 +21,13 @@ use std::io::IsTerminal;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{ArgAction, Args};
 use dunlin_config::app_argument::AppArgument;
 use dunlin_config::exit::{Exit, Failure};
 use indicatif::{ProgressBar, ProgressStyle};
 use ledger::{Ledger, Nanos};
+use proto::app::Secret;
 use report::{Counts, Report};
 use tokio::task::JoinSet;
 
@@ -69,12 +71,20 @@ pub struct Options {
     /// Prefix of the channel names.
     #[arg(long, value_name = "TEXT", default_value = "verify")]
     prefix: String,
-    /// WebSocket clients at each gateway; each subscribes to all channels.
+    /// Pusher clients at each gateway; each subscribes to all channels.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=1_000))]
     sockets: u16,
     /// SSE clients at each gateway; each subscribes to all channels, with several streams if needed.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(0..=1_000))]
     streams: u16,
+    /// Centrifuge clients at each gateway, with JSON and Protobuf in turn; each subscribes to all
+    /// channels. The app must serve this protocol.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1_000))]
+    centrifuge: u16,
+    /// Secret with which the Centrifuge clients sign their connection and subscription tokens.
+    /// Without it, they are anonymous.
+    #[arg(long, env = "DUNLIN_CENTRIFUGE_SECRET", hide_env_values = true, value_name = "SECRET", requires = "centrifuge", value_parser = StringValueParser::new().map(|text| Secret::new(&text)))]
+    centrifuge_secret: Option<Secret>,
     /// Average time after which a client disconnects and resumes at a random gateway; 0s disables it.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     reconnect_every: Duration,
@@ -159,8 +169,8 @@ impl Run {
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
-    if options.sockets == 0 && options.streams == 0 {
-        return Err(Exit::Usage.because("--sockets or --streams must be at least 1"));
+    if options.sockets == 0 && options.streams == 0 && options.centrifuge == 0 {
+        return Err(Exit::Usage.because("--sockets, --streams or --centrifuge must be at least 1"));
     }
     let app = options.app.parse()?;
     let mut random = [0; 4];
@@ -178,7 +188,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         options: options.clone(),
         app,
         id: id.into(),
-        ledger: RefCell::new(Ledger::new(channels.iter().cloned())),
+        ledger: RefCell::new(Ledger::new(channels.iter().cloned()).sparse(options.centrifuge > 0)),
         channels,
         began: Instant::now(),
         counts: RefCell::default(),

@@ -1,6 +1,7 @@
-//! What servers send to the tools, and what the tools answer: the frames of [`pusher`], and the
-//! blocks of an [`event_stream`]. `sub`, `verify` and `bench` share it. Pure.
+//! What servers send to the tools, and what the tools answer: the frames of [`pusher`] and
+//! [`centrifuge`], and the blocks of an [`event_stream`]. `sub`, `verify` and `bench` share it. Pure.
 
+pub(crate) mod centrifuge;
 pub(crate) mod event_stream;
 pub(crate) mod pusher;
 

@@ -1,12 +1,17 @@
 //! The subscribers. They record what they receive, disconnect at random, and resume at
 //! any gateway.
 
+mod centrifuge;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use futures_util::SinkExt;
+use gateway::core::token::{self, Claims};
+use hyper::StatusCode;
 use proto::position::Position;
+use proto::time::UnixTime;
 use tokio::time::Instant;
 
 use super::ledger::Reader;
@@ -14,6 +19,7 @@ use super::wire::{self, StepKind};
 use super::{Run, Tasks};
 use crate::follow::{End, Never, message, next_bytes, next_frame, open_socket, opened};
 use crate::random::Random;
+use crate::wire::centrifuge::Encoding;
 use crate::wire::event_stream::Parser;
 use crate::wire::pusher::{self, Frame};
 use crate::wire::{Gap, InvalidMessage, text};
@@ -30,6 +36,15 @@ const AWAY: Duration = Duration::from_millis(200);
 const PING: Duration = Duration::from_secs(20);
 /// An event stream without a heartbeat for this long is lost.
 const SILENCE: Duration = Duration::from_secs(60);
+/// Lifetime of the token of an event stream. The client resumes with a new one.
+const TOKEN_LIFE_S: u64 = 3_600;
+
+#[derive(Debug, Clone, Copy)]
+enum Protocol {
+    Pusher,
+    EventStream,
+    Centrifuge(Encoding),
+}
 
 /// Starts all clients.
 pub(super) fn start(run: &Rc<Run>) -> Tasks {
@@ -44,14 +59,35 @@ pub(super) fn start(run: &Rc<Run>) -> Tasks {
                 gateway,
                 &format!("socket {number}"),
                 &all,
-                true,
+                Protocol::Pusher,
             );
         }
         for number in 0..run.options.streams {
             let parts = std::iter::once(first).chain(rest.chunks(STREAM_CHANNELS));
             for (part, channels) in parts.enumerate() {
                 let name = format!("stream {number}.{part}");
-                add(run, &mut tasks, gateway, &name, channels, false);
+                add(
+                    run,
+                    &mut tasks,
+                    gateway,
+                    &name,
+                    channels,
+                    Protocol::EventStream,
+                );
+            }
+        }
+        let encodings = [Encoding::Json, Encoding::Protobuf].into_iter().cycle();
+        for (number, encoding) in (0..run.options.centrifuge).zip(encodings) {
+            for (part, channels) in all.chunks(centrifuge::CHANNELS).enumerate() {
+                let name = format!("Centrifuge client {number}.{part}");
+                add(
+                    run,
+                    &mut tasks,
+                    gateway,
+                    &name,
+                    channels,
+                    Protocol::Centrifuge(encoding),
+                );
             }
         }
     }
@@ -64,7 +100,7 @@ fn add(
     gateway: usize,
     name: &str,
     channels: &[usize],
-    is_socket: bool,
+    protocol: Protocol,
 ) {
     // The cursor of a stream is in the order of the channel names.
     let mut channels = channels.to_vec();
@@ -76,7 +112,8 @@ fn add(
         run: Rc::clone(run),
         id,
         gateway,
-        is_socket,
+        protocol,
+        shows_token: run.options.centrifuge > 0,
         names: names.collect(),
         cursors: vec![None; channels.len()],
         channels,
@@ -92,7 +129,9 @@ struct Follower {
     id: usize,
     /// Index of its current gateway.
     gateway: usize,
-    is_socket: bool,
+    protocol: Protocol,
+    /// Whether its event stream shows a token. An app that serves Centrifuge can protect any channel.
+    shows_token: bool,
     /// Indexes, names and ledger readers of its channels, all in the same order.
     channels: Vec<usize>,
     names: Vec<String>,
@@ -147,10 +186,10 @@ impl Follower {
         let is_kept = every.is_zero();
         let until = Instant::now() + self.random.until(every);
         let session = async {
-            if self.is_socket {
-                self.socket().await
-            } else {
-                self.stream().await
+            match self.protocol {
+                Protocol::Pusher => self.socket().await,
+                Protocol::EventStream => self.stream().await,
+                Protocol::Centrifuge(encoding) => self.centrifuge(encoding).await,
             }
         };
         tokio::pin!(session);
@@ -207,12 +246,15 @@ impl Follower {
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
-        let at = self.position_of(&gap.channel)?;
-        let now = self.run.now();
-        self.cursors[at] = Some(gap.latest);
-        let mut ledger = self.run.ledger.borrow_mut();
-        ledger.gap(self.readers[at], &gap.reason, gap.latest, now);
+        self.record_gap(self.position_of(&gap.channel)?, &gap.reason, gap.latest);
         Ok(())
+    }
+
+    fn record_gap(&mut self, at: usize, reason: &str, latest: Position) {
+        let now = self.run.now();
+        self.cursors[at] = Some(latest);
+        let mut ledger = self.run.ledger.borrow_mut();
+        ledger.gap(self.readers[at], reason, latest, now);
     }
 
     async fn stream(&mut self) -> Result<Never, End> {
@@ -225,6 +267,17 @@ impl Follower {
         }
         if self.names.len() > 1 {
             query.append_pair("envelope", "true");
+        }
+        if self.shows_token {
+            let claims = Claims {
+                exp: UnixTime::now().secs() + TOKEN_LIFE_S,
+                subscribe: self.names.clone(),
+                ..Claims::default()
+            };
+            query.append_pair(
+                "token",
+                &token::issue(&run.app.key, &run.app.secret, &claims),
+            );
         }
         let resumes = self.cursors.iter().any(Option::is_some);
         let cursor = wire::cursor_text(&self.cursors);
@@ -239,6 +292,10 @@ impl Follower {
         } else {
             connection.get(&path).await?
         };
+        if response.status() == StatusCode::FORBIDDEN && !self.shows_token {
+            self.shows_token = true;
+            return Box::pin(self.stream()).await;
+        }
         let mut response = opened(server, response).await?;
         self.is_connected();
         let mut attached = vec![false; self.names.len()];

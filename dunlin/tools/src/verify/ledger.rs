@@ -18,16 +18,18 @@
 //!
 //! A publication without a response is *unknown*: it may be delivered once, or not at all.
 //! Announced gaps are counted, but they are not errors. A move to the next offset in a new epoch
-//! is a *branch*, after which nothing is missing.
+//! is a *branch*, after which nothing is missing. With Centrifuge clients, `receipts` finds the
+//! losses.
 //!
 //! Memory is bounded: publications that every client has passed are removed, and
 //! publishers pause while [`Ledger::open`] is too high.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use hdrhistogram::Histogram;
 use proto::position::{Epoch, Offset, Position};
 
+mod receipts;
 #[cfg(test)]
 mod tests;
 
@@ -191,6 +193,8 @@ struct State {
     left: VecDeque<Epoch>,
     /// The time of the last announced gap.
     gap: Option<Nanos>,
+    /// Empty unless the channels are sparse.
+    receipts: receipts::Receipts,
 }
 
 #[derive(Debug)]
@@ -253,6 +257,8 @@ pub(super) struct Ledger {
     clients: Vec<Client>,
     publications: HashMap<Number, Publication>,
     next: Number,
+    /// Whether offsets can be without a publication.
+    is_sparse: bool,
     findings: Findings,
     /// Microseconds from the response, or from the client's subscription if that was
     /// later, to each delivery.
@@ -271,6 +277,7 @@ impl Ledger {
             clients: Vec::new(),
             publications: HashMap::new(),
             next: 1,
+            is_sparse: false,
             findings: Findings::default(),
             delays: Histogram::new_with_bounds(1, DELAY_US_MAX, 3).expect("valid bounds"),
         }
@@ -293,6 +300,7 @@ impl Ledger {
                 leaps: Vec::new(),
                 left: VecDeque::new(),
                 gap: None,
+                receipts: receipts::Receipts::default(),
             });
             let index = readers.len() - 1;
             Reader { channel, index }
@@ -402,7 +410,10 @@ impl Ledger {
         };
         if cursor.epoch != position.epoch {
             leave(state, cursor.epoch);
-            state.leaps.push(position);
+            // In a sparse channel, a branch can be at any later offset.
+            if !self.is_sparse || position.offset < cursor.offset {
+                state.leaps.push(position);
+            }
         } else if cursor.offset < position.offset {
             let hole = Hole {
                 epoch: cursor.epoch,
@@ -426,7 +437,7 @@ impl Ledger {
 
     /// Counts a hole that can no longer be filled.
     fn judge_hole(&mut self, reader: Reader, hole: Hole) {
-        if hole.announced || hole.size() == 0 {
+        if self.is_sparse || hole.announced || hole.size() == 0 {
             return;
         }
         self.findings.silent_gaps += 1;
@@ -453,6 +464,7 @@ impl Ledger {
         }
         let state = &mut channel.readers[reader.index];
         state.gap = Some(now);
+        state.receipts.skipped.clear();
         // The confirmation of the subscription can arrive before the gap notice.
         let skipped = state.holes.iter_mut().find(|hole| {
             !hole.announced && hole.epoch == latest.epoch && hole.last == latest.offset
@@ -508,6 +520,9 @@ impl Ledger {
         self.findings.deliveries += 1;
         self.record(reader, position, number);
         self.advance(reader, position);
+        if self.is_sparse {
+            self.record_receipt(reader, number);
+        }
         let attached = self.channels[reader.channel].readers[reader.index].attached;
         if let Some(publication) = number.and_then(|number| self.publications.get(&number)) {
             // A delivery before the response has no delay.
@@ -573,6 +588,8 @@ impl Ledger {
         }
         match publication.position.replace(position) {
             None => {}
+            // A Centrifuge client recovers it under the epoch that continues its own.
+            Some(first) if self.is_sparse && first.offset == position.offset => {}
             Some(first) if first.epoch == position.epoch || is_continued(first) => {
                 self.findings.duplicated += 1;
                 self.findings.example(|| {
@@ -671,7 +688,11 @@ impl Ledger {
     /// Removes the publications of one epoch up to an offset, or up to the first one
     /// without a response.
     fn close(&mut self, at: usize, index: usize, passed: Offset) {
-        let Channel { name, lives, .. } = &mut self.channels[at];
+        let Channel {
+            name,
+            lives,
+            readers,
+        } = &mut self.channels[at];
         let life = &mut lives[index];
         while let Some(first) = life.log.first_entry()
             && *first.key() <= passed
@@ -694,6 +715,11 @@ impl Ledger {
                     });
                 }
                 life.sent_max = life.sent_max.max(publication.sent);
+                if self.is_sparse {
+                    for reader in readers.as_mut_slice() {
+                        reader.pass(number, publication.sent);
+                    }
+                }
                 self.publications.remove(&number);
             }
             life.log.pop_first();
@@ -715,24 +741,26 @@ impl Ledger {
 
     /// Whether all expected messages have arrived.
     pub(super) fn is_complete(&self) -> bool {
-        self.publications.values().all(|known| match known.answer {
-            None => false,
-            Some((Outcome::Accepted, _)) => self.missing(known).next().is_none(),
-            Some(_) => true,
+        self.publications.iter().all(|(number, known)| {
+            known.answer.is_some() && self.missing(*number, known).next().is_none()
         }) && self
             .readers()
-            .all(|(channel, reader)| channel.behind(reader) == 0)
+            .all(|(channel, reader)| self.is_sparse || channel.behind(reader) == 0)
             && self.clients.iter().all(|client| client.connected)
     }
 
-    /// The readers that miss a publication which no client has received.
-    fn missing(&self, publication: &Publication) -> impl Iterator<Item = &State> {
-        let is_seen = publication.position.is_some();
+    /// The readers that miss a publication, unless their offsets show that already.
+    fn missing(&self, number: Number, publication: &Publication) -> impl Iterator<Item = &State> {
+        let is_accepted = matches!(publication.answer, Some((Outcome::Accepted, _)));
         let readers = self.channels[publication.channel].readers.iter();
         readers.filter(move |reader| {
-            // The publication can be in any gap that was announced after it was sent.
-            let in_gap = reader.gap.is_some_and(|gap| gap >= publication.sent);
-            !is_seen && !in_gap && self.clients[reader.client].connected
+            let is_missing = match publication.position {
+                None => is_accepted,
+                Some(_) => self.is_sparse && !reader.receipts.received.contains(&number),
+            };
+            is_missing
+                && !reader.has_gap_since(publication.sent)
+                && self.clients[reader.client].connected
         })
     }
 
@@ -753,25 +781,27 @@ impl Ledger {
         }
         let mut unseen = Vec::new();
         for (number, publication) in &self.publications {
-            if matches!(publication.answer, Some((Outcome::Accepted, _))) {
-                let missing: BTreeSet<_> = self.missing(publication).map(|r| r.client).collect();
-                if !missing.is_empty() {
-                    unseen.push((*number, publication.channel, missing.len() as u64));
-                }
+            let missing = self.missing(*number, publication).count() as u64;
+            if missing > 0 {
+                unseen.push((*number, publication.channel, missing, publication.position));
             }
         }
-        unseen.sort_unstable();
-        for (number, channel, clients) in unseen {
+        unseen.sort_unstable_by_key(|(number, ..)| *number);
+        for (number, channel, clients, position) in unseen {
             self.findings.lost += clients;
             let name = &self.channels[channel].name;
-            self.findings.example(|| {
-                format!("{name}: publication {number} was acknowledged, but no client received it")
+            self.findings.example(|| match position {
+                None => format!(
+                    "{name}: publication {number} was acknowledged, but no client received it"
+                ),
+                Some(at) => format!("{name}: {at} is missing at {clients} of the clients"),
             });
         }
         (self.findings, self.delays)
     }
 
     fn finish_reader(&mut self, reader: Reader) {
+        self.judge_skipped(reader);
         let state = &mut self.channels[reader.channel].readers[reader.index];
         let (holes, leaps) = (
             std::mem::take(&mut state.holes),
@@ -793,7 +823,7 @@ impl Ledger {
             });
         }
         let behind = channel.behind(state);
-        if behind > 0 && client.connected {
+        if behind > 0 && client.connected && !self.is_sparse {
             self.findings.lost += behind;
             let cursor = state.cursor;
             self.findings.example(|| {

@@ -2,7 +2,7 @@
 
 use dunlin_config::app_argument::AppArgument;
 use gateway::protocol::pusher::auth::channel_signature;
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::ChannelName;
 use proto::id::ConnectionId;
 use proto::position::{Epoch, Offset, Position};
 use serde_json::{Value, json};
@@ -115,7 +115,7 @@ fn position(value: &Value) -> Result<Position, InvalidMessage> {
 }
 
 /// The request to subscribe with positions, and to resume `after` one. Signed with the app's
-/// secret unless the channel is public.
+/// secret, because an app can protect any channel.
 pub(crate) fn subscribe(
     app: &AppArgument,
     socket_id: ConnectionId,
@@ -128,11 +128,9 @@ pub(crate) fn subscribe(
         }
         None => Value::Bool(true),
     };
-    let mut data = json!({ "channel": channel.as_str(), "recover": recover });
-    if channel.kind() != ChannelKind::Public {
-        let signature = channel_signature(&app.secret, socket_id, channel, None);
-        data["auth"] = format!("{}:{signature}", app.key).into();
-    }
+    let signature = channel_signature(&app.secret, socket_id, channel, None);
+    let auth = format!("{}:{signature}", app.key);
+    let data = json!({ "channel": channel.as_str(), "recover": recover, "auth": auth });
     json!({ "event": "pusher:subscribe", "data": data })
 }
 

@@ -5,7 +5,7 @@ use super::*;
 
 const SECOND: Nanos = 1_000_000_000;
 
-fn at(epoch: u64, offset: u64) -> Position {
+pub(super) fn at(epoch: u64, offset: u64) -> Position {
     Position {
         epoch: Epoch(epoch),
         offset: Offset(offset),
