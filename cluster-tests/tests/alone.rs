@@ -1,9 +1,7 @@
 //! Tests that need much of the machine: they load a cluster and measure how it reacts.
 
-mod centrifuge_bars;
 mod cluster_bars;
 mod cluster_scale;
-mod console_bars;
 mod dashboard;
 mod durable;
 mod faults;
@@ -13,7 +11,6 @@ mod faults_nodes;
 mod faults_resume;
 mod faults_voters;
 mod faults_zones;
-mod history_bars;
 mod mastodon;
 mod moves;
 mod outages;

@@ -6,6 +6,8 @@ use cluster_tests::client::metric;
 use cluster_tests::process::{Dev, command, run, run_command};
 use serde_json::Value;
 
+use crate::centrifuge_tools::{fails, report};
+
 /// Runs a scenario, and returns its JSON report.
 async fn bench(server: &Dev, scenario: &str, arguments: &[&str]) -> Result<Value> {
     let (url, pid) = (server.url(), server.pid().to_string());
@@ -249,4 +251,50 @@ async fn two_runs_are_compared() -> Result<()> {
     std::fs::remove_file(a)?;
     std::fs::remove_file(b)?;
     Ok(())
+}
+
+#[tokio::test]
+async fn ten_private_channels_cost_one_check_of_a_token() -> Result<()> {
+    // Each client connects twice.
+    for (auth, checks) in [("signatures", 0.0), ("token", 40.0), ("user-token", 40.0)] {
+        let server = Dev::start().await?;
+        report(
+            &server,
+            &format!("bench private --connections 20 --auth {auth}"),
+        )
+        .await?;
+        assert_eq!(
+            metric(&server, "dunlin_token_checks_total", &[]).await?,
+            checks,
+            "{auth}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn reads_for_rewinds_follow_the_time_and_not_the_clients() -> Result<()> {
+    let server = Dev::start().await?;
+    let report = report(&server, "bench rewind --connections 300 --last 3").await?;
+    let reads = metric(&server, "dunlin_history_reads_total", &[]).await?;
+    let seconds = number(&report, "/first_connect_s")? + number(&report, "/reconnect_s")?;
+    // One read at once for each of the two crowds, and then one in 50 ms.
+    let most = 2.0 + 20.0 * seconds;
+    assert!((2.0..=most).contains(&reads), "{reads}: {report}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_whole_pages_of_a_history_are_measured() -> Result<()> {
+    let server = Dev::start().await?;
+    let report = report(&server, "bench history --pages 10").await?;
+    assert!(number(&report, "/latency_us/p99")? > 0.0);
+    fails(
+        &server,
+        "bench history --publications 400",
+        69,
+        "history_publications",
+    )
+    .await?;
+    fails(&server, "bench history --publications 99", 64, "--limit").await
 }

@@ -12,12 +12,15 @@ mod fanout;
 mod flood;
 mod floor;
 mod frames;
+mod handshake;
+mod history;
 mod idle;
 mod own_server;
 mod pace;
 mod payload;
 mod process;
 mod publish;
+mod reconnect;
 mod report;
 mod setup;
 mod slow;
@@ -60,6 +63,14 @@ enum Scenario {
     Idle(idle::Options),
     /// Measure reconnects after all connections were dropped at once.
     Storm(storm::Options),
+    /// Measure reconnects of Centrifuge clients that recover what they have missed.
+    Recover(reconnect::RecoverOptions),
+    /// Measure reconnects of clients with private channels, with a token or with signatures.
+    Private(reconnect::PrivateOptions),
+    /// Measure reconnects of clients that all rewind one channel.
+    Rewind(reconnect::RewindOptions),
+    /// Measure the latency of reading a page of a history.
+    History(history::Options),
     /// Measure how much subscribers that do not read delay the other subscribers.
     Slow(slow::Options),
     /// Measure latency, rate and CPU time of publishing, over HTTP or over the bus.
@@ -85,6 +96,10 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         Some(Scenario::Victim(options)) => print(&victim::run(options)?),
         Some(Scenario::Idle(options)) => print(&idle::run(options)?),
         Some(Scenario::Storm(options)) => print(&storm::run(options)?),
+        Some(Scenario::Recover(options)) => print(&reconnect::recover(options)?),
+        Some(Scenario::Private(options)) => print(&reconnect::private(options)?),
+        Some(Scenario::Rewind(options)) => print(&reconnect::rewind(options)?),
+        Some(Scenario::History(options)) => print(&history::run(options)?),
         Some(Scenario::Slow(options)) => print(&slow::run(options)?),
         Some(Scenario::Publish(options)) => return publish::run(options),
         Some(Scenario::Wide(options)) => print(&wide::run(options)?),

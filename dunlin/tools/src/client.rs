@@ -185,6 +185,20 @@ impl Connection {
         Ok((status, read(response).await?))
     }
 
+    /// Sends a request to the server API of the Centrifuge protocol, and reads the whole response.
+    pub(crate) async fn post_with_api_key(
+        &mut self,
+        path: &str,
+        key: &Secret,
+        body: String,
+    ) -> anyhow::Result<(StatusCode, String)> {
+        let request = Request::post(path)
+            .header(HOST, &self.server.authority)
+            .header("x-api-key", key.expose());
+        let response = self.send(request.body(body.into())?).await?;
+        Ok((response.status(), read(response).await?))
+    }
+
     /// Sends a JSON merge patch with a token, and reads the whole response.
     pub(crate) async fn merge_patch(
         &mut self,

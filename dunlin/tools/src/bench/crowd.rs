@@ -66,9 +66,10 @@ impl Crowd {
         }
         // In the environment, because every user of the machine can read arguments.
         let app = ("DUNLIN_APP", format!("{id}:{key}:{}", secret.expose()));
+        let script = ("DUNLIN_BENCH_SCRIPT", serde_json::to_string(&setup.script)?);
         let trusted = setup.subscribe_at.trusted.as_ref();
         let trusted = trusted.map(|file| ("SSL_CERT_FILE", file.display().to_string()));
-        let mut helper = Helper::start(&arguments, [app].into_iter().chain(trusted))?;
+        let mut helper = Helper::start(&arguments, [app, script].into_iter().chain(trusted))?;
         let opened = serde_json::from_str(&helper.line()?);
         Ok(Self {
             helper,

@@ -1,6 +1,6 @@
 //! The protocols that the benchmark speaks.
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use hyper::StatusCode;
 use node::feed::Link;
@@ -9,14 +9,15 @@ use serde_json::json;
 use super::setup::Setup;
 use crate::client::{Connection, Event, RequestError};
 use crate::terminal::one_line;
-use crate::wire::parse;
-use crate::wire::pusher::Frame;
+use crate::wire::centrifuge::Encoding;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Dialect {
     Pusher,
-    /// Centrifugo with `--client.insecure` and `--http_api.insecure`.
+    /// The Centrifuge protocol in JSON, of Dunlin or Centrifugo. The secret of --app is the API key.
     Centrifugo,
+    /// The Centrifuge protocol in Protobuf.
+    CentrifugoProtobuf,
     /// Events that Mastodon does not filter, like those of a home timeline.
     Mastodon,
     /// Statuses that Mastodon filters for each reader.
@@ -37,59 +38,13 @@ impl Dialect {
             .unwrap_or_default()
     }
 
-    /// The path at which a subscriber connects, and its first message if it needs one.
-    pub(super) fn opening(
-        self,
-        key: &str,
-        channel: &str,
-        number: usize,
-    ) -> (String, Option<String>) {
+    /// `None`: it is not the Centrifuge protocol.
+    pub(super) fn centrifuge(self) -> Option<Encoding> {
         match self {
-            Self::Pusher => {
-                let subscribe =
-                    json!({ "event": "pusher:subscribe", "data": { "channel": channel } });
-                (
-                    format!("/app/{key}?protocol=7&client=dunlin-bench"),
-                    Some(subscribe.to_string()),
-                )
-            }
-            Self::Centrifugo => {
-                let (connect, subscribe) = (
-                    json!({ "id": 1, "connect": {} }),
-                    json!({ "id": 2, "subscribe": { "channel": channel } }),
-                );
-                (
-                    "/connection/websocket".into(),
-                    Some(format!("{connect}\n{subscribe}")),
-                )
-            }
-            Self::Mastodon | Self::MastodonFiltered => (
-                format!(
-                    "/api/v1/streaming?access_token=bench-{number}&stream=hashtag&tag={channel}"
-                ),
-                None,
-            ),
+            Self::Centrifugo => Some(Encoding::Json),
+            Self::CentrifugoProtobuf => Some(Encoding::Protobuf),
+            Self::Pusher | Self::Mastodon | Self::MastodonFiltered => None,
         }
-    }
-
-    /// Whether a message confirms the subscription.
-    pub(super) fn confirms(self, text: &str) -> anyhow::Result<bool> {
-        if self == Self::Centrifugo {
-            let last = parse(text.lines().last().unwrap_or_default())?;
-            if last["subscribe"].is_object() || last["connect"].is_object() {
-                return Ok(last["subscribe"].is_object());
-            }
-        } else {
-            match Frame::read(text)? {
-                Frame::Established(_) => return Ok(false),
-                Frame::Subscribed { .. } => return Ok(true),
-                Frame::Error(_) if parse(text)?["data"]["code"] == 4200 => {
-                    return Err(Redirect.into());
-                }
-                _ => {}
-            }
-        }
-        bail!("the server refused a subscription: {}", one_line(text))
     }
 }
 
@@ -101,7 +56,7 @@ pub(super) enum Publisher {
 
 impl Publisher {
     pub(super) async fn connect(setup: &Setup) -> anyhow::Result<Self> {
-        if matches!(setup.dialect, Dialect::Pusher | Dialect::Centrifugo) {
+        if !matches!(setup.dialect, Dialect::Mastodon | Dialect::MastodonFiltered) {
             return setup.server.connect().await.map(Self::Http);
         }
         let url = setup.redis.as_deref().context("Mastodon needs --redis")?;
@@ -130,14 +85,22 @@ impl Publisher {
 
                 Ok(Default::default())
             }
-            Self::Http(connection) if setup.dialect == Dialect::Centrifugo => {
-                connection
-                    .post_with_token(
-                        "/api/publish",
-                        None,
-                        json!({ "channel": channel, "data": data }).to_string(),
-                    )
-                    .await
+            Self::Http(connection) if setup.dialect.centrifuge().is_some() => {
+                let body = json!({ "channel": channel, "data": data }).to_string();
+                let (status, body) = connection
+                    .post_with_api_key("/api/publish", &setup.app.secret, body)
+                    .await?;
+                // Errors of this API have the status 200.
+                let is_error = status == StatusCode::OK && body.starts_with(r#"{"error""#);
+                if is_error && body.contains(r#""temporary":true"#) {
+                    return Ok((StatusCode::SERVICE_UNAVAILABLE, body));
+                }
+                ensure!(
+                    !is_error,
+                    "the server refused a publication: {}",
+                    one_line(&body)
+                );
+                Ok((status, body))
             }
             Self::Http(connection) => {
                 let event = Event {

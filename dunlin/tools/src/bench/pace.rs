@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use tokio::time::Instant;
@@ -18,6 +18,9 @@ use crate::client::problem;
 /// Number of connections to the API, so that a publication need not wait for the previous
 /// acknowledgement.
 const LANES: usize = 8;
+/// Connections that fill histories, and the bytes of their data.
+const FILL_LANES: u64 = 32;
+const FILL_SIZE: u32 = 128;
 
 /// The load of the publishers.
 #[derive(Debug, Clone, Copy)]
@@ -118,6 +121,26 @@ pub(super) async fn publish(
     };
     let lanes = (0..LANES).map(|_| lane());
     try_join_all(lanes).await.map(drop)
+}
+
+/// Publishes `each` messages to every channel of a run, as fast as the server accepts them.
+pub(super) fn fill(setup: &Setup, run: &str, channels: u32, each: u32) -> anyhow::Result<()> {
+    let (progress, channels) = (Progress::default(), u64::from(channels));
+    let lane = async |first| {
+        let mut connection = Publisher::connect(setup).await?;
+        for number in (first..channels * u64::from(each)).step_by(FILL_LANES as usize) {
+            let channel = channel(run, (number % channels) as u32);
+            progress
+                .publish(setup, &mut connection, &channel, FILL_SIZE)
+                .await?;
+            ensure!(
+                progress.refused() == 0,
+                "could not fill a history: the server is overloaded, or limits publishes"
+            );
+        }
+        Ok(())
+    };
+    block_on(try_join_all((0..FILL_LANES).map(&lane))).map(drop)
 }
 
 /// Runs publishers on this thread.

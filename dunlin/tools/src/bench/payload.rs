@@ -105,7 +105,7 @@ fn members(random: &mut Random, words: &[&str]) -> [String; 5] {
 /// Finds the publications of the benchmark in messages.
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    /// The last correct message with JSON data, and its time. Many subscribers receive the
+    /// The last correct JSON data, and its time. Many subscribers receive the
     /// same bytes, and comparing is cheaper than checking.
     last: Option<(Vec<u8>, u64)>,
 }
@@ -113,14 +113,17 @@ pub(super) struct Checker {
 impl Checker {
     /// The time of publishing, or `None` if the message is not a publication of the benchmark.
     pub(super) fn published_ns(&mut self, message: &[u8]) -> anyhow::Result<Option<u64>> {
+        data_in(message).map_or(Ok(None), |data| self.published_ns_of_data(data))
+    }
+
+    /// The time of publishing in bytes that begin with the data of a publication.
+    pub(super) fn published_ns_of_data(&mut self, bytes: &[u8]) -> anyhow::Result<Option<u64>> {
         if let Some((last, published_ns)) = &self.last
-            && last == message
+            && last == bytes
         {
             return Ok(Some(*published_ns));
         }
-        let Some(data) = data_in(message) else {
-            return Ok(None);
-        };
+        let data = bytes.strip_prefix(b"\"").unwrap_or(bytes);
         if !data.starts_with(b"{") {
             return Ok(stamp(data));
         }
@@ -140,7 +143,7 @@ impl Checker {
             published_ns.is_some(),
             "the server delivered other data than was published"
         );
-        self.last = published_ns.map(|published_ns| (message.to_vec(), published_ns));
+        self.last = published_ns.map(|published_ns| (bytes.to_vec(), published_ns));
         Ok(published_ns)
     }
 }

@@ -6,6 +6,7 @@ use dunlin_config::exit::{Exit, Failure};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::dialect::Dialect;
+use super::handshake::Script;
 use super::own_server::{Features, OwnServer};
 use super::payload::Payload;
 use super::process::{Usage, open_files};
@@ -30,6 +31,9 @@ pub(super) struct ServerOptions {
     /// Protocol of the server. For Mastodon, its database needs the tokens `bench-0`, `bench-1` and so on.
     #[arg(long, requires = "url")]
     protocol: Option<Dialect>,
+    /// Connect each Centrifuge client as a user of its own, with a token that is signed with this secret.
+    #[arg(long, value_name = "SECRET")]
+    centrifuge_secret: Option<String>,
     /// Redis of a Mastodon server, for publishing.
     #[arg(long, requires = "protocol", value_name = "URL")]
     redis: Option<String>,
@@ -59,6 +63,7 @@ pub(super) struct Setup {
     pub(super) subscribe_at: Server,
     pub(super) app: AppArgument,
     pub(super) dialect: Dialect,
+    pub(super) script: Script,
     pub(super) redis: Option<String>,
     /// Whether subscribers offer permessage-deflate.
     pub(super) compression: bool,
@@ -69,7 +74,27 @@ pub(super) struct Setup {
 }
 
 impl ServerOptions {
+    /// `what`: the scenario or flag that needs this protocol.
+    pub(super) fn require_centrifuge(&self, what: &str) -> Result<(), Failure> {
+        let why = format!("{what} needs --protocol centrifugo or centrifugo-protobuf");
+        self.protocol
+            .and_then(Dialect::centrifuge)
+            .map(drop)
+            .ok_or_else(|| Exit::Usage.because(why))
+    }
+
+    /// The setup of a scenario that has no other protocol.
+    pub(super) fn setup_for_pusher(&self, scenario: &str) -> Result<Setup, Failure> {
+        match self.protocol {
+            None | Some(Dialect::Pusher) => self.setup(),
+            Some(_) => Err(Exit::Usage.because(format!("{scenario} needs --protocol pusher"))),
+        }
+    }
+
     pub(super) fn setup(&self) -> Result<Setup, Failure> {
+        if self.centrifuge_secret.is_some() {
+            self.require_centrifuge("--centrifuge-secret")?;
+        }
         let app = self.app.parse()?;
         let (server, pids, own) = match &self.url {
             Some(url) => (url.clone(), self.pid.clone(), None),
@@ -88,6 +113,10 @@ impl ServerOptions {
             server,
             app,
             dialect: self.protocol.unwrap_or(Dialect::Pusher),
+            script: Script {
+                centrifuge_secret: self.centrifuge_secret.clone(),
+                ..Script::default()
+            },
             redis: self.redis.clone(),
             compression: self.compression,
             payload: self.payload,

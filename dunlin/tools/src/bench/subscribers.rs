@@ -15,20 +15,22 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryFutureExt, stream};
+use gateway::protocol::centrifuge::messages::StreamPosition;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, ReadBuf};
 use tokio::task::JoinSet;
 
-use super::crowd::channel;
 use super::dialect::{Dialect, Redirect};
 use super::frames::{Inflater, Message};
+use super::handshake::{Client, Handshake, Script};
 use super::payload::Checker;
 use super::process::{check_file_limit, now_ns};
 use super::subscription::{Opener, Subscription};
 use crate::cli::{ServerArguments, Target};
 use crate::client::is_permanent;
+use crate::wire::centrifuge::Encoding;
 
 /// Number of connections that are opened concurrently.
 const OPENING: usize = 128;
@@ -54,6 +56,8 @@ pub(crate) struct Options {
     compression: bool,
     #[arg(long, default_value = "pusher")]
     protocol: Dialect,
+    #[arg(long, env = "DUNLIN_BENCH_SCRIPT", value_parser = |json: &str| serde_json::from_str::<Script>(json))]
+    script: Script,
     #[command(flatten)]
     server: ServerArguments,
 }
@@ -108,9 +112,12 @@ struct Shared {
     buffer: RefCell<Vec<u8>>,
     inflater: RefCell<Inflater>,
     wire_bytes: Arc<AtomicU64>,
+    /// The position from which each client recovers.
+    positions: RefCell<Vec<Option<StreamPosition>>>,
 }
 
 struct Tally {
+    dialect: Dialect,
     received: DeliveryTotals,
     /// Microseconds.
     latencies: Histogram<u64>,
@@ -134,6 +141,7 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
         Histogram::new_with_bounds(1, 60_000_000, 3).context("could not create a histogram")?;
     let shared = Rc::new(Shared {
         tally: RefCell::new(Tally {
+            dialect: options.protocol,
             received: DeliveryTotals::default(),
             latencies,
             timed_ns: 0..u64::MAX,
@@ -142,6 +150,7 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
         buffer: RefCell::new(vec![0; READ_BYTES]),
         inflater: RefCell::default(),
         wire_bytes: Arc::default(),
+        positions: RefCell::new(vec![None; options.count]),
     });
     let tally = &shared.tally;
     let mut readers = JoinSet::new();
@@ -202,13 +211,22 @@ async fn open_all(
     let retried = Cell::new(0);
     let mut opening = stream::iter(0..options.count)
         .map(|number| {
-            let channel = channel(&options.run, number as u32 % options.channels);
-            let opening = options.protocol.opening(&target.app.key, &channel, number);
-            open_at_last(&opener, source(&opener, number), opening, &retried)
+            let client = Client {
+                dialect: options.protocol,
+                script: &options.script,
+                app: &target.app,
+                run: &options.run,
+                channels: options.channels,
+                number,
+            };
+            let handshake = Handshake::new(client, shared.positions.borrow_mut()[number].take());
+            open_at_last(&opener, source(&opener, number), handshake, &retried)
+                .map_ok(move |subscription| (number, subscription))
         })
         .buffer_unordered(OPENING);
     while let Some(subscription) = opening.next().await {
-        let subscription = subscription?;
+        let (number, mut subscription) = subscription?;
+        shared.positions.borrow_mut()[number] = subscription.position.take();
         if options.stalled {
             readers.spawn_local(async move {
                 // Keep the connection without reading.
@@ -242,12 +260,12 @@ fn source(opener: &Opener<'_>, number: usize) -> Option<SocketAddr> {
 async fn open_at_last(
     opener: &Opener<'_>,
     source: Option<SocketAddr>,
-    opening: (String, Option<String>),
+    handshake: Handshake<'_>,
     retried: &Cell<u64>,
 ) -> anyhow::Result<Subscription> {
     let (mut failed, mut sent_on) = (0, 0);
     loop {
-        let error = match opener.open(source, &opening).await {
+        let error = match opener.open(source, handshake.clone()).await {
             Ok(subscription) => return Ok(subscription),
             Err(error) => error,
         };
@@ -268,6 +286,7 @@ async fn receive(
     Subscription {
         mut stream,
         mut frames,
+        ..
     }: Subscription,
     shared: Rc<Shared>,
 ) {
@@ -298,24 +317,41 @@ async fn receive(
 impl Tally {
     fn count(&mut self, now_ns: u64, message: Message<'_>) -> anyhow::Result<()> {
         // Centrifugo puts several publications into one message.
-        let most = if message.bytes.starts_with(b"{\"push\"") {
-            usize::MAX
-        } else {
-            1
-        };
-        for line in message.bytes.splitn(most, |byte| *byte == b'\n') {
-            let Some(published_ns) = self.checker.published_ns(line)? else {
-                continue;
-            };
-            self.received.deliveries += 1;
-            self.received.compressed += u64::from(message.was_compressed);
-            self.received.last_ns = now_ns;
-            if self.timed_ns.contains(&published_ns) {
-                let latency_us = now_ns.saturating_sub(published_ns) / 1_000;
-                self.latencies.saturating_record(latency_us);
+        match self.dialect.centrifuge() {
+            None => {
+                let published_ns = self.checker.published_ns(message.bytes)?;
+                self.record(now_ns, published_ns, message);
+            }
+            Some(Encoding::Json) => {
+                for line in message.bytes.split(|byte| *byte == b'\n') {
+                    let published_ns = self.checker.published_ns(line)?;
+                    self.record(now_ns, published_ns, message);
+                }
+            }
+            Some(Encoding::Protobuf) => {
+                for reply in Encoding::Protobuf.read(message.bytes) {
+                    if let Some(publication) = reply?.push.and_then(|push| push.r#pub) {
+                        let published_ns = self.checker.published_ns_of_data(&publication.data)?;
+                        self.record(now_ns, published_ns, message);
+                    }
+                }
             }
         }
         Ok(())
+    }
+
+    /// Counts a delivery, if it has a time of publishing.
+    fn record(&mut self, now_ns: u64, published_ns: Option<u64>, message: Message<'_>) {
+        let Some(published_ns) = published_ns else {
+            return;
+        };
+        self.received.deliveries += 1;
+        self.received.compressed += u64::from(message.was_compressed);
+        self.received.last_ns = now_ns;
+        if self.timed_ns.contains(&published_ns) {
+            let latency_us = now_ns.saturating_sub(published_ns) / 1_000;
+            self.latencies.saturating_record(latency_us);
+        }
     }
 
     fn reset(&mut self) {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use flate2::Decompress;
+use gateway::protocol::centrifuge::messages::StreamPosition;
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_EXTENSIONS};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -25,6 +26,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use super::dialect::Dialect;
 use super::frames::{Compression, Frames, Inflater};
+use super::handshake::Handshake;
 use crate::client::{CONNECT_TIMEOUT, PermanentError, Server, Stream, problem};
 
 /// Maximum time for one client to subscribe.
@@ -33,6 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const STALLED_RECEIVE_BUFFER: u32 = 4_096;
 /// Maximum size of the response to an upgrade.
 const RESPONSE_BYTES_MAX: usize = 64 * 1_024;
+/// Room for one read, enough for a usual reply with recovered publications.
+const READ_BYTES: usize = 8 * 1_024;
 /// The offer of Chromium.
 const OFFER: &str = "permessage-deflate; client_max_window_bits";
 const CLOSED: &str = "the server closed a connection before the subscription";
@@ -53,6 +57,8 @@ pub(super) struct Opener<'a> {
 pub(super) struct Subscription {
     pub(super) stream: Box<dyn Stream>,
     pub(super) frames: Frames,
+    /// The position of a client that recovers.
+    pub(super) position: Option<StreamPosition>,
 }
 
 impl Opener<'_> {
@@ -60,7 +66,7 @@ impl Opener<'_> {
     pub(super) async fn open(
         &self,
         source: Option<SocketAddr>,
-        (path, subscribe): &(String, Option<String>),
+        mut handshake: Handshake<'_>,
     ) -> anyhow::Result<Subscription> {
         let connected = self.connect(source).await;
         let stream = CountedStream {
@@ -69,21 +75,25 @@ impl Opener<'_> {
         };
         let opening = async {
             let mut stream = self.server.secure_for_benchmark(stream).await?;
-            let mut unread = Vec::with_capacity(1_024);
-            let compression = self.upgrade(&mut stream, path, &mut unread).await?;
+            let mut unread = Vec::with_capacity(READ_BYTES);
+            let compression = self
+                .upgrade(&mut stream, &handshake.path(), &mut unread)
+                .await?;
             let mut frames = Frames::new(compression);
-            if let Some(subscribe) = subscribe {
-                send(&mut stream, &text_frame(subscribe)?).await?;
-            }
-            let mut is_confirmed = subscribe.is_none();
             loop {
                 frames.feed(&unread, &mut self.inflater.borrow_mut(), |message| {
-                    let text = String::from_utf8_lossy(message.bytes);
-                    is_confirmed = is_confirmed || self.dialect.confirms(&text)?;
-                    Ok(())
+                    handshake.receive(message.bytes)
                 })?;
-                if is_confirmed {
-                    return Ok(Subscription { stream, frames });
+                if handshake.is_complete() {
+                    return Ok(Subscription {
+                        stream,
+                        frames,
+                        position: handshake.position,
+                    });
+                }
+                if !handshake.unsent.is_empty() {
+                    let unsent = std::mem::take(&mut handshake.unsent);
+                    send(&mut stream, &framed(unsent, self.dialect)?).await?;
                 }
                 unread.clear();
                 ensure!(
@@ -95,7 +105,7 @@ impl Opener<'_> {
         let seconds = PATIENCE.as_secs();
         tokio::time::timeout(PATIENCE, opening)
             .await
-            .map_err(|_| anyhow!("no confirmation of a subscription within {seconds} s"))?
+            .map_err(|_| anyhow!("no confirmation of a subscription, or too little of its history, within {seconds} s"))?
     }
 
     async fn connect(&self, source: Option<SocketAddr>) -> anyhow::Result<TcpStream> {
@@ -179,11 +189,17 @@ fn accepted_compression(response: &Response) -> Result<Compression, PermanentErr
     })
 }
 
-fn text_frame(text: &str) -> anyhow::Result<Vec<u8>> {
-    let mut frame = Frame::message(text.to_owned(), OpCode::Data(Data::Text), true);
-    frame.header_mut().mask = Some((proto::random::number() as u32).to_ne_bytes());
-    let mut bytes = Vec::new();
-    frame.format(&mut bytes)?;
+fn framed(messages: Vec<Vec<u8>>, dialect: Dialect) -> anyhow::Result<Vec<u8>> {
+    let kind = match dialect {
+        Dialect::CentrifugoProtobuf => Data::Binary,
+        _ => Data::Text,
+    };
+    let (mut bytes, mask) = (Vec::new(), proto::random::number() as u32);
+    for message in messages {
+        let mut frame = Frame::message(message, OpCode::Data(kind), true);
+        frame.header_mut().mask = Some(mask.to_ne_bytes());
+        frame.format(&mut bytes)?;
+    }
     Ok(bytes)
 }
 
