@@ -1,8 +1,10 @@
 //! `dunlin import` with files on a disk. The rules of the formats have unit tests in `config-core`.
 
 use anyhow::Result;
-use cluster_tests::nats::Folder;
+use cluster_tests::nats::{Folder, free_address};
 use cluster_tests::process::{command, run_command};
+
+use crate::clients::run_node_test;
 
 const COMPOSE: &str = "services:
   shop:
@@ -39,4 +41,13 @@ async fn import_writes_no_guess_and_reads_the_env_file_of_compose() -> Result<()
         ended.stderr
     );
     Ok(())
+}
+
+#[tokio::test]
+async fn imported_settings_of_centrifugo_serve_its_sdk() -> Result<()> {
+    let places = [
+        ("DUNLIN_URL", format!("http://{}", free_address()?)),
+        ("BACKEND", format!("http://{}", free_address()?)),
+    ];
+    run_node_test("import-centrifugo.test.mjs", &places, String::new).await
 }

@@ -102,7 +102,7 @@ enum Command {
     Apps(cli::apps::Options),
     /// List, retry or delete webhook deliveries.
     Jobs(cli::jobs::Options),
-    /// Print a configuration for the settings of Soketi, Sockudo or Reverb, and explain each one.
+    /// Print a configuration for the settings of Soketi, Sockudo, Reverb or Centrifugo, and explain each one.
     Import(cli::import::Options),
     /// Create the certificates with which nodes authenticate each other.
     Certs(cli::certs::Options),

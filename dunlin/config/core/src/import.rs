@@ -1,7 +1,8 @@
-//! Turns the configuration of Soketi, Sockudo or Reverb into one for Dunlin, with a note on
-//! each setting. Notes never contain values, which may be secrets.
+//! Turns the configuration of Soketi, Sockudo, Reverb or Centrifugo into one for Dunlin, with a
+//! note on each setting. Notes never contain values, which may be secrets.
 
 mod app;
+mod centrifugo;
 mod credentials;
 pub mod dotenv;
 pub mod files;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 pub use app::from_row;
+pub use centrifugo::Version;
 use rules::Rule;
 use settings::Settings;
 
@@ -25,6 +27,7 @@ pub enum Server {
     Soketi,
     Sockudo,
     Reverb,
+    Centrifugo,
 }
 
 /// What has become of a setting.
@@ -123,6 +126,14 @@ fn text(value: &Value) -> String {
 
 fn is_host_name(host: &str) -> bool {
     host != "localhost" && !host.contains(':') && host.contains(char::is_alphabetic)
+}
+
+fn socket_address(host: &str, port: &str) -> String {
+    match host {
+        "localhost" => format!("127.0.0.1:{port}"),
+        _ if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
+        _ => format!("{host}:{port}"),
+    }
 }
 
 fn boolean(text: &str) -> Option<bool> {
@@ -233,13 +244,7 @@ impl Reader {
     }
 
     fn address(&self, host: &str, port: &str, default: &str) -> String {
-        match (self.part(host, "0.0.0.0"), self.part(port, default)) {
-            ("localhost", port) => format!("127.0.0.1:{port}"),
-            (host, port) if host.contains(':') && !host.starts_with('[') => {
-                format!("[{host}]:{port}")
-            }
-            (host, port) => format!("{host}:{port}"),
-        }
+        socket_address(self.part(host, "0.0.0.0"), self.part(port, default))
     }
 
     fn finish(mut self, server: Server) -> Result<Import, String> {

@@ -1,10 +1,10 @@
-//! `dunlin import`: prints a configuration for the settings of Soketi, Sockudo or Reverb.
+//! `dunlin import`: prints a configuration for the settings of another server.
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use config_core::import::Server;
 use config_core::import::files::{File, Sources};
+use config_core::import::{Import, Server, Verdict, Version};
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::file::read_text;
 use dunlin_config::{environment, foreign, values};
@@ -17,7 +17,7 @@ pub struct Options {
     /// The server that Dunlin replaces.
     #[arg(ignore_case = true)]
     server: SourceServer,
-    /// Its configuration (JSON, TOML), and the files that set its variables: .env, Compose,
+    /// Its configuration (JSON, TOML, YAML), and the files that set its variables: .env, Compose,
     /// Kubernetes, a Dockerfile, systemd, Supervisor, a shell script. Their order does not matter.
     #[arg(required_unless_present = "env", value_name = "FILE", value_parser = values::path())]
     files: Vec<PathBuf>,
@@ -27,6 +27,9 @@ pub struct Options {
     /// The service, container, unit or program that runs the old server, if there are several.
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
+    /// The version of Centrifugo, 5 or 6, if there are settings of both.
+    #[arg(long, value_name = "N", value_parser = version)]
+    old_version: Option<Version>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -34,6 +37,7 @@ enum SourceServer {
     Soketi,
     Sockudo,
     Reverb,
+    Centrifugo,
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
@@ -41,11 +45,18 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         SourceServer::Soketi => Server::Soketi,
         SourceServer::Sockudo => Server::Sockudo,
         SourceServer::Reverb => Server::Reverb,
+        SourceServer::Centrifugo => Server::Centrifugo,
     };
+    if options.old_version.is_some() && server != Server::Centrifugo {
+        return Err(Exit::Usage.because("--old-version is only for Centrifugo"));
+    }
     let invalid = |why: String| Exit::Config.because(why);
     let sources = options.sources().map_err(invalid)?;
     let open = |path: &Path| path.is_file().then(|| read_text(path)).transpose();
-    let import = server.import_files(&sources, &open).map_err(invalid)?;
+    let mut import = server.import_files(&sources, &open).map_err(invalid)?;
+    if server == Server::Centrifugo {
+        add_credentials(&mut import).map_err(invalid)?;
+    }
     let warn = || {
         for warning in &import.warnings {
             eprintln!("Warning: {warning}.");
@@ -66,8 +77,32 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     if let Some(address) = import.config.get("metrics_listen") {
         eprintln!("Metrics will be served at {address} without a token. See metrics_listen.");
     }
+    let (text, _) = foreign::to_file(&import).map_err(invalid)?;
     eprintln!("Next: dunlin server --config FILE --data DIR");
-    print(&foreign::to_file(&import).map_err(invalid)?.0)
+    print(&text)
+}
+
+fn version(text: &str) -> Result<Version, &'static str> {
+    match text.trim().trim_start_matches('v').split('.').next() {
+        Some("5") => Ok(Version::Five),
+        Some("6") => Ok(Version::Six),
+        _ => Err("expected 5 or 6"),
+    }
+}
+
+/// Gives the app a key and a secret that nobody knows yet, so that its other protocols stay closed.
+fn add_credentials(import: &mut Import) -> Result<(), String> {
+    for (field, length) in [("key", 10), ("secret", 24)] {
+        let mut bytes = vec![0; length];
+        proto::random::fill(&mut bytes).map_err(|error| format!("no random numbers: {error}"))?;
+        import.config["apps"][0][field] = hex::encode(bytes).into();
+    }
+    let why = "random; only the other protocols and Dunlin's commands use them";
+    let name = "(key and secret of the app)";
+    import
+        .notes
+        .insert(name.into(), (Verdict::Different, why.into()));
+    Ok(())
 }
 
 impl Options {
@@ -80,10 +115,12 @@ impl Options {
         Ok(Sources {
             files,
             environment: environment::exact(),
-            overrides: self
-                .env
-                .then(environment::of_other_servers)
-                .unwrap_or_default(),
+            overrides: match self.server {
+                _ if !self.env => Default::default(),
+                SourceServer::Centrifugo => environment::exact(),
+                _ => environment::of_other_servers(),
+            },
+            version: self.old_version,
             service: self.service.clone(),
         })
     }

@@ -33,6 +33,7 @@ impl Server {
             Self::Soketi => "SOKETI_",
             Self::Sockudo => "SOCKUDO_",
             Self::Reverb => "REVERB_",
+            Self::Centrifugo => "CENTRIFUGO_",
         }
     }
 

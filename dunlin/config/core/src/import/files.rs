@@ -3,7 +3,7 @@
 //! Each file is read by the rules of its format, and the order of the files does not matter.
 //! From the lowest precedence to the highest, as the server saw them:
 //!
-//! 1. its configuration, in JSON or TOML;
+//! 1. its configuration, in JSON or TOML, and for Centrifugo also in YAML;
 //! 2. `.env` files that it read itself;
 //! 3. the Dockerfile of its image;
 //! 4. the service that ran it: Compose, Kubernetes, systemd, Supervisor or a script;
@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use super::variables::{Scope, Values, merge, unknown, why_unknown};
-use super::{Import, Server, Settings};
+use super::{Import, Server, Settings, Version};
 use format::Format;
 use service::Service;
 
@@ -51,6 +51,8 @@ pub struct Sources {
     pub overrides: Values,
     /// The service that ran the old server, if there are several.
     pub service: Option<String>,
+    /// The version of Centrifugo, if its settings do not show it.
+    pub version: Option<Version>,
 }
 
 /// Reads a file that another one names. `Ok(None)`: it does not exist.
@@ -218,6 +220,8 @@ impl Context<'_> {
             file: configuration::read(self, &variables, &mut service)?,
             variables,
             arguments: service.arguments(self.server),
+            command: service.flags(self.server).to_vec(),
+            version: sources.version,
             gaps: service.gaps,
             warnings: service.warnings,
             fills_from_application: false,

@@ -358,6 +358,8 @@ pub(super) fn find(server: Server, name: &str, is_in_file: bool) -> Option<Rule>
         Server::Soketi => ("DEFAULT_APP_", [SOKETI, PUSHER_LIKE]),
         Server::Sockudo => ("DEFAULT_APP_", [SOCKUDO, PUSHER_LIKE]),
         Server::Reverb => ("APP_", [REVERB, &[]]),
+        // Its settings have their own reader.
+        Server::Centrifugo => return name.starts_with(prefix).then_some(Rule::Unknown(None)),
     };
     if let Some(field @ ("ID" | "KEY" | "SECRET")) = name.strip_prefix("PUSHER_APP_") {
         return Some(Rule::OfFirstApp(plain(field)));

@@ -6,9 +6,10 @@ use serde_json::Value;
 use super::credentials::{FIELDS, is_known_default};
 use super::rules::{self, Rule};
 use super::variables::{Values, unknown, why_unknown};
-use super::{Import, Reader, Server, Verdict, flatten};
+use super::{Import, Reader, Server, Verdict, Version, centrifugo, flatten};
 
-const ADVICE: &str = "Name the file that has the value, or set the variable and add --env";
+pub(super) const ADVICE: &str =
+    "Name the file that has the value, or set the variable and add --env";
 
 /// What the old server was given.
 #[derive(Default)]
@@ -17,6 +18,9 @@ pub(super) struct Settings {
     pub variables: Values,
     /// Options of the command, each with the variable that it replaces and its value.
     pub arguments: Vec<(&'static str, &'static str, String)>,
+    /// The words of the command after the program.
+    pub command: Vec<String>,
+    pub version: Option<Version>,
     /// Sources of settings that could not be read.
     pub gaps: Vec<String>,
     pub warnings: Vec<String>,
@@ -25,7 +29,7 @@ pub(super) struct Settings {
 }
 
 /// The first reason why a value, or one inside it, is unknown.
-fn why_unknown_in(value: &Value) -> Option<&str> {
+pub(super) fn why_unknown_in(value: &Value) -> Option<&str> {
     match value {
         Value::String(text) => why_unknown(text),
         Value::Array(all) => all.iter().find_map(why_unknown_in),
@@ -54,6 +58,9 @@ impl Server {
     }
 
     pub(super) fn import_settings(self, settings: &Settings) -> Result<Import, String> {
+        if self == Self::Centrifugo {
+            return centrifugo::import(settings);
+        }
         let mut reader = Reader::default();
         let mut unknowns = Vec::new();
         let all = self.in_order(settings, &mut reader.import);

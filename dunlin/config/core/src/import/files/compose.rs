@@ -98,7 +98,7 @@ fn merge_unordered(all: &[Definition]) -> Option<Definition> {
         let both =
             [&other.command, &joined.command].map(|command| command.clone().unwrap_or_default());
         let mut command = both.concat();
-        for option in ["--host", "--port", "--config"] {
+        for option in ["--host", "--port", "--config", "-c", "-a", "-p"] {
             let values = both.clone().map(|command| {
                 Service {
                     command,

@@ -1,4 +1,4 @@
-//! The configuration of the old server itself, in JSON or TOML.
+//! The configuration of the old server itself, in JSON, TOML or YAML.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::format::Format;
 use super::service::Service;
-use super::{Context, File, manifest, reject_leftovers, resolve_path};
+use super::{Context, File, manifest, reject_leftovers, resolve_path, yaml};
 use crate::import::variables::{Scope, Syntax, Values, why_unknown};
-use crate::import::{flatten, plain};
+use crate::import::{Server, flatten, plain};
 
 /// Parses a file. An error does not quote it, because it may contain a secret.
 pub(super) fn parse(file: &File, scope: &Scope) -> Result<Value, String> {
@@ -39,6 +39,25 @@ pub(super) fn parse(file: &File, scope: &Scope) -> Result<Value, String> {
     parsed.map_err(|why| file.error(why))
 }
 
+/// The documents of a YAML file that are the configuration, and those that describe a deployment.
+pub(super) fn split_yaml(
+    context: &Context,
+    file: &File,
+) -> Result<(Vec<Value>, Vec<Value>), String> {
+    let documents = yaml::documents(&file.text).map_err(|why| file.error(why))?;
+    if context.server != Server::Centrifugo {
+        return Ok((Vec::new(), documents));
+    }
+    if documents
+        .iter()
+        .any(|document| document["config"].is_object())
+    {
+        return Err(file
+            .error("a chart adds settings to these values; import the output of `helm template`"));
+    }
+    Ok(documents.into_iter().partition(manifest::is_configuration))
+}
+
 /// All settings, by their dotted names.
 pub(super) fn read(
     context: &Context,
@@ -52,13 +71,23 @@ pub(super) fn read(
             documents.push((file.place(), document));
         }
     }
+    for file in context.of(Format::Yaml) {
+        let (own, _) = split_yaml(context, file)?;
+        documents.extend(own.into_iter().map(|document| (file.place(), document)));
+    }
     if documents.is_empty()
         && let Some(file) = of_service(context, variables, service)?
     {
         service
             .warnings
             .push(format!("{} was read too", file.place()));
-        documents.push((file.place(), parse(&file, &context.scope)?));
+        let own = match Format::of(&file) {
+            Ok(Format::Yaml) if context.server == Server::Centrifugo => {
+                yaml::documents(&file.text).map_err(|why| file.error(why))?
+            }
+            _ => vec![parse(&file, &context.scope)?],
+        };
+        documents.extend(own.into_iter().map(|document| (file.place(), document)));
     }
     let scope = context.scope.with(variables);
     let mut all = BTreeMap::<String, (&str, String, Value)>::new();
@@ -68,7 +97,12 @@ pub(super) fn read(
                 let why = format!("${{…}} in {name} was replaced, as in a template for envsubst");
                 service.warnings.push(why);
             }
-            match all.insert(plain(&name), (place, name.clone(), value.clone())) {
+            let key = match context.server {
+                // Its versions differ in their separators.
+                Server::Centrifugo => name.to_lowercase(),
+                _ => plain(&name),
+            };
+            match all.insert(key, (place, name.clone(), value.clone())) {
                 Some((first, _, other)) if other != value && first != place => {
                     return Err(format!(
                         "{name} has different values in {first} and in {place}"
@@ -92,6 +126,9 @@ fn of_service(
 ) -> Result<Option<File>, String> {
     let named = service
         .option("--config")
+        .or(service
+            .option("-c")
+            .filter(|_| !service.flags(context.server).is_empty()))
         .or(variables.get("CONFIG_FILE").cloned());
     let name = named.as_deref().map_or("config.json", |path| {
         path.rsplit('/').next().unwrap_or(path)

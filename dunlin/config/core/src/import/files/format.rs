@@ -25,9 +25,15 @@ impl Format {
         let begins =
             |starts: &[&str]| lines().any(|line| starts.iter().any(|s| line.starts_with(s)));
         let has_command = lines().filter(|line| !line.starts_with('#')).any(|line| {
-            ["docker run", "podman run", "soketi start", "reverb:start"]
-                .iter()
-                .any(|command| line.contains(command))
+            [
+                "docker run",
+                "podman run",
+                "soketi start",
+                "reverb:start",
+                "centrifugo -",
+            ]
+            .iter()
+            .any(|command| line.contains(command))
         });
         Ok(match extension {
             _ if start.starts_with("<?php") => {

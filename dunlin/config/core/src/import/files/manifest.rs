@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::format::Format;
 use super::service::{Service, is_command_of};
-use super::yaml::{self, items, scalar};
+use super::yaml::{items, scalar};
 use super::{Context, File, compose, configuration, kubernetes, words};
 use crate::import::plain;
 use crate::import::variables::{Scope, Values, assignment, is_name, unknown};
@@ -43,7 +43,7 @@ pub(super) fn services(context: &Context) -> Result<Vec<Service>, String> {
     let (mut all, mut projects, mut objects) = (Vec::new(), Vec::new(), Vec::new());
     for (format, file) in context.files {
         let documents = match format {
-            Format::Yaml => yaml::documents(&file.text).map_err(|why| file.error(why))?,
+            Format::Yaml => configuration::split_yaml(context, file)?.1,
             Format::Json | Format::Toml => {
                 let document = configuration::parse(file, &context.scope)?;
                 Vec::from_iter((!is_configuration(&document)).then_some(document))
@@ -82,7 +82,7 @@ fn holders<'a>(key: &'a str, value: &'a Value, found: &mut Vec<(&'a str, &'a Val
             {
                 return found.push((key, value));
             }
-            for (key, inner) in all.iter().filter(|(key, _)| *key != "headers") {
+            for (key, inner) in all.iter().filter(|(key, _)| !key.ends_with("headers")) {
                 holders(key, inner, found);
             }
         }

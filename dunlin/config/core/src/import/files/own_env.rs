@@ -1,5 +1,5 @@
 //! The `.env` files that no service names, which the old server read itself: Soketi with `dotenv`,
-//! Reverb with Laravel's rules. Sockudo's files are written for Compose.
+//! Reverb with Laravel's rules. The files of Sockudo and Centrifugo follow those of Compose.
 
 use super::service::Service;
 use super::{Context, File, env_file};
@@ -22,7 +22,7 @@ pub(super) fn read(
         let scope = scope.with(environment).with(&service.values);
         let values = match context.server {
             Server::Soketi => of_soketi(file, own, &scope, &mut service.warnings),
-            Server::Sockudo => env_file::of_compose(&file.text, &scope),
+            Server::Sockudo | Server::Centrifugo => env_file::of_compose(&file.text, &scope),
             Server::Reverb => env_file::of_laravel(&file.text, &scope),
         };
         for (number, line) in file.text.lines().enumerate() {

@@ -120,6 +120,17 @@ impl Service {
         options.into_iter().filter_map(argument).collect()
     }
 
+    /// The arguments of Centrifugo, whose flags are settings.
+    pub(super) fn flags(&self, server: Server) -> &[String] {
+        let is_program = |word: &String| word.rsplit('/').next() == Some("centrifugo");
+        match self.command.iter().position(is_program) {
+            _ if server != Server::Centrifugo => &[],
+            Some(at) => &self.command[at + 1..],
+            None if self.evidence(server) >= Evidence::Name => &self.command,
+            None => &[],
+        }
+    }
+
     fn evidence(&self, server: Server) -> Evidence {
         let program = format!("{server:?}").to_lowercase();
         let image = self.image.rsplit('/').next().unwrap_or_default();
@@ -148,6 +159,7 @@ impl Service {
             (
                 values,
                 service.arguments(server),
+                service.flags(server).to_vec(),
                 service.option("--config"),
             )
         };
@@ -165,12 +177,13 @@ pub(super) fn is_command_of(server: Server, command: &[String]) -> bool {
             let is_script = |word: &String| word.contains("soketi") && word.ends_with("server.js");
             has(&["start"]) && (has(&["soketi", "soketi-pm2"]) || command.iter().any(is_script))
         }
-        Server::Sockudo => {
+        Server::Sockudo | Server::Centrifugo => {
             let is_wrapper = |word: &&String| {
                 word.contains('=') || ["exec", "env", "nohup", "sudo"].contains(&word.as_str())
             };
             let program = command.iter().find(|word| !is_wrapper(word));
-            program.is_some_and(|program| program.rsplit('/').next() == Some("sockudo"))
+            let name = format!("{server:?}").to_lowercase();
+            program.is_some_and(|program| program.rsplit('/').next() == Some(&name))
         }
         Server::Reverb => has(&["reverb:start"]),
     }

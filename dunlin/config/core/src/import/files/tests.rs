@@ -26,6 +26,7 @@ fn import(server: Server, files: Files, service: Option<&str>) -> Result<Import,
             environment: [("OUTER".into(), "outer".into())].into(),
             overrides: [("SOKETI_DEFAULT_APP_KEY".into(), "k".into())].into(),
             service: service.map(Into::into),
+            version: None,
         };
         if line_end == "\r\n" {
             sources.files.reverse();
