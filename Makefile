@@ -10,7 +10,7 @@ MAKEFLAGS += --no-print-directory
 OLDER ?= 631c208
 
 .PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest
-.PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars bars-wss compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
@@ -29,6 +29,8 @@ help:
 	@echo 'make fuzz    fuzz each parser for ten minutes'
 	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
 	@echo 'make bars-wss CENTRIFUGO=program   measure TLS and compression, beside Centrifugo'
+	@echo 'make bars-centrifuge CENTRIFUGO=program   measure the Centrifuge protocol, beside Centrifugo'
+	@echo 'make bars-history   measure tokens, rewinds and pages of a history'
 	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
 	@echo 'make release   make all files of a release, for both architectures, in target/packages'
@@ -116,6 +118,7 @@ lint-other:
 	cargo fmt --all --check
 	cargo deny --locked --log-level error check bans licenses sources
 	shellcheck --external-sources --check-sourced scripts/* packaging/deb/* .ci/run
+	ruff check --quiet --no-cache cluster-tests/clients/centrifuge
 	cd cluster-tests/clients && npm run --silent lint
 
 # Not part of `make test`, because its result changes without a commit.
@@ -156,8 +159,8 @@ bars:
 	done && exit $$status
 
 # CENTRIFUGO and OLDER_BINARY name the programs to compare with. Bars that need a missing one are listed.
-bars-wss:
-	cargo run --release -p cluster-tests --example bars -- --wss --runs $(or $(RUNS),5) $(duration) $(SCENARIOS)
+bars-wss bars-centrifuge bars-history:
+	ulimit -Sn "$$(ulimit -Hn)" && cargo run --release -p cluster-tests --example bars -- --$(@:bars-%=%) --runs $(or $(RUNS),5) $(duration) $(SCENARIOS)
 
 # Fails if a delivery figure is worse than at commit SINCE.
 compare:

@@ -6,11 +6,13 @@ use anyhow::{Context, Result, bail, ensure};
 pub(crate) struct Arguments {
     pub(crate) in_cluster: bool,
     pub(crate) wss: bool,
+    pub(crate) centrifuge: bool,
+    pub(crate) history: bool,
     /// How often each of two versions runs.
     pub(crate) pairs: Option<usize>,
-    /// How often each server runs with `--wss`.
+    /// How often each variant of a load runs.
     pub(crate) runs: Option<usize>,
-    /// Number of clients with `--wss`.
+    /// Number of clients of a load with variants.
     pub(crate) clients: Option<usize>,
     /// The time of publishing, in scenarios that have one.
     pub(crate) seconds: Option<usize>,
@@ -30,6 +32,8 @@ impl Arguments {
             match word.as_str() {
                 "--cluster" => read.in_cluster = true,
                 "--wss" => read.wss = true,
+                "--centrifuge" => read.centrifuge = true,
+                "--history" => read.history = true,
                 "--pairs" => read.pairs = Some(number()?),
                 "--runs" => read.runs = Some(number()?),
                 "--clients" => read.clients = Some(number()?),
@@ -38,14 +42,20 @@ impl Arguments {
                 name => read.names.push(name.to_owned()),
             }
         }
-        let modes = [read.in_cluster, read.wss, read.pairs.is_some()];
+        let modes = [
+            read.in_cluster,
+            read.wss,
+            read.centrifuge,
+            read.history,
+            read.pairs.is_some(),
+        ];
         ensure!(
             modes.into_iter().filter(|is_chosen| *is_chosen).count() <= 1,
-            "choose one of --cluster, --wss and --pairs"
+            "choose one of --cluster, --wss, --centrifuge, --history and --pairs"
         );
         ensure!(
-            read.wss || read.runs.or(read.clients).is_none(),
-            "--runs and --clients need --wss"
+            read.wss || read.centrifuge || read.history || read.runs.or(read.clients).is_none(),
+            "--runs and --clients need --wss, --centrifuge or --history"
         );
         ensure!(
             read.pairs != Some(1),

@@ -4,7 +4,10 @@
 //! - `cargo run --release -p cluster-tests --example bars`: one process
 //! - `… -- --cluster`: the same load through three nodes and two gateways
 //! - `… -- --wss`: TLS and compression, beside the Centrifugo in `CENTRIFUGO` and the binary in
-//!   `OLDER_BINARY`; `--runs` and `--clients` change the size
+//!   `OLDER_BINARY`
+//! - `… -- --centrifuge`: the Centrifuge protocol, beside the Centrifugo in `CENTRIFUGO`
+//! - `… -- --history`: tokens, rewinds and pages of a history
+//! - `… -- --runs 3 --clients 1000`: another size for these three
 //! - `… -- fanout slow`: only these scenarios
 //! - `… -- --seconds 3`: a shorter time of publishing
 //!
@@ -16,6 +19,10 @@
 //! worse, or as much worse as two runs of one binary differ.
 
 mod arguments;
+mod centrifuge;
+mod centrifugo;
+mod history;
+mod turns;
 mod wss;
 
 use std::fs::File;
@@ -160,6 +167,15 @@ async fn start_dev(binary: &Path) -> Result<Target> {
 async fn start_cluster() -> Result<Target> {
     let cluster = Cluster::start().await?;
     cluster.protected().await;
+    Ok(Target {
+        arguments: target_of(&cluster),
+        _cluster: Some(cluster),
+        _dev: None,
+    })
+}
+
+/// The arguments of `dunlin bench` for a load from one gateway to the other.
+fn target_of(cluster: &Cluster) -> Vec<String> {
     let (from, to) = (cluster.gateway("g1"), cluster.gateway("g2"));
     let gateways = cluster.gateways.values().map(|gateway| gateway.pid());
     let nodes = cluster.nodes.values().map(|node| node.pid());
@@ -173,12 +189,7 @@ async fn start_cluster() -> Result<Target> {
         "--pid",
         &pids.join(","),
     ];
-    let arguments = arguments.map(str::to_owned).to_vec();
-    Ok(Target {
-        _cluster: Some(cluster),
-        _dev: None,
-        arguments,
-    })
+    arguments.map(str::to_owned).to_vec()
 }
 
 fn run(scenario: &Scenario, measured: Option<&Target>, more: &[&str]) -> Result<Value> {
@@ -324,6 +335,12 @@ async fn main() -> Result<ExitCode> {
     let arguments = Arguments::read()?;
     if arguments.wss {
         return Ok(exit_code(wss::run(&arguments).await?));
+    }
+    if arguments.centrifuge {
+        return Ok(exit_code(centrifuge::run(&arguments).await?));
+    }
+    if arguments.history {
+        return Ok(exit_code(history::run(&arguments).await?));
     }
     arguments.check_names(&SCENARIOS.map(|scenario| scenario.name))?;
     let in_cluster = arguments.in_cluster;

@@ -1,29 +1,20 @@
-//! The bars of TLS and compression. Most are ratios between two servers or two kinds of
-//! connection. These run in turns, each time with a new server, and their medians are compared.
+//! The bars of TLS and compression.
 
-use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use cluster_tests::certificate::Certificate;
-use cluster_tests::eventually;
-use cluster_tests::nats::free_address;
-use cluster_tests::process::{Dev, binary, command, command_of, older_binary};
+use cluster_tests::process::{Dev, binary, command_of, older_binary};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
-use tokio::process::Child;
+use tokio::process::Command;
 
 use crate::arguments::Arguments;
-use crate::{is_whole, keep_in, median};
+use crate::centrifugo::Centrifugo;
+use crate::turns::Limit::{Above, Most, Times};
+use crate::turns::{self, CPU, CPU_PER_CLIENT, Load, MEMORY, P99};
 
-const FILE: &str = "target/bars-wss.json";
-const CPU: &str = "/server_cpu_us_per_delivery";
 const BYTES: &str = "/wire_bytes_per_delivery";
-const MEMORY: &str = "/server_rss_bytes_per_connection";
 const FILES: &str = "/server_files_per_connection";
-const P99: &str = "/latency_us/p99";
 
 /// A server, and how its clients connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,35 +49,14 @@ impl Variant {
     fn program(self) -> Option<PathBuf> {
         let program = match self {
             OlderWs => older_binary(),
-            CentrifugoWs | CentrifugoWss => std::env::var_os("CENTRIFUGO").map(PathBuf::from),
+            CentrifugoWs | CentrifugoWss => Centrifugo::program(),
             Ws | Wss | WsDeflate | WssDeflate => Some(binary().to_owned()),
         };
         program.filter(|program| !program.as_os_str().is_empty())
     }
 }
 
-/// The upper limit of a figure of one variant.
-#[derive(Debug, Clone, Copy)]
-enum Limit {
-    Most(f64),
-    /// A factor of the figure of another variant.
-    Times(f64, Variant),
-    /// An amount above the figure of another variant.
-    Above(f64, Variant),
-}
-
-use Limit::{Above, Most, Times};
-
-struct Load {
-    name: &'static str,
-    /// The arguments of `dunlin bench`.
-    arguments: String,
-    variants: &'static [Variant],
-    figures: &'static [&'static str],
-    bars: &'static [(&'static str, Variant, Limit)],
-}
-
-fn loads(clients: usize, seconds: usize) -> [Load; 4] {
+fn loads(clients: usize, seconds: usize) -> [Load<Variant>; 4] {
     let timed = format!("--seconds {seconds} --no-floor");
     let (tenth, quarter) = (clients.div_ceil(10), clients.div_ceil(4));
     let all = &[Ws, OlderWs, Wss, CentrifugoWss, CentrifugoWs];
@@ -120,7 +90,7 @@ fn loads(clients: usize, seconds: usize) -> [Load; 4] {
             name: "storm",
             arguments: format!("storm --connections {clients} --channels {tenth} --times 1"),
             variants: &[Wss, CentrifugoWss],
-            figures: &[P99, "/subscribed_per_s", "/server_cpu_us_per_connection"],
+            figures: &[P99, "/subscribed_per_s", CPU_PER_CLIENT],
             bars: &[(P99, Wss, Most(50_000.0))],
         },
         Load {
@@ -142,86 +112,24 @@ fn loads(clients: usize, seconds: usize) -> [Load; 4] {
 pub(crate) async fn run(arguments: &Arguments) -> Result<bool> {
     let (clients, seconds) = (arguments.clients, arguments.seconds);
     let loads = loads(clients.unwrap_or(4_000), seconds.unwrap_or(10));
-    arguments.check_names(&loads.each_ref().map(|load| load.name))?;
-    let (certificate, mut kept) = (Certificate::new()?, keep_in(FILE)?);
-    let mut all_hold = true;
-    for load in loads.iter().filter(|load| arguments.wants(load.name)) {
-        println!("\n{}: dunlin bench {}", load.name, load.arguments);
-        let mut reports = BTreeMap::<Variant, Vec<Value>>::new();
-        let mut variants = load.variants.to_vec();
-        for _ in 0..arguments.runs.unwrap_or(5) {
-            for variant in &variants {
-                let Some(program) = variant.program() else {
-                    continue;
-                };
-                let measured = measure(load, *variant, &program, &certificate).await;
-                let mut report = measured.with_context(|| format!("{variant:?}"))?;
-                report["variant"] = format!("{} {variant:?}", load.name).into();
-                writeln!(kept, "{report}")?;
-                reports.entry(*variant).or_default().push(report);
-            }
-            // So that no variant always runs first.
-            variants.reverse();
-        }
-        all_hold &= judge(load, &reports)?;
-    }
-    println!("\nThe reports are in {FILE}.");
-    Ok(all_hold)
+    let certificate = Certificate::new()?;
+    let measure = async |bench, variant| measure(bench, variant, &certificate).await;
+    turns::run(arguments, &loads, "target/bars-wss.json", measure).await
 }
 
-fn judge(load: &Load, reports: &BTreeMap<Variant, Vec<Value>>) -> Result<bool> {
-    let mut medians = BTreeMap::new();
-    for figure in load.figures {
-        println!("  {figure}: median, and each run");
-        for (variant, reports) in reports {
-            let values = reports
-                .iter()
-                .map(|report| report.pointer(figure)?.as_f64());
-            let values: Option<Vec<f64>> = values.collect();
-            let values = values.with_context(|| format!("{figure} was not measured"))?;
-            let median = median(values.iter().copied());
-            println!(
-                "    {:14} {median:>10.2}  {values:.1?}",
-                format!("{variant:?}")
-            );
-            medians.insert((*figure, *variant), median);
-        }
-    }
-    let mut all_hold = true;
-    for (figure, variant, limit) in load.bars {
-        let of = |variant| medians.get(&(*figure, variant));
-        let own = medians[&(*figure, *variant)];
-        let (what, measured, most) = match *limit {
-            Most(most) => (String::new(), Some(own), most),
-            Times(most, other) => (format!(" / {other:?}"), of(other).map(|by| own / by), most),
-            Above(most, other) => (format!(" - {other:?}"), of(other).map(|by| own - by), most),
-        };
-        let what = format!("{figure}: {variant:?}{what}");
-        let Some(measured) = measured else {
-            println!("  NOT MEASURED {what}; set CENTRIFUGO and OLDER_BINARY");
-            continue;
-        };
-        all_hold &= measured <= most;
-        let verdict = if measured <= most { "holds" } else { "MISSED" };
-        println!("  {verdict:6} {what} = {measured:.3} (at most {most})");
-    }
-    Ok(all_hold)
-}
-
-/// Starts a server, runs the load once, and returns the report.
 async fn measure(
-    load: &Load,
+    mut bench: Command,
     variant: Variant,
-    program: &Path,
     certificate: &Certificate,
-) -> Result<Value> {
-    let mut bench = command(["bench"].into_iter().chain(load.arguments.split(' ')));
+) -> Result<Option<Value>> {
+    let Some(program) = &variant.program() else {
+        return Ok(None);
+    };
     let (dunlin, centrifugo);
     let (address, pid) = if variant.is_centrifugo() {
         bench.args(["--protocol", "centrifugo"]);
-        centrifugo = start_centrifugo(variant, program, certificate).await?;
-        let (address, process) = &centrifugo;
-        (address, process.id().context("Centrifugo has ended")?)
+        centrifugo = Centrifugo::start(program, config_of_centrifugo(variant, certificate)).await?;
+        (&centrifugo.address, centrifugo.pid)
     } else {
         dunlin = start_dunlin(variant, program, certificate).await?;
         (&dunlin.clients, dunlin.pid())
@@ -234,17 +142,7 @@ async fn measure(
     bench.args(["--url", &url, "--pid", &pid.to_string()]);
     bench.args(variant.has_compression().then_some("--compression"));
     bench.env("SSL_CERT_FILE", certificate.folder.path("tls.crt"));
-    let ended = bench.output().await?;
-    ensure!(
-        ended.status.success(),
-        "{}",
-        String::from_utf8_lossy(&ended.stderr)
-    );
-    let report: Value = serde_json::from_slice(&ended.stdout).context("the report")?;
-    ensure!(is_whole(&report), "something was lost: {report}");
-    let is_timed = report["latency_us"]["max"] != 0;
-    ensure!(is_timed, "the run was too short for a latency: {report}");
-    Ok(report)
+    turns::report(&mut bench).await.map(Some)
 }
 
 async fn start_dunlin(variant: Variant, program: &Path, certificate: &Certificate) -> Result<Dev> {
@@ -257,34 +155,15 @@ async fn start_dunlin(variant: Variant, program: &Path, certificate: &Certificat
     Dev::start_command(server).await
 }
 
-/// Centrifugo keeps the same history as Dunlin, and checks no signatures. Returns its address.
-async fn start_centrifugo(
-    variant: Variant,
-    program: &Path,
-    certificate: &Certificate,
-) -> Result<(String, Child)> {
-    let (address, folder) = (free_address()?, &certificate.folder);
-    let (host, port) = address.split_once(':').context("a port")?;
-    let tls = json!({
-        "enabled": variant.has_tls(),
-        "cert_pem": folder.path("tls.crt"),
-        "key_pem": folder.path("tls.key"),
-    });
-    let config = json!({
-        "http_server": { "address": host, "port": port.parse::<u16>()?, "tls": tls },
-        "client": { "insecure": true, "ping_interval": "600s" },
+/// Centrifugo checks no signatures.
+fn config_of_centrifugo(variant: Variant, certificate: &Certificate) -> Value {
+    json!({
+        "http_server": { "tls": {
+            "enabled": variant.has_tls(),
+            "cert_pem": certificate.folder.path("tls.crt"),
+            "key_pem": certificate.folder.path("tls.key"),
+        } },
+        "client": { "insecure": true },
         "http_api": { "insecure": true },
-        "channel": { "without_namespace": { "history_size": 256, "history_ttl": "300s" } },
-        "log": { "level": "error" },
-        "usage_stats": { "disabled": true },
-    });
-    let config = folder.file("centrifugo.json", &config.to_string())?;
-    let mut server = command_of(program, ["--config"]);
-    let server = server.arg(config).stdout(Stdio::null()).spawn();
-    let server = server.with_context(|| format!("could not start {}", program.display()))?;
-    eventually("Centrifugo listens", async || {
-        TcpStream::connect(&address).await.ok()
     })
-    .await;
-    Ok((address, server))
 }
