@@ -6,6 +6,7 @@ import { once } from "node:events";
 import { setTimeout as pace } from "node:timers/promises";
 import { EventSource } from "eventsource";
 import { resume } from "../../docs/examples/pusher-resume.js";
+import { Client } from "./centrifuge/support.mjs";
 import { freePort } from "./port.mjs";
 import { startWith } from "./proxies.mjs";
 import { app, publisher, pusherClient, server, signature } from "./support.mjs";
@@ -30,7 +31,7 @@ export async function place() {
  */
 export async function startGateway(t, { at, admin }) {
   const options = ["--name", `g${at.port}`, "--bus", process.env.TESTED_BUS, "--listen", at.host];
-  options.push("--admin", new URL(admin).host, "--app", `${app.id}:${app.key}:${app.secret}`, "--drain-delay-s", "0");
+  options.push("--admin", new URL(admin).host, "--config", `${import.meta.dirname}/rebalance.toml`, "--drain-delay-s", "0");
   const child = spawn(process.env.DUNLIN, ["gateway", ...options], { env: {}, stdio: ["ignore", "ignore", "pipe"] });
   const ended = once(child, "exit");
   let log = "";
@@ -119,7 +120,7 @@ export function resuming(t, at, user) {
 }
 
 /**
- * Clients of a channel, in turn pusher-js and `EventSource`. The former also enter `room`.
+ * Clients of a channel, half of them pusher-js, which also enter `room`. The others are `EventSource` and Centrifuge.
  * @param {Test} t
  * @param {{ at: URL, channel: string, clients: number, room?: string }} options
  * @returns {Follower[]}
@@ -137,6 +138,10 @@ export function follow(t, { at, channel, clients, room }) {
       const client = resuming(t, at, `${channel}-${index}`);
       client.subscribe(channel).bind("number", take).bind("dunlin:gap", () => follower.troubles.push("gap"));
       if (room) client.subscribe(room);
+    } else if (index % 4 === 3) {
+      const { sdk } = new Client(t, { at, user: null }).open(channel);
+      sdk.on("publication", ({ data }) => take(data));
+      sdk.on("subscribed", ({ wasRecovering, recovered }) => wasRecovering && !recovered && follower.troubles.push("gap"));
     } else {
       const source = new EventSource(new URL(`/app/${app.key}/sse?channel=${channel}`, at));
       t.after(() => source.close());

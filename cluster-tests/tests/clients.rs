@@ -240,7 +240,7 @@ async fn a_chat_in_two_browsers_while_gateway_and_owner_are_killed() -> Result<(
 }
 
 /// Runs a test file that can kill processes of its cluster.
-async fn while_processes_are_killed(file: &str) -> Result<()> {
+pub(crate) async fn while_processes_are_killed(file: &str) -> Result<()> {
     let mut cluster = Cluster::start().await?;
     cluster.add_gateways_of(APPS, &["c1", "c2"]).await?;
     let urls = ["c1", "c2"].map(|name| cluster.gateway(name).url());
@@ -265,7 +265,7 @@ async fn while_processes_are_killed(file: &str) -> Result<()> {
 
 /// Serves HTTP requests that name a process to kill. Each is answered when that process
 /// has ended.
-async fn kill_on_request(listener: &TcpListener, cluster: &mut Cluster) -> Result<()> {
+pub(crate) async fn kill_on_request(listener: &TcpListener, cluster: &mut Cluster) -> Result<()> {
     loop {
         let (mut stream, _) = listener.accept().await?;
         let requested_path = timeout(PATIENCE, requested_path(&mut stream)).await;
@@ -303,12 +303,16 @@ async fn requested_path(stream: &mut TcpStream) -> Result<String> {
     Ok(path.context("POST is expected")?.to_owned())
 }
 
-/// Kills `/gateway/NAME`, or the node that owns `/owner/CHANNEL`. Only one process is
+/// Kills `/gateway/NAME`, the node that owns `/owner/CHANNEL`, or `/bus`, which restarts. Only one process is
 /// dead at a time: before, processes that were killed earlier are restarted, and every
 /// shard must have a standby.
 async fn kill(cluster: &mut Cluster, what: &str) -> Result<()> {
     if let Some(gateway) = what.strip_prefix("/gateway/") {
         return cluster.kill_gateway(gateway).await;
+    }
+    if what == "/bus" {
+        cluster.nats.kill();
+        return cluster.nats.restart().await;
     }
     let channel = what
         .strip_prefix("/owner/")
@@ -319,7 +323,7 @@ async fn kill(cluster: &mut Cluster, what: &str) -> Result<()> {
         }
     }
     cluster.protected().await;
-    let shown = Cluster::inspect_channel(&cluster.gateway("c1").admin, channel).await?;
+    let shown = Cluster::inspect_channel(&cluster.node("n1").admin, channel).await?;
     let owner = shown["owner"]["id"].as_str().context("an owner")?;
     cluster.kill_node(owner).await
 }

@@ -1,21 +1,16 @@
-//! Gateways share their load behind HAProxy, with pusher-js and `EventSource`.
+//! Gateways share their load behind HAProxy, with pusher-js, `EventSource` and Centrifugo's SDK.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use cluster_tests::cluster::Cluster;
-use cluster_tests::nats::Folder;
 
 use crate::clients::run_node_test;
 
 /// Starts a node and a gateway with this configuration. The scenario adds further gateways.
 async fn run(scenario: &str, configuration: &str) -> Result<()> {
-    let folder = Folder::new()?;
-    folder.file("gateway.toml", configuration)?;
-    let path = folder.path("gateway.toml");
-    let path = path.to_str().context("the path is not valid UTF-8")?;
+    let configuration = [configuration, include_str!("../clients/rebalance.toml")].concat();
     let mut cluster = Cluster::empty(&["n1"]).await?;
     cluster.add_node("n1", &[]).await?;
-    cluster.add_gateway("g1", &["--config", path]).await?;
-    cluster.ready().await;
+    cluster.add_gateways_of(&configuration, &["g1"]).await?;
     let gateway = cluster.gateway("g1");
     let places = [
         ("SCENARIO", scenario.to_owned()),

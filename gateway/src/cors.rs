@@ -50,7 +50,7 @@ fn are_names(list: &[u8]) -> bool {
 
 /// Lets a page of an allowed origin read the response. If the request was made with credentials
 /// (`withCredentials`), browsers accept the response only if it names the origin. This is also
-/// safe if all origins are allowed: cookies authorise nothing here, and a page without a token
+/// safe if all origins are allowed: cookies then authorise nothing, and a page without a token
 /// can do only what everyone can.
 pub(crate) fn allow_origin(headers: &mut HeaderMap, app: &App, origin: Option<&str>) {
     headers.insert(VARY, HeaderValue::from_static("origin"));

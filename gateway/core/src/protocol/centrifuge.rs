@@ -4,6 +4,7 @@
 //! ```text
 //!   bytes ─▶ form ─▶ session ─┬─ connecting    token or proxy, server-side subscriptions, expiry
 //!                             ├─ subscribing   authorize ─▶ enter ─▶ subscribe ─▶ live
+//!                             ├─ delivering    the acknowledgement, recovery, pushes
 //!                             ├─ requests      publish, history, presence, rpc: the shell answers
 //!                             └─ orders        what the server API tells a user's connections
 //! ```
@@ -17,6 +18,7 @@ mod broadcasts;
 pub mod codes;
 mod connecting;
 pub mod convert;
+mod delivering;
 mod expiry;
 mod filter;
 mod form;

@@ -63,6 +63,11 @@ pub trait Session: fmt::Debug + Send {
         None
     }
 
+    /// Whether the client would resume each channel in which it has a position.
+    fn resumes(&self) -> bool {
+        true
+    }
+
     /// The last bytes of a connection that the server ends.
     fn farewell(&self, close: &Close) -> Farewell;
 

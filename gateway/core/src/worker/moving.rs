@@ -154,8 +154,9 @@ impl Moving {
         let (traffic, all) = (self.renew(now), &*clients);
         let candidates = |resumes: bool| {
             let matching = all.iter_open().filter(move |(index, client)| {
-                traffic.can_resume(hub, *index, order, &all.config.namespaces) == resumes
-                    && order.can_reconnect(client, now)
+                let misses_nothing = client.open().is_some_and(|open| open.session.resumes())
+                    && traffic.can_resume(hub, *index, order, &all.config.namespaces);
+                misses_nothing == resumes && order.can_reconnect(client, now)
             });
             matching.map(move |(index, _)| (index, resumes))
         };

@@ -7,7 +7,6 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use gateway_core::protocol::centrifuge::api::{self, Call, Invalid, Publish};
-use hmac::Mac;
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::app::centrifuge::Settings;
@@ -16,13 +15,13 @@ use proto::outcome::Operation;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
+use sha2::{Digest, Sha256};
 
 use super::codes::error;
 use super::messages::{Error, StreamPosition};
 use super::{Route, check_format, owners};
 use crate::body::read_body;
 use crate::context::Context;
-use crate::core::token::keyed;
 use crate::problem::Problem;
 use crate::protocol::pusher;
 use crate::publishing::check_rate;
@@ -94,8 +93,8 @@ impl Api<'_> {
             .get("x-centrifugo-error-mode")
             .is_some_and(|mode| mode == "transport");
         let (status, json) = match method {
-            None => (StatusCode::OK, self.lines(body).await?),
-            Some("batch") => (StatusCode::OK, self.batch(body).await?),
+            None => (StatusCode::OK, Box::pin(self.lines(body)).await?),
+            Some("batch") => (StatusCode::OK, Box::pin(self.batch(body)).await?),
             Some(method) => match self.call(method, body).await {
                 Ok(result) => (StatusCode::OK, text(&Said::Result(result))),
                 Err(Invalid::Method) => return Err(Problem::unknown_route(head.uri.path())),
@@ -120,14 +119,9 @@ impl Api<'_> {
             .or(in_scheme.map(|(_, key)| key.trim()))
             .map(str::to_owned)
             .or_else(|| parameter(&head.uri, "api_key"));
-        // Digests, so that the time of the comparison says nothing about the key.
-        let mac = |key: &str| keyed(&self.app.secret).chain_update(key);
         let (reason, code, message) = match (shown, &self.settings.api_key) {
-            (Some(shown), Some(key))
-                if mac(&shown)
-                    .verify(&mac(key.expose()).finalize().into_bytes())
-                    .is_ok() =>
-            {
+            // Digests, so that the time of the comparison says nothing about the key.
+            (Some(shown), Some(key)) if Sha256::digest(&shown) == Sha256::digest(key.expose()) => {
                 return Ok(());
             }
             (_, None) => (
@@ -197,10 +191,10 @@ impl Api<'_> {
                 Ok(result) => (Some(result), None),
                 Err(invalid) => (None, Some(as_error(invalid))),
             };
-            answers.push(text(&Answer { id, result, error }).replace(['\n', '\r'], "") + "\n");
+            answers.push(text(&Answer { id, result, error }).replace(['\n', '\r'], ""));
         }
         (!answers.is_empty())
-            .then(|| answers.concat())
+            .then(|| answers.join("\n"))
             .ok_or_else(|| bad("the body is empty"))
     }
 
@@ -256,7 +250,9 @@ impl Api<'_> {
                     .await
                     .map(|_| raw(&json!({})))?,
                 Call::Channels(pattern) => {
-                    let channels = owners::channels(context, app, &pattern).await?.into_iter();
+                    let channels = Box::pin(owners::channels(context, app, &pattern))
+                        .await?
+                        .into_iter();
                     let channels = channels
                         .map(|(name, count)| (name.to_string(), json!({ "num_clients": count })));
                     raw(&json!({ "channels": serde_json::Map::from_iter(channels) }))
@@ -374,5 +370,5 @@ fn raw(value: &impl Serialize) -> Json {
 }
 
 fn text(value: &impl Serialize) -> String {
-    raw(value).to_string()
+    Box::<str>::from(raw(value)).into()
 }

@@ -136,6 +136,15 @@ fn opening(
             .collect(),
         ..Opening::default()
     };
+    // Browsers add these by themselves, also for the page of another site.
+    let mut names = opening.headers.iter().map(|(name, _)| name.as_str());
+    if names.any(|name| matches!(name, "cookie" | "authorization"))
+        && app.allows_any_origin()
+        && origin(&request.headers).is_some()
+    {
+        let message = "a proxy of this app gets the credentials of browsers, so allowed_origins must list the origins of its pages";
+        return Err(Problem::new(ErrorCode::ForbiddenOrigin, message));
+    }
     if form.is_emulated() || form.is_unidirectional() {
         opening.connect = body.or_else(|| parameter(&request.uri, "cf_connect").map(Into::into));
         opening.session = new_session(app)?;

@@ -79,27 +79,27 @@ pub(super) fn subscription<'a>(
     }
 }
 
-/// Whether a client has a right. A channel that other protocols protect is only open to its
-/// subscribers.
+/// Whether a client has a right. A channel whose name protects it is only open to its subscribers, and
+/// to the users that the name lists.
 pub(super) fn has_right(
     right: Right,
+    options: &Options,
     channel: &ChannelName,
     user: &str,
     is_subscribed: bool,
 ) -> bool {
-    right.allows(user.is_empty(), is_subscribed)
-        && (is_subscribed || channel.kind() == ChannelKind::Public)
+    let is_protected = needs_token(channel)
+        || options.limited_to(channel).is_some()
+            && subscription(options, channel, user) != Verdict::Allowed;
+    right.allows(user.is_empty(), is_subscribed) && (is_subscribed || !is_protected)
 }
 
-/// Whether the rules of the other protocols let a client publish.
-pub(super) fn others_allow_publishing(
-    app: &App,
-    channel: &ChannelName,
-    is_subscribed: bool,
-) -> bool {
+/// Whether the rules of the other protocols let a client publish. `may_send`: it is subscribed, by a
+/// credential that allows client events.
+pub(super) fn others_allow_publishing(app: &App, channel: &ChannelName, may_send: bool) -> bool {
     match channel.kind() {
         ChannelKind::Public => true,
-        ChannelKind::Private | ChannelKind::Presence => app.client_events && is_subscribed,
+        ChannelKind::Private | ChannelKind::Presence => app.client_events && may_send,
         ChannelKind::Encrypted | ChannelKind::User => false,
     }
 }

@@ -22,7 +22,7 @@ use super::session::{Centrifuge, Stage, Wait, ask};
 use super::subscription::Origin;
 use super::{Terms, session_channel};
 use crate::protocol::{Action, Context, Recover, RequestId, Subscription};
-use crate::token::Purpose;
+use crate::token::{Grant, Purpose};
 
 /// Most bytes of pushes that wait for the reply.
 const HELD_BYTES_MAX: usize = 8 * 1_024 * 1_024;
@@ -149,12 +149,7 @@ impl Centrifuge {
             .map_err(|why| error::BAD_REQUEST.because(why))?;
         self.user = terms.user.as_str().into();
         self.take_terms(terms)?;
-        self.expiry = Expiry::new(
-            valid_for,
-            settings.refresh_proxy.is_some(),
-            settings,
-            context.now,
-        );
+        self.expiry = self.expiry_in(valid_for, settings, context.now);
         let session = self.extras.as_ref().map(|extras| &extras.opening.session);
         let session = session
             .filter(|_| self.form.is_emulated())
@@ -225,7 +220,7 @@ impl Centrifuge {
         let personal = personal.map(|prefix| {
             (
                 format!("{prefix}#{}", self.user),
-                (Origin::Server, Terms::default()),
+                (Origin::Personal, Terms::default()),
             )
         });
         let of_terms = terms
@@ -236,11 +231,13 @@ impl Centrifuge {
 
     /// Whether the patterns of its token open a channel.
     pub(super) fn is_named(&self, channel: &ChannelName) -> bool {
-        let grant = self
-            .extras
-            .as_ref()
-            .and_then(|extras| extras.grant.as_ref());
-        grant.is_some_and(|grant| grant.may_subscribe(channel))
+        self.grant()
+            .is_some_and(|grant| grant.may_subscribe(channel))
+    }
+
+    /// The token of the connection, if an issuer of the app has signed it.
+    pub(super) fn grant(&self) -> Option<&Grant> {
+        self.extras.as_ref()?.grant.as_deref()
     }
 
     /// A channel is acknowledged.

@@ -84,6 +84,21 @@ impl Expiry {
 }
 
 impl Centrifuge {
+    /// The end of the connection. A token of an issuer opens channels only until it expires, as in the
+    /// other protocols, so its client is asked early.
+    pub(super) fn expiry_in(
+        &self,
+        valid_for: Option<Duration>,
+        settings: &Settings,
+        now: Timestamp,
+    ) -> Option<Expiry> {
+        let Some(left) = valid_for.filter(|_| self.grant().is_some()) else {
+            return Expiry::new(valid_for, settings.refresh_proxy.is_some(), settings, now);
+        };
+        let lead = settings.expiry_grace.min(left / 2);
+        Some(Expiry::ByClient(now + (left - lead), now + left))
+    }
+
     pub(super) fn refresh(
         &mut self,
         id: RequestId,
@@ -182,12 +197,7 @@ impl Centrifuge {
             return Err(disconnect::CONNECTION_EXPIRED.into());
         }
         self.take_terms(terms)?;
-        self.expiry = Expiry::new(
-            valid_for,
-            settings.refresh_proxy.is_some(),
-            settings,
-            context.now,
-        );
+        self.expiry = self.expiry_in(valid_for, settings, context.now);
         Ok(())
     }
 
@@ -212,7 +222,9 @@ impl Centrifuge {
                 !self.is_named(&known.channel)
                     && !settings.options(&known.channel).is_some_and(is_open)
             }
-            Origin::Client | Origin::Server => known.is_named && !self.is_named(&known.channel),
+            Origin::Client | Origin::Personal | Origin::Api => {
+                known.is_named && !self.is_named(&known.channel)
+            }
         };
         let withdrawn: Vec<_> = self
             .subscriptions

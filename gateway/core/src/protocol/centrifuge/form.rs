@@ -109,7 +109,7 @@ impl Form {
         };
         let mut json = json.expect("texts and numbers always encode into memory");
         // SDKs split at line ends. Embedded JSON can only have them as white space.
-        if json.contains(['\n', '\r']) {
+        if json.contains('\n') || json.contains('\r') {
             json = json.replace(['\n', '\r'], "");
         }
         match self {

@@ -158,7 +158,7 @@ impl Centrifuge {
                     });
                 self.subscriptions.insert(
                     channel.clone(),
-                    Origin::Server,
+                    Origin::Api,
                     None,
                     request.unwrap_or_default(),
                 );

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use proto::app::centrifuge::{Proxy, Settings};
+use proto::app::centrifuge::{ANY_NAMESPACE, Proxy, Settings};
 use proto::channel::ChannelName;
 use proto::content::Publisher;
 use proto::namespace::ClientHistory;
@@ -15,6 +15,7 @@ use super::codes::{Refusal, disconnect, error};
 use super::messages::{Command, PublishRequest, Reply, RpcRequest, RpcResult, raw};
 use super::questions::{Answer, Ask, Found, Then};
 use super::session::{Centrifuge, Wait, ask};
+use super::subscription::Origin;
 use super::{Terms, access, convert};
 use crate::limits::Limiter;
 use crate::protocol::{Context, Metric, RequestId};
@@ -82,6 +83,7 @@ impl Centrifuge {
                 let rules = context.rules(&channel);
                 let is_allowed = access::has_right(
                     options.history,
+                    options,
                     &channel,
                     &self.user,
                     self.is_subscribed(&channel),
@@ -112,6 +114,7 @@ impl Centrifuge {
                 let (channel, options) = access::channel_of_client(settings, &request.channel)?;
                 let is_allowed = access::has_right(
                     options.read_presence,
+                    options,
                     &channel,
                     &self.user,
                     self.is_subscribed(&channel),
@@ -235,21 +238,25 @@ impl Centrifuge {
     ) -> Result<(Ask, Then), Refusal> {
         let (channel, options) = access::channel_of_client(settings, &request.channel)?;
         let (is_subscribed, data) = (self.is_subscribed(&channel), request.data);
-        let grant = self
-            .extras
-            .as_ref()
-            .and_then(|extras| extras.grant.as_ref());
+        let is_granted = self.grant().is_some_and(|grant| {
+            grant.may_publish(&channel) || is_subscribed && grant.may_send_events(&channel)
+        });
+        let subscription = self.subscriptions.get(channel.as_str());
+        let may_send = subscription
+            .is_some_and(|known| is_granted || !known.is_named && known.origin != Origin::Wish);
         let is_allowed = options.publish_proxy.is_some()
-            || access::has_right(options.publish, &channel, &self.user, is_subscribed)
-            || grant.is_some_and(|grant| grant.may_publish(&channel));
+            || access::has_right(
+                options.publish,
+                options,
+                &channel,
+                &self.user,
+                is_subscribed,
+            )
+            || is_granted;
         check(
             request.r#type == 0,
             is_allowed
-                && access::others_allow_publishing(
-                    context.connection.app(),
-                    &channel,
-                    is_subscribed,
-                ),
+                && access::others_allow_publishing(context.connection.app(), &channel, may_send),
         )?;
         if context.connection.admit_publish(context.now).is_err() {
             context.count(Metric::Limited(Limiter::ClientEvents));
@@ -307,7 +314,10 @@ impl Centrifuge {
         let namespace = method
             .split_once(':')
             .map_or("", |(namespace, _)| namespace);
-        let proxy = settings.rpc_proxies.get(namespace).ok_or(match namespace {
+        let proxy = [namespace, ANY_NAMESPACE]
+            .into_iter()
+            .find_map(|name| settings.rpc_proxies.get(name));
+        let proxy = proxy.ok_or(match namespace {
             _ if settings.rpc_proxies.is_empty() => error::NOT_AVAILABLE,
             "" => error::NOT_AVAILABLE,
             _ => error::METHOD_NOT_FOUND,

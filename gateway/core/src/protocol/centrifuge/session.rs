@@ -14,7 +14,7 @@ use super::connecting::Connecting;
 use super::expiry::Expiry;
 use super::messages::{Command, Disconnect, Push, Reply};
 use super::questions::{Answer, Ask, Failure, Question, Then};
-use super::subscription::Subscriptions;
+use super::subscription::{Origin, Subscriptions};
 use crate::broadcast::Broadcast;
 use crate::protocol::{
     Acknowledgement, Action, Activity, Close, Context, Farewell, Frame, Metric, Notice, Opaque,
@@ -116,6 +116,7 @@ impl Session for Centrifuge {
         Profile {
             transport: self.form.transport(),
             accepts_binary: true,
+            retries_after_refusal: self.form != Form::UniEvents,
             ..Profile::WEBSOCKET
         }
     }
@@ -236,6 +237,13 @@ impl Session for Centrifuge {
             session.check_expiry(settings, context)?;
             session.ping(settings, context)
         });
+    }
+
+    /// A unidirectional client has no SDK that keeps its positions.
+    fn resumes(&self) -> bool {
+        let mut subscriptions = self.subscriptions.iter();
+        !self.form.is_unidirectional()
+            && subscriptions.all(|known| known.is_recoverable && known.origin != Origin::Api)
     }
 
     fn farewell(&self, close: &Close) -> Farewell {

@@ -1,9 +1,8 @@
-//! The life of a subscription: it is authorized, becomes a member, recovers, receives and ends.
+//! The life of a subscription: it is authorized, becomes a member, begins and ends.
 //!
 //! Subscriptions proceed side by side. Only a command about a channel waits until the subscription
 //! to that channel has begun.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use proto::app::centrifuge::{Options, Settings};
@@ -12,33 +11,25 @@ use proto::error::ErrorCode;
 use proto::namespace::ClientHistory;
 use proto::position::{Offset, Position};
 use proto::presence::{INFO_BYTES_MAX, User};
-use proto::publication::Body;
 
 use super::access::{self, Verdict};
-use super::broadcasts::{self, CHOSEN, JSON, PROTOBUF};
+use super::broadcasts::{CHOSEN, JSON, PROTOBUF};
 use super::codes::{Code, Refusal, disconnect, error, unsubscribe};
 use super::expiry::Expiry;
-use super::messages::{
-    Membership, Push, Reply, SubscribePush, SubscribeRequest, SubscribeResult, UnsubscribePush,
-};
+use super::messages::{Push, SubscribeRequest, SubscribeResult, UnsubscribePush};
 use super::questions::{Answer, Ask, Found, Then};
 use super::requests::ProxyRequest;
 use super::session::{self, Centrifuge, ask};
-use super::subscription::{Origin, Pending, Stage, Subscription};
+use super::subscription::{Origin, Stage, Subscription};
 use super::{Form, Terms, convert};
-use crate::broadcast::Broadcast;
 use crate::history::Rewind;
 use crate::limits::Limiter;
-use crate::protocol::{self, Acknowledgement, Action, Context, Metric, Recover, RequestId};
+use crate::protocol::{self, Action, Context, Metric, Recover, RequestId};
 use crate::token::Purpose;
 
 /// How long a subscription waits for the owner of its channel. SDKs reconnect after 5 s, and a timer
 /// can be a second late.
 const PATIENCE: Duration = Duration::from_millis(3_500);
-/// Most bytes of missed publications in a reply. Some clients limit a message to 1 MiB.
-const REPLY_BYTES_MAX: usize = 512 * 1_024;
-/// The bit of `flag` that asks for an error in place of `recovered: false`.
-const REJECT_UNRECOVERED: i64 = 2;
 
 impl Centrifuge {
     pub(super) fn subscribe(
@@ -222,6 +213,7 @@ impl Centrifuge {
             && (wants_joins
                 || terms.option("force_push_join_leave", options.force_push_join_leave));
         (subscription.info, subscription.expiry) = (terms.info().clone(), expiry);
+        subscription.is_recoverable = recoverable;
         subscription.filter = request.tf.take().map(Box::new);
         let was_recovering =
             request.recover || recoverable && options.is_cache && options.auto_cache_recover;
@@ -276,7 +268,7 @@ impl Centrifuge {
         }
     }
 
-    /// Becomes a member first, so that whoever learns of the subscription finds the member.
+    /// Becomes a member first, so that a client or backend that learns of the subscription finds the member.
     fn advance(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
         let Some(Subscription {
             pending: Some(pending),
@@ -309,146 +301,6 @@ impl Centrifuge {
             recover: pending.recover,
             ..protocol::Subscription::new(channel.clone(), encoding)
         }));
-    }
-
-    /// Acknowledges a subscription. Returns how many of the missed steps need not follow.
-    pub(super) fn begin(
-        &mut self,
-        acknowledgement: Acknowledgement<'_>,
-        missed: &[Arc<Broadcast>],
-        context: &mut Context<'_>,
-    ) -> usize {
-        let (channel, form) = (acknowledgement.channel, self.form);
-        let is_connected = matches!(self.stage, session::Stage::Connected);
-        let Some(subscription) = self.subscriptions.get_mut(channel) else {
-            return 0;
-        };
-        let Some(mut pending) = subscription.pending.take() else {
-            return 0;
-        };
-        subscription.position = acknowledgement.position;
-        // A push has no room for publications.
-        let room = if is_connected && pending.id.is_none() {
-            0
-        } else {
-            REPLY_BYTES_MAX
-        };
-        let included = subscription.fill(&mut pending, acknowledgement, missed, room, form);
-        let Pending {
-            id,
-            request,
-            mut result,
-            is_member,
-            ..
-        } = *pending;
-        let lifetime = Expiry::lifetime(subscription.expiry, context.now);
-        (result.expires, result.ttl) = (lifetime.expires, lifetime.ttl);
-        let own_join = (is_member && subscription.wants_joins).then(|| {
-            let info = convert::member_info(channel, &self.info, &subscription.info);
-            let info = convert::client_info(
-                channel,
-                Some(context.connection.id()),
-                &self.user,
-                info.as_deref(),
-            );
-            Push {
-                channel: channel.to_string(),
-                join: Some(Membership { info: Some(info) }),
-                ..Push::default()
-            }
-        });
-        let is_rejected = result.recoverable
-            && request.recover
-            && !result.recovered
-            && request.flag & REJECT_UNRECOVERED != 0;
-        match (id, &mut self.stage) {
-            (Some(_), _) if is_rejected => {
-                self.unsubscribe(channel.as_str(), context);
-                self.refuse(id, error::UNRECOVERABLE.into(), context);
-                return missed.len();
-            }
-            (Some(id), _) => self.reply(
-                id,
-                Reply {
-                    subscribe: Some(result),
-                    ..Reply::default()
-                },
-                context,
-            ),
-            (None, session::Stage::Connecting(connecting)) => {
-                drop(connecting.result.subs.insert(channel.to_string(), result))
-            }
-            (None, _) => {
-                let SubscribeResult {
-                    recoverable,
-                    epoch,
-                    offset,
-                    positioned,
-                    data,
-                    ..
-                } = result;
-                let subscribe = Some(SubscribePush {
-                    recoverable,
-                    epoch,
-                    offset,
-                    positioned,
-                    data,
-                });
-                self.send_push(
-                    form.push(Push {
-                        channel: channel.to_string(),
-                        subscribe,
-                        ..Push::default()
-                    }),
-                    context,
-                );
-            }
-        }
-        if let Some(join) = own_join {
-            self.send_push(form.push(join), context);
-        }
-        included
-    }
-
-    /// Chooses what a subscriber gets of a step.
-    pub(super) fn deliver(&mut self, broadcast: &Broadcast, context: &mut Context<'_>) {
-        let channel = &broadcast.key.channel;
-        let Some(subscription) = self
-            .subscriptions
-            .get(channel.as_str())
-            .filter(|known| known.pending.is_none())
-        else {
-            return;
-        };
-        let is_wanted = match broadcast.body() {
-            Some(Body::Message(_)) => subscription.wants(broadcast),
-            // It has received its own join with the reply.
-            Some(Body::Member(change)) => {
-                subscription.wants_joins && change.connection() != context.connection.id()
-            }
-            // The reply has reported the gap at which it begins.
-            _ if broadcasts::ends_position(broadcast)
-                && subscription.position != Some(broadcast.position()) =>
-            {
-                return self.end_subscription(
-                    channel,
-                    unsubscribe::INSUFFICIENT_STATE,
-                    disconnect::INSUFFICIENT_STATE,
-                    context,
-                );
-            }
-            _ => false,
-        };
-        match (
-            is_wanted
-                .then(|| broadcasts::frame(broadcast, self.form))
-                .flatten(),
-            &self.stage,
-        ) {
-            (Some(frame), session::Stage::Connected) => context.deliver(frame),
-            (Some(frame), _) => self.send_push(frame.plain().clone(), context),
-            (None, _) => {}
-        }
     }
 
     /// Ends a subscription without a word.
@@ -527,60 +379,5 @@ impl Centrifuge {
             &Refusal::Error(ErrorCode::Unavailable.into()),
             context,
         );
-    }
-}
-
-impl Subscription {
-    fn wants(&self, broadcast: &Broadcast) -> bool {
-        match (broadcast.body(), &self.filter) {
-            (Some(Body::Message(content)), Some(filter)) => filter.matches(content),
-            (body, _) => matches!(body, Some(Body::Message(_))),
-        }
-    }
-
-    /// Writes the position and the missed publications into the result, while it has room. Returns how
-    /// many of the missed steps that covers.
-    fn fill(
-        &self,
-        pending: &mut Pending,
-        acknowledgement: Acknowledgement<'_>,
-        missed: &[Arc<Broadcast>],
-        mut room: usize,
-        form: Form,
-    ) -> usize {
-        let Some(mut position) = acknowledgement.position else {
-            return 0;
-        };
-        let Pending {
-            request,
-            result,
-            recover,
-            ..
-        } = pending;
-        result.recovered = acknowledgement.recovered == Some(true);
-        if let Recover::Rewind(_) = recover {
-            let latest = missed.last().map_or(position, |latest| latest.position());
-            if request.offset == latest.offset.0 && request.epoch.parse() == Ok(latest.epoch) {
-                (result.epoch, result.offset) = (latest.epoch.to_string(), latest.offset.0);
-                return missed.len();
-            }
-            result.recovered &= !missed.is_empty();
-        }
-        let mut included = 0;
-        for broadcast in missed {
-            if let Some(publication) =
-                broadcasts::publication(broadcast, form).filter(|_| self.wants(broadcast))
-            {
-                let Some(left) = room.checked_sub(publication.data.len() + 64) else {
-                    break;
-                };
-                room = left;
-                result.publications.push(publication.clone());
-            }
-            // A later epoch that continues the client's one covers all its offsets.
-            (position.epoch, included) = (broadcast.position().epoch, included + 1);
-        }
-        (result.epoch, result.offset) = (position.epoch.to_string(), position.offset.0);
-        included
     }
 }

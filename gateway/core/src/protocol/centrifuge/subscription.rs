@@ -32,6 +32,7 @@ pub(super) struct Subscription {
     pub(super) wants_joins: bool,
     /// Whether the patterns of the connection's token have opened it.
     pub(super) is_named: bool,
+    pub(super) is_recoverable: bool,
 }
 
 /// Why a client is subscribed.
@@ -43,8 +44,10 @@ pub(super) enum Origin {
     Wish,
     /// By its token, or by the connect proxy.
     Terms,
-    /// It is its personal channel, or the server API has subscribed it.
-    Server,
+    /// It is its personal channel.
+    Personal,
+    /// By the server API, for this connection only.
+    Api,
 }
 
 /// A subscription before its acknowledgement.
@@ -135,6 +138,7 @@ impl Subscriptions {
                 filter: None,
                 wants_joins: false,
                 is_named: false,
+                is_recoverable: false,
             },
         );
         self.last_number
