@@ -19,19 +19,22 @@ const EXCUSED = {
   "the owner of each channel is in the same process and answers": ["unavailable", "overloaded", "unknown_outcome"],
   "no channel is durable": ["disk_full"],
   "no namespace requires a standby": ["no_standby", "unprotected"],
+  "a new server has the latest format": ["upgrade_pending"],
+  "no app has an issuer": ["keys_unavailable"],
   "it takes 131,072 keys": ["idempotency_full"],
 };
 /** Responses that need an app of apps.toml, by its id. They are excused if the server does not have that app. */
 const OF_APPS = {
   disabled: ["app_disabled", "upApp 403", "upAppHead 403"],
-  strict: ["forbidden_origin"],
+  strict: ["forbidden_origin", "forbidden_history"],
   small: ["over_quota"],
 };
 /** Schemas of requests. They may have more members than the description names. */
 const OF_REQUESTS = ["Event", "Batch", "BatchEvent"];
 /** Optional members of other schemas. */
 const OPTIONAL = {
-  Attributes: ["user_count", "subscription_count", "cache"],
+  Attributes: ["user_count", "subscription_count", "cache", "position"],
+  Publication: ["user_id"],
   Published: ["channels"],
   PublishedBatch: ["batch"],
   Channels: ["cursor"],
@@ -161,6 +164,7 @@ const USUAL = {
   publishBatch: { body: { batch: [event, { ...event, channel: "openapi-2" }] } },
   listUsers: { path: { channel: "presence-openapi" } },
   terminateConnections: { body: {} },
+  clearHistory: { body: {} },
   openEventStream: { query: { channel: ["openapi"] }, read: (response) => beginning(response, "id: ") },
 };
 
@@ -288,7 +292,7 @@ test("[P92] the described responses contain what is required, and nothing else",
       continue;
     }
     const [problem, { properties }] = schema.allOf;
-    whole(problem);
+    for (const each of problem.anyOf ?? [problem]) whole(each);
     assert.deepEqual(schema, { allOf: [problem, { properties: { status: { const: Number(status) }, code: { enum: properties.code.enum } } }] });
   }
 });
@@ -355,6 +359,26 @@ test("[P92] event streams begin with the cached event, and with gaps", async () 
       assert.equal(faults(api.components.schemas[gap ? "Gap" : "Message"], JSON.parse(data)), "", data);
     }
   }
+});
+
+test("[P92] a history is read from the position of a publish, rewound and cleared", async () => {
+  const path = { channel: channelName("private-") };
+  const by = { bearer: token({ subscribe: [path.channel] }) };
+  const one = { ...event, ...path, info: "position" };
+  const [first, second] = (await ask("publishBatch", { body: { batch: [one, one] } })).batch.map(({ position }) => position);
+  const read = async (query) => (await ask("readHistory", { path, query, by })).publications.map(({ position }) => position);
+  assert.deepEqual([await read({ after: first }), await read({ before: second }), await read({ after: "start", limit: 1 })], [[second], [first], [first]]);
+  await ask("readHistory", { path, by: { bearer: token({}) } }, "403 forbidden_channel");
+  for (const rewind of ["1", "90s"]) await ask("openEventStream", { by, query: { channel: [path.channel], rewind } });
+  await ask("clearHistory", { path, body: undefined });
+  assert.deepEqual((await ask("readHistory", { path, query: { after: first } })).gap, { reason: "expired" });
+});
+
+// The namespace is in apps.toml too.
+unless(withoutApp("strict"))("[P92] a namespace keeps its history from clients", async () => {
+  const channel = channelName("no-history-");
+  await ask("readHistory", { path: { channel }, by: { bearer: token({}) } }, "403 forbidden_history");
+  await ask("openEventStream", { query: { channel: [channel], rewind: "1" } }, "403 forbidden_history");
 });
 
 test("[P92] each part of the signature is required and checked", async () => {
@@ -434,6 +458,11 @@ test("[P92] the server refuses what the description does not allow", async () =>
       { path: { channel: "a b" } }, { query: { info: "colour" } },
       ...["user_count", "subscription_count", "cache"].map((info) => beyond({ query: { info } })),
     ],
+    readHistory: [
+      { path: { channel: "a b" } }, ...[{ limit: 1_001 }, { limit: -1 }, { after: "x" }, { before: "start" }].map((query) => ({ query })),
+      beyond({ query: { after: "start", before: "0000000000000001-1" } }),
+    ],
+    clearHistory: [{ path: { channel: "a b" } }],
     listUsers: [{ path: { channel: "a b" } }, beyond({ path: { channel: "room" } })],
     listChannels: [
       ...[0, 10_001, "many"].map((limit) => ({ query: { limit } })),
@@ -444,7 +473,7 @@ test("[P92] the server refuses what the description does not allow", async () =>
     terminateConnections: ["x".repeat(129), "a\n"].map((user_id) => ({ path: { user_id } })),
     openEventStream: [
       { query: {} }, ...[["a b"], many(65)].map((channel) => ({ query: { channel } })),
-      ...[{ envelope: "1" }, { last_event_id: "x" }].map((it) => ({ query: { channel: ["a"], ...it } })),
+      ...[{ envelope: "1" }, { last_event_id: "x" }, { rewind: "0" }, { rewind: "1001" }, { rewind: "1d" }].map((it) => ({ query: { channel: ["a"], ...it } })),
       { headers: { "Last-Event-ID": "x" } }, beyond({ headers: { "Last-Event-ID": "-,-" } }),
     ],
   };
@@ -460,8 +489,8 @@ test("[P92] unknown, too large, conflicting and forbidden requests are refused",
   const large = { ...event, data: "x".repeat(100 * 1024 + 1) };
   await ask("publish", { body: large }, "413 too_large");
   await ask("publishBatch", { body: { batch: [event, large] } }, "413 too_large");
-  await ask("terminateConnections", { body: large }, "413 too_large");
-  for (const id of ["publish", "publishBatch", "terminateConnections"]) {
+  for (const id of ["terminateConnections", "clearHistory"]) await ask(id, { body: large }, "413 too_large");
+  for (const id of ["publish", "publishBatch", "terminateConnections", "clearHistory"]) {
     await ask(id, { headers: { "Content-Encoding": "br" } }, "415 unsupported_encoding");
     await ask(id, { headers: { "Content-Encoding": "identity" } });
   }
@@ -542,7 +571,7 @@ test("[P92] other methods and paths are refused, and nothing else is described",
     for (const method of ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"].filter((method) => !known.includes(method))) {
       const { headers } = await askElsewhere(method, actual, 405);
       assert.equal(headers.get("allow"), known.join(", "));
-      assert.equal(headers.get("access-control-allow-origin"), here[0].tags.includes("Publishing") ? "*" : null);
+      assert.equal(headers.get("access-control-allow-origin"), here[0].tags.includes("Publishing") || here[0].id === "readHistory" ? "*" : null);
     }
   }
   for (const path of ["/apps", "/apps/app-id", "/nothing"]) await askElsewhere("GET", path, 404);
