@@ -16,6 +16,8 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { chromium } from "playwright-core";
+import { clear } from "./history/support.mjs";
+import { kill, withoutKiller as skip } from "./killer.mjs";
 import { RawClient, app, browser as executablePath, browserFlags, dial, gateways, signature, unless, within, withoutBrowser } from "./support.mjs";
 
 const OPEN = "#open";
@@ -27,11 +29,9 @@ const BOTH = ["Ann", "Bob"];
 const HEALS_MS = 15_000;
 
 const test = unless(withoutBrowser);
-const killer = process.env.DUNLIN_KILLER;
-const skip = killer ? false : "DUNLIN_KILLER is not set, so no process can be killed";
 const folder = fileURLToPath(new URL(".", import.meta.url));
 
-let ann, bob;
+let ann, bob, chat;
 /** Functions that stop what the tests have started. */
 const ends = [];
 
@@ -41,8 +41,10 @@ if (!withoutBrowser) before(async () => {
   ends.push(() => rm(copies, { recursive: true, force: true }));
   const filter = (path) => basename(path) !== "node_modules";
   await cp(join(folder, "../../docs/examples"), copies, { recursive: true, filter });
+  // The pages would show the messages of an earlier run.
+  await Promise.all(CHANNELS.map(clear));
   // The backends belong to one chat, so they have the same key.
-  const chat = { file: join(copies, "chat/server.mjs"), key: randomBytes(32).toString("base64") };
+  chat = { file: join(copies, "chat/server.mjs"), key: randomBytes(32).toString("base64") };
   [ann, bob] = await Promise.all([open("Ann", gateways, chat), open("Bob", gateways.toReversed(), chat)]);
 });
 after(async () => {
@@ -135,6 +137,7 @@ async function open(name, places, chat) {
   await page.click("#enter-button");
   const user = { name, page, way, url, complaints };
   await live(user);
+  await page.waitForSelector("[data-role=typing][data-state=live]");
   return user;
 }
 
@@ -209,16 +212,11 @@ async function talkAtOnce(room, word) {
   }
 }
 
-async function pictures(stage) {
+async function pictures(stage, users = [ann, bob]) {
   if (!process.env.SCREENSHOTS) return;
-  for (const { name, page } of [ann, bob]) {
+  for (const { name, page } of users) {
     await page.screenshot({ path: join(process.env.SCREENSHOTS, `${stage}-${name.toLowerCase()}.png`) });
   }
-}
-
-async function kill(what) {
-  const answer = await within(`the end of ${what}`, fetch(`${killer}/${what}`, { method: "POST" }), 90_000);
-  assert.equal(answer.status, 200, await answer.text());
 }
 
 test("[P23 P24] both users see each other, at different gateways", async () => {
@@ -361,6 +359,22 @@ test("in the end both have seen the same messages, each once", async () => {
       assert.equal(new Set(seen).size, seen.length, `${user.name} in ${room}: ${seen}`);
     }
   }
+});
+
+test("a new member sees the last 50 messages of each room, and then the new ones", async () => {
+  for (let number = 0; number < 40; number += 1) {
+    const body = new URLSearchParams({ name: "Ann", room: CHANNELS[0], text: `earlier ${number}` });
+    assert.equal((await fetch(new URL("/message", ann.url), { method: "POST", body })).status, 200);
+  }
+  const cy = await open("Cy", gateways, chat);
+  for (const room of [OPEN, SEALED]) {
+    await talk(room, ["welcome, Cy"]);
+    await sees(cy, room, "Ann: welcome, Cy");
+    assert.deepEqual(await shown(cy, room), (await messages(ann, room)).slice(-51));
+  }
+  await pictures("new-member", [cy]);
+  assert.deepEqual(cy.complaints, []);
+  await cy.page.close();
 });
 
 test("[P24 P26] a user who closes the page leaves, and each join and leave was shown once", async () => {

@@ -99,6 +99,15 @@ test("[P38 P39] users can sign in and receive events", async (t) => {
   // so no server supports it.
 });
 
+test("a batch returns the positions of its events", async (t) => {
+  const { call } = sdk(t);
+  const channel = channelName();
+  assert.deepEqual(await call("trigger", channel, "e", "x"), {});
+  const event = { channel, name: "e", data: "x", info: "position" };
+  const { batch } = await call("trigger_batch", [event, event]);
+  assert.match(batch.map(({ position }) => position).join(), /^([0-9a-f]{16})-2,\1-3$/);
+});
+
 test("[P53 P55] refused requests cause errors with the reason", async (t) => {
   const wrong = await sdk(t, { secret: "wrong" }).ask("trigger", channelName(), "e", "x");
   assert.equal(wrong.error, "PusherBadAuth");

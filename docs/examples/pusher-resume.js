@@ -6,6 +6,8 @@
 //   import { resume } from "./pusher-resume.js";
 //   const pusher = resume(new Pusher(key, options));
 //   pusher.subscribe("room").bind("dunlin:gap", (gap) => reload(gap));
+//   pusher.subscribeFrom("chat", { rewind: 50 });
+//   pusher.subscribeFrom("orders", "0f3c2a9be1d47788-42");
 //
 // Call it before the first subscribe. A channel's `dunlin:gap` handlers get
 // { channel, reason, earliest, latest } where something is missing.
@@ -13,47 +15,106 @@
 // It uses internals of pusher-js, because pusher-js removes fields that it does
 // not know from frames, and `position` is one of them. Tested with 8.6.
 
-/** Makes a Pusher client resume its subscriptions; returns it. */
+/** @typedef {{ epoch: string, offset: number }} Position */
+/** @typedef {string | { rewind: number | string }} Start A position, or a number or an age such as "90s". */
+/** @typedef {import("pusher-js").Channel} Channel */
+
+/**
+ * Makes a Pusher client resume its subscriptions. Returns it, with the method `subscribeFrom`.
+ *
+ * @param {import("pusher-js").default} pusher
+ */
 export function resume(pusher) {
-  // Channel name -> { epoch, offset } of the last publication that was handled.
-  const positions = new Map();
+  /**
+   * The position of the last publication that was handled. After an unsubscribe, pusher-js
+   * creates another Channel, which has none.
+   *
+   * @type {WeakMap<Channel, Position>}
+   */
+  const positions = new WeakMap();
+  /** @type {WeakMap<Channel, ReturnType<typeof parseStart>>} */
+  const starts = new WeakMap();
 
   const send = pusher.send_event.bind(pusher);
-  pusher.send_event = (name, data, channel) => {
-    if (name === "pusher:subscribe") {
-      return send(name, { ...data, recover: positions.get(data.channel) ?? true }, channel);
-    }
-    if (name === "pusher:unsubscribe") positions.delete(data.channel);
-    return send(name, data, channel);
+  pusher.send_event = (name, data, channelName) => {
+    if (name === "pusher:unsubscribe") positions.delete(pusher.channel(data.channel));
+    if (name !== "pusher:subscribe") return send(name, data, channelName);
+    const channel = pusher.channel(data.channel);
+    const past = positions.has(channel) ? { recover: positions.get(channel) } : starts.get(channel);
+    return send(name, { ...data, recover: true, ...past }, channelName);
   };
 
-  const inner = (frame) => (typeof frame.data === "string" ? JSON.parse(frame.data) : frame.data);
+  /**
+   * Subscribes to a channel, which first receives earlier publications.
+   *
+   * @param {string} name
+   * @param {Start} start
+   */
+  function subscribeFrom(name, start) {
+    const past = parseStart(start);
+    const existing = pusher.channel(name);
+    if (existing && JSON.stringify(starts.get(existing)) !== JSON.stringify(past)) {
+      throw new Error(`${name} already has a subscription with another start`);
+    }
+    starts.set(pusher.channels.add(name, pusher), past);
+    return pusher.subscribe(name);
+  }
 
-  // Runs after pusher-js has called the handlers of the application.
-  const take = ({ data: text }) => {
-    const frame = JSON.parse(text);
+  /**
+   * Runs after pusher-js has called the handlers of the application.
+   *
+   * @param {{ data: string }} message
+   */
+  function take(message) {
+    const frame = JSON.parse(message.data);
+    const inner = () => (typeof frame.data === "string" ? JSON.parse(frame.data) : frame.data);
     if (frame.position) {
       move(frame.channel, frame.position);
     } else if (frame.event === "pusher_internal:subscription_succeeded") {
-      move(frame.channel, inner(frame).position);
+      const [channel, { position }] = [pusher.channel(frame.channel), inner()];
+      if (channel && position) positions.set(channel, position);
     } else if (frame.event === "dunlin:position") {
-      const { channel, epoch, offset } = inner(frame);
+      const { channel, epoch, offset } = inner();
       move(channel, { epoch, offset });
     } else if (frame.event === "dunlin:gap") {
-      const gap = inner(frame);
-      const [epoch, offset] = gap.latest.split("-");
-      move(gap.channel, { epoch, offset: Number(offset) });
+      const gap = inner();
+      move(gap.channel, parsePosition(gap.latest));
       pusher.channel(gap.channel)?.emit("dunlin:gap", gap);
     }
-  };
-  // Frames that arrive after an unsubscribe are ignored.
-  const move = (channel, position) => {
-    if (position && pusher.channel(channel)) positions.set(channel, position);
-  };
+  }
+
+  /**
+   * Frames before the acknowledgement belong to an earlier subscription, and move nothing.
+   *
+   * @param {string} name
+   * @param {Position} position
+   */
+  function move(name, position) {
+    const channel = pusher.channel(name);
+    if (positions.has(channel)) positions.set(channel, position);
+  }
 
   // Each connection has its own transport, which emits the unchanged frames.
   const listen = () => pusher.connection.connection.transport.bind("message", take);
   pusher.connection.bind("connected", listen);
   if (pusher.connection.state === "connected") listen();
-  return pusher;
+  return Object.assign(pusher, { subscribeFrom });
+}
+
+/**
+ * The members of `pusher:subscribe` that ask for a start.
+ *
+ * @param {Start} start
+ */
+function parseStart(start) {
+  if (typeof start === "string") return { recover: parsePosition(start) };
+  if (start?.rewind == null) throw new TypeError("subscribeFrom needs a position, or { rewind }");
+  return { rewind: start.rewind };
+}
+
+/** @param {string} text */
+function parsePosition(text) {
+  const [, epoch, offset] = /^([0-9a-f]{16})-(\d+)$/.exec(text) ?? [];
+  if (!epoch) throw new TypeError(`"${text}" is not a position such as 0f3c2a9be1d47788-42`);
+  return { epoch, offset: Number(offset) };
 }

@@ -7,26 +7,29 @@
 //   stream.addEventListener("message", ({ data }) => console.log(data));
 //   stream.addEventListener("gap", () => reload());
 //
+// For private channels: resume(url, { token: () => fetchTokenFromBackend() }).
+//
 // It uses fetch, because an EventSource does not show its position before the first event.
 
 /** The server sends a comment every 25 s, so a longer silence is a lost connection. */
 const SILENCE_MS = 60_000;
 
 /**
- * Opens a stream, and resumes it until `close()`. `url` may be a function, which can fetch a
- * fresh token. The events are those of an EventSource. `refused` has the answer of the server in
- * `data`, and ends the stream.
+ * Opens a stream, and resumes it until `close()`. The events are those of an EventSource.
+ * `refused` has the answer of the server in `data`, and ends the stream.
  *
- * @param {string | URL | (() => string | URL | Promise<string | URL>)} url
+ * @param {string | URL | (() => string | URL | Promise<string | URL>)} url A function is called for each connection.
+ * @param {{ token?: () => string | Promise<string> }} [options] `token` is called at the start, and
+ *   when the server no longer accepts the last token. Other reconnects cost the backend nothing.
  */
-export function resume(url) {
+export function resume(url, { token: newToken } = {}) {
   const stream = Object.assign(new EventTarget(), {
     close() {
       isClosed = true;
       request.abort();
     },
   });
-  let lastEventId = "", attempt = 0, isClosed = false;
+  let lastEventId = "", token = "", attempt = 0, isClosed = false;
   /** @type {AbortController} */
   let request;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
@@ -47,15 +50,24 @@ export function resume(url) {
     silence = setTimeout(() => request.abort(), SILENCE_MS);
   }
 
+  /** @returns {Promise<void>} */
   async function read() {
     request = new AbortController();
     expectData();
     const target = new URL(typeof url === "function" ? await url() : url, globalThis.location?.href);
     if (lastEventId) target.searchParams.set("last_event_id", lastEventId);
-    const response = await fetch(target, { signal: request.signal, cache: "no-store" });
+    const isReused = Boolean(token);
+    if (newToken) token ||= await newToken();
+    const headers = token ? { authorization: `Bearer ${token}` } : undefined;
+    const response = await fetch(target, { headers, signal: request.signal, cache: "no-store" });
+    if (response.status === 401 && isReused) {
+      token = "";
+      request.abort();
+      return read();
+    }
     // A proxy without a route answers 404 too, but not in JSON.
     const isUnknownApp = response.status === 404 && response.headers.get("content-type")?.startsWith("application/json");
-    if (isUnknownApp || [400, 401, 403].includes(response.status)) {
+    if (isUnknownApp || [400, 401, 403, 409].includes(response.status)) {
       emit("refused", await response.text());
       return stream.close();
     }

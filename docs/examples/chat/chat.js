@@ -5,6 +5,8 @@ import config from "./config.js";
 import { resume } from "./pusher-resume.js";
 
 const ROWS_MAX = 500;
+/** How many earlier messages a new member sees. */
+const REWIND = 50;
 /** Milliseconds between typing events, and until a typing user without a new event is removed. */
 const TYPING_MS = { between: 2_000, shown: 4_000 };
 const STATES = {
@@ -45,13 +47,13 @@ byId("enter").addEventListener("submit", (event) => {
   const pusher = connect(user);
   const rooms = [...document.querySelectorAll(".room")].map((section) => openRoom(pusher, section, user));
   showMembers(rooms[0], user);
-  showTyping(rooms[0], user);
+  showTyping(pusher, rooms[0], user);
   part(rooms[0].section, "text").focus();
 });
 
 /** Connects, and shows the state of the connection. */
 function connect(user) {
-  const pusher = resume(new Pusher(config.key, {
+  const pusher = resume(new window.Pusher(config.key, {
     cluster: "",
     wsHost: config.host,
     wsPort: config.port,
@@ -76,7 +78,7 @@ function connect(user) {
 
 /** Subscribes to a room, shows its messages, and sends new ones. */
 function openRoom(pusher, section, user) {
-  const channel = pusher.subscribe(section.dataset.channel);
+  const channel = pusher.subscribeFrom(section.dataset.channel, { rewind: REWIND });
   const [log, form, input, result] = ["log", "form", "text", "result"].map((role) => part(section, role));
 
   const show = (kind, ...parts) => {
@@ -146,7 +148,10 @@ function showMembers({ channel, show }, user) {
 }
 
 /** Shows the users that are typing, from client events, until they send a message or pause. */
-function showTyping({ section, channel }, user) {
+function showTyping(pusher, { section, channel: room }, user) {
+  // In the channel of the room, these events would fill the history and be rewound.
+  const channel = pusher.subscribe("presence-typing");
+  channel.bind("pusher:subscription_succeeded", () => (part(section, "typing").dataset.state = "live"));
   const typing = new Map();
   const show = () => {
     const users = [...typing.keys()];
@@ -164,7 +169,7 @@ function showTyping({ section, channel }, user) {
     typing.set(id, setTimeout(forget, TYPING_MS.shown, id));
     show();
   });
-  channel.bind("message", ({ user: id }) => forget(id));
+  room.bind("message", ({ user: id }) => forget(id));
   channel.bind("pusher:member_removed", ({ id }) => forget(id));
 
   let sentAt = 0;

@@ -23,6 +23,7 @@ const pusher = new Pusher({
 });
 
 const ROOMS = ["presence-chat", "private-encrypted-chat"];
+const CHANNELS = [...ROOMS, "presence-typing"];
 const NAME_MAX = 32;
 const TEXT_MAX = 2_000;
 const BODY_BYTES_MAX = 32 * 1024;
@@ -75,7 +76,7 @@ function authorize(form) {
   const user = userOf(form);
   const socketId = text(form, "socket_id", (id) => /^\d+\.\d+$/.test(id), "the id of a connection");
   const channel = form.get("channel_name");
-  if (!ROOMS.includes(channel)) throw refusal(403, "this room does not exist");
+  if (!CHANNELS.includes(channel)) throw refusal(403, "this room does not exist");
   return pusher.authorizeChannel(socketId, channel, channel.startsWith("presence-") ? { user_id: user } : undefined);
 }
 
