@@ -324,6 +324,18 @@ function(config) [
     dashboard: 'dunlin-overview',
   },
   {
+    name: 'DunlinKeysStale',
+    severity: 'warning',
+    wait: 60,
+    expr: |||
+      max by (%(installation)s, app, issuer) (dunlin_jwks_age_seconds) > 3600
+    |||,
+    summary: 'The keys of an issuer were not fetched for an hour',
+    meaning: 'App {{ $labels.app }} accepts no token with a new key of {{ $labels.issuer }}. After 24 hours it accepts none of its tokens.',
+    first: '`dunlin status` names the gateways, the address and the error.',
+    dashboard: 'dunlin-gateways',
+  },
+  {
     name: 'DunlinConfigRejected',
     severity: 'warning',
     wait: 900,

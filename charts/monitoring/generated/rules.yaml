@@ -607,6 +607,19 @@ groups:
             {{ $labels.pod }} {{ $labels.instance }} still uses the previous certificate, which will expire. First step: The log names the file and what is wrong with it.
           runbook_url: https://dunlin.example/operating/alerts.md#dunlincertificaterejected
           dashboard_url: https://grafana.example/d/dunlin-overview
+      - alert: DunlinKeysStale
+        expr: |-
+          max by (cluster, namespace, app, issuer) (dunlin_jwks_age_seconds) > 3600
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: |-
+            The keys of an issuer were not fetched for an hour
+          description: |-
+            App {{ $labels.app }} accepts no token with a new key of {{ $labels.issuer }}. After 24 hours it accepts none of its tokens. First step: `dunlin status` names the gateways, the address and the error.
+          runbook_url: https://dunlin.example/operating/alerts.md#dunlinkeysstale
+          dashboard_url: https://grafana.example/d/dunlin-gateways
       - alert: DunlinConfigRejected
         expr: |-
           sum by (cluster, namespace, pod, instance) (increase(dunlin_config_reloads_total{result="failed"}[1h])) > 0

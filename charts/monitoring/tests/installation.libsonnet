@@ -61,6 +61,7 @@
     ['dunlin_messages_sent_total', { app: 'a', type: 'websocket' }, counter(6000)],
     ['dunlin_e2e_latency_seconds_count', {}, counter(600)],
     ['dunlin_auth_failures_total', { reason: 'bad_signature' }, counter(0)],
+    ['dunlin_jwks_age_seconds', { app: 'a', issuer: 'i' }, gauge(300)],
     ['dunlin_rate_limit_triggered_total', { limiter: 'connect_ip' }, counter(0)],
     ['dunlin_errors_total', { kind: 'panic', source: 'connection' }, counter(0)],
     ['dunlin_gaps_announced_total', { reason: 'epoch' }, counter(0)],

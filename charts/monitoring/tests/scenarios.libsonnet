@@ -338,6 +338,11 @@ local never = '_x%d' % (installation.before + installation.after);
   },
 
   {
+    name: 'one gateway does not reach an identity provider',
+    changes: [set('dunlin_jwks_age_seconds', { instance: 'g1' }, first_used(2400, 60))],
+    fires: { '15': [], '25': warnings(['KeysStale']) },
+  },
+  {
     name: 'many things are wrong at once',
     changes: [
       set('dunlin_gaps_announced_total', { reason: 'epoch' }, counter(0, 1)),

@@ -27,7 +27,8 @@ kinds! {
         "The keys of an issuer cannot be fetched, so tokens with a new key are not accepted",
         "Check that the gateways reach `jwks_url`. The present keys stay in use for 24 hours.",
     )
-    .grace_s(30);
+    .grace_s(30)
+    .alert("DunlinKeysStale");
 
     /// The subject is the address of the key set.
     KEYS_MISSING = Kind::new(
