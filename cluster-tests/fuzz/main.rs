@@ -1,14 +1,16 @@
 //! Fuzzes the parser that `PARSER` names. The corpus is the folder with that name.
 #![no_main]
 
-#[path = "../tests/parsers/checks.rs"]
-mod checks;
+#[path = "../tests/parsers"]
+mod parsers {
+    pub(crate) mod checks;
+}
 
 use std::sync::LazyLock;
 
 static CHECK: LazyLock<fn(&[u8])> = LazyLock::new(|| {
     let name = std::env::var("PARSER").expect("PARSER is set");
-    let all = checks::all();
+    let all = parsers::checks::all();
     let parser = all.get(&*name).expect("a parser of checks.rs");
     for (number, sample) in parser.samples.iter().enumerate() {
         std::fs::write(format!("{name}/sample-{number}"), sample).expect("the corpus is writable");

@@ -1,30 +1,35 @@
 //! What each parser must do with any bytes. Property tests and `scripts/fuzz` share these checks.
 
+mod centrifuge;
+mod driver;
+mod tokens;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use config_core::import::files::{File, Sources};
 use config_core::import::{Server, dotenv};
 use config_core::values;
+use gateway_core::history::{self, Rewind};
 use gateway_core::protocol::mastodon::Viewer;
 use gateway_core::protocol::mastodon::request::Parameters;
 use gateway_core::protocol::mastodon::session::{Opening, session};
 use gateway_core::protocol::mastodon::status::Status;
 use gateway_core::protocol::pusher::{self, auth, event, member, surrogates};
-use gateway_core::protocol::{Session, sse};
+use gateway_core::protocol::sse;
+use gateway_core::token;
 use gateway_core::websocket::{Event, Inflater, MESSAGE_BYTES_MAX, Negotiation, WebSocket};
-use gateway_core::worker::{self, NewClient, Worker};
-use gateway_core::workers::WorkerId;
-use gateway_core::{connection, token};
 
 use proto::app::App;
 use proto::codec;
 use proto::format::Format;
-use proto::id::{GatewayRef, Incarnation};
 use proto::mastodon::Envelope;
-use proto::time::{Timestamp, UnixTime};
+use proto::message::PAGE_MESSAGES_MAX;
+use proto::position::Position;
+use proto::time::UnixTime;
 use serde_json::Value;
+
+use driver::Driver;
 
 const NOW: UnixTime = UnixTime(1_000_000);
 
@@ -42,6 +47,10 @@ pub(crate) fn all() -> BTreeMap<&'static str, Parser> {
             .map(|sample| sample.as_bytes().into())
             .collect(),
     };
+    let binary = |check, samples: &[&[u8]]| Parser {
+        check,
+        samples: samples.iter().map(|sample| sample.to_vec()).collect(),
+    };
     let golden = include_str!("../../../proto/src/codec/tests.rs").split('"');
     let samples = golden.filter_map(|text| hex::decode(text).ok()).collect();
     BTreeMap::from([
@@ -57,12 +66,26 @@ pub(crate) fn all() -> BTreeMap<&'static str, Parser> {
         ("signatures", parser(signatures, QUERIES)),
         ("mastodon", parser(envelopes, ENVELOPES)),
         ("values", parser(settings, SETTINGS)),
+        ("deflate", binary(compression, COMPRESSED)),
+        ("history", parser(pages, PAGES)),
+        ("tokens", parser(tokens::tokens, tokens::TOKENS)),
+        ("key-sets", parser(tokens::key_sets, tokens::KEY_SETS)),
+        ("patterns", parser(tokens::patterns, tokens::PATTERNS)),
         (
-            "deflate",
-            Parser {
-                check: compression,
-                samples: COMPRESSED.iter().map(|sample| sample.to_vec()).collect(),
-            },
+            "centrifuge-json",
+            parser(centrifuge::json, centrifuge::JSON),
+        ),
+        (
+            "centrifuge-protobuf",
+            binary(centrifuge::protobuf, centrifuge::PROTOBUF),
+        ),
+        (
+            "centrifuge-filters",
+            parser(centrifuge::filters, centrifuge::FILTERS),
+        ),
+        (
+            "centrifuge-api",
+            parser(centrifuge::bodies, centrifuge::BODIES),
         ),
     ])
 }
@@ -90,6 +113,8 @@ fn wire(bytes: &[u8]) {
 const FRAMES: &[&str] = &[
     r#"{"event":"pusher:subscribe","data":{"channel":"presence-a","auth":"k:00","channel_data":"{}"}}"#,
     r#"{"event":"pusher:signin","data":"{\"auth\":\"k:00\",\"user_data\":\"{}\"}"}"#,
+    r#"{"event":"pusher:subscribe","data":{"channel":"a","rewind":"5m","recover":"00000000000000ab-7"}}"#,
+    r#"{"event":"dunlin:token","data":{"token":"a.b.c"}}"#,
     r#"{"event":"client-a","channel":"private-a","data":[1,"\ud83d"]}"#,
     r#"{"name":"e","channels":["a","b"],"data":"x","socket_id":"1.2","info":"user_count"}"#,
     r#"{"batch":[{"name":"e","channel":"a","data":"\ud83d\ude00"}]}"#,
@@ -136,6 +161,29 @@ fn cursors(bytes: &[u8]) {
             line.starts_with("event") || line.starts_with("data"),
             "{line:?}"
         );
+    }
+}
+
+const PAGES: &[&str] = &[
+    "before=00000000000000ab-20&limit=100",
+    "after=start&limit=%31",
+    "ffffffffffffffff-18446744073709551615",
+    "100",
+    "1193046h",
+];
+
+fn pages(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Ok(position) = text.parse::<Position>() {
+        assert_eq!(position.to_string().parse().ok(), Some(position));
+    }
+    if let Ok(rewind) = text.parse::<Rewind>() {
+        assert_eq!(rewind.to_string().parse(), Ok(rewind));
+        let read = rewind.read(app().channel("a".parse().unwrap()));
+        assert!((1..=PAGE_MESSAGES_MAX).contains(&read.limit));
+    }
+    if let Ok((_, limit)) = history::parse_query(&text) {
+        assert!(limit <= PAGE_MESSAGES_MAX);
     }
 }
 
@@ -193,38 +241,8 @@ fn envelopes(bytes: &[u8]) {
     };
     let text = String::from_utf8_lossy(bytes);
     let opening = Opening::websocket(Arc::new(viewer), &Parameters::of_query(&text));
-    send_text(session(opening), &text);
-}
-
-/// Sends one text frame to a session, through a worker.
-fn send_text(session: Box<dyn Session>, text: &str) {
-    let (now, effects) = (Timestamp(0), &mut Vec::new());
-    let config = worker::Config {
-        gateway: GatewayRef {
-            id: "g".parse().unwrap(),
-            incarnation: Incarnation(1),
-        },
-        activity_timeout: Duration::from_secs(120),
-        limits: connection::Limits::new(4, 50, 100),
-        outbox_bytes_max: 1 << 20,
-        outbox_age_max: Duration::from_secs(20),
-        budget_bytes: 1 << 20,
-        namespaces: Default::default(),
-    };
-    let mut worker = Worker::new(WorkerId(0), config, now);
-    let app = Arc::new(App::new(proto::mastodon::app(), "", ""));
-    let opening = worker::Opening {
-        socket: std::io::sink(),
-        head: Default::default(),
-        client: NewClient::Admitted(app, session),
-        compresses: false,
-    };
-    let client = worker.open(now, opening, effects);
-    // The length has 64 bits, and the mask is zero.
-    let length = (text.len() as u64).to_be_bytes();
-    let frame = [&[0x81, 0x80 | 127], &length[..], &[0; 4], text.as_bytes()].concat();
-    worker.receive(now, client, &frame, effects);
-    worker.flush(effects);
+    let app = App::new(proto::mastodon::app(), "", "");
+    Driver::open(app, session(opening), |_| None).send(text.as_bytes());
 }
 
 const COMPRESSED: &[&[u8]] = &[

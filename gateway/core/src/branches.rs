@@ -86,7 +86,7 @@ pub(crate) fn positions(
 pub(crate) fn concerns(gap: &Gap, asked: Position, other: Position) -> bool {
     other.epoch == asked.epoch
         && match gap.reason {
-            GapReason::Expired => other.offset.next() < gap.earliest,
+            GapReason::Expired => other.offset.0.saturating_add(1) < gap.earliest.0,
             // A lower cursor may be before a branch.
             GapReason::Ahead | GapReason::NewEpoch | GapReason::Forgotten => {
                 other.offset >= asked.offset
@@ -103,4 +103,21 @@ pub(crate) fn is_branch_after(publication: &Publication, position: Position) -> 
 pub(crate) fn is_contiguous(publications: &[Arc<Publication>]) -> bool {
     let mut pairs = publications.windows(2);
     pairs.all(|pair| pair[0].offset.0.checked_add(1) == Some(pair[1].offset.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_highest_cursor_has_not_expired() {
+        let at = |offset: u64| -> Position { format!("{:016}-{offset}", 1).parse().unwrap() };
+        let gap = Gap {
+            reason: GapReason::Expired,
+            earliest: at(5).offset,
+            latest: at(9),
+        };
+        assert!(concerns(&gap, at(1), at(3)));
+        assert!(!concerns(&gap, at(1), at(u64::MAX)));
+    }
 }
