@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use proto::channel::{ChannelKind, ChannelName};
 use proto::time::Timestamp;
-use sha2::{Digest, Sha256};
 
 use super::broadcasts::PLAIN;
 use super::message::ServerMessage;
 use crate::protocol::{Action, Close, CloseReason, Context, Opaque, Recover, Subscription};
-use crate::token::{Error, Grant, Purpose, Verified, Verify};
+use crate::token::{Error, Grant, Purpose, TOKEN_BYTES_MAX, Verified, Verify};
 
 /// How long before an expiry the client is asked for a new token.
 const WARNING: Duration = Duration::from_secs(60);
@@ -27,8 +26,8 @@ const REFUSAL_AGE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Tokens {
-    /// The hash of the latest token, and what is known about it.
-    latest: Option<([u8; 32], Status)>,
+    /// The latest token, and what is known about it. A hash would cost as much as a signature.
+    latest: Option<(Box<[u8]>, Status)>,
     /// The channel of the tokens' user, and whether its subscription is acknowledged.
     user: Option<(ChannelName, bool)>,
     /// What tokens have opened. The sign-in has the channel of its user.
@@ -77,8 +76,9 @@ impl Tokens {
         signed_in: Option<&ChannelName>,
         context: &mut Context<'_>,
     ) -> Result<Lease, Obstacle> {
-        let hash: [u8; 32] = Sha256::digest(token).into();
-        let lease = match self.latest.as_ref().filter(|(known, _)| *known == hash) {
+        // All longer tokens get the same refusal.
+        let bytes = &token.as_bytes()[..token.len().min(TOKEN_BYTES_MAX + 1)];
+        let lease = match self.latest.as_ref().filter(|(known, _)| **known == *bytes) {
             Some((_, Status::Valid(lease))) if lease.ends_at <= context.now => {
                 return Err(Obstacle::Invalid(Error::Expired));
             }
@@ -87,7 +87,7 @@ impl Tokens {
                 return Err(Obstacle::Invalid(error.clone()));
             }
             _ => {
-                self.latest = Some((hash, Status::Unverified));
+                self.latest = Some((bytes.into(), Status::Unverified));
                 let question = Opaque::new(Verify {
                     app: Arc::clone(context.connection.app()),
                     token: token.to_owned(),
