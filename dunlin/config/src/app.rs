@@ -212,10 +212,13 @@ impl AppConfig {
         if let Some((name, least, most)) = self.out_of_bounds() {
             return Err((name.into(), format!("{name}: expected {least} to {most}")));
         }
-        self.centrifuge
-            .as_ref()
-            .map(CentrifugeConfig::settings)
-            .transpose()?;
+        if let Some(centrifuge) = &self.centrifuge {
+            centrifuge.settings()?;
+            centrifuge.check_apart_from(&self.secret)?;
+            if let Some(previous) = self.previous_secret() {
+                centrifuge.check_apart_from(&previous.0)?;
+            }
+        }
         issuers(&self.issuers).map_err(|(key, message)| (key.into(), message))?;
         self.webhooks
             .iter()
@@ -249,6 +252,11 @@ impl AppConfig {
     pub fn key_of_format_2(&self) -> Option<&'static str> {
         let issuers = (!self.issuers.is_empty()).then_some("issuers");
         issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"))
+    }
+
+    /// Whether it has the Centrifuge settings of `dunlin dev`, whose secrets everybody knows.
+    pub fn has_development_centrifuge(&self) -> bool {
+        self.centrifuge == Some(CentrifugeConfig::for_development())
     }
 
     /// Whether gateways have to share their numbers of connections.

@@ -2,19 +2,22 @@
 
 mod namespace;
 mod proxy;
+#[cfg(test)]
+mod tests;
 mod tokens;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::app::centrifuge::{Anonymous, Options, Proxy, Settings};
+use proto::app::Secret;
+use proto::app::centrifuge::{ANY_NAMESPACE, Anonymous, Options, Proxy, Settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::app::MaskedSecret;
 use super::webhook::number;
-use super::written;
+use super::{Dev, written};
 use namespace::CentrifugeNamespace;
 use proxy::CentrifugeProxy;
 use tokens::CentrifugeTokens;
@@ -32,7 +35,7 @@ pub(crate) struct CentrifugeConfig {
     api_errors_as_status: bool,
     /// Whether this app also has the paths without `/app/KEY`. The only app with this table has them anyway.
     #[serde(deserialize_with = "written::boolean", default)]
-    bare_paths: bool,
+    pub(super) bare_paths: bool,
     /// When a client may connect without a user: `never`, `with_token` or `always`.
     #[serde(deserialize_with = "written::word", default)]
     anonymous: AnonymousConfig,
@@ -77,7 +80,7 @@ pub(crate) struct CentrifugeConfig {
         skip_serializing_if = "Option::is_none"
     )]
     refresh_proxy: Option<String>,
-    /// Names of the proxies for `rpc`, by the namespace of the method, such as `{ "" = "backend" }`.
+    /// Names of the proxies for `rpc`, by the namespace of the method, such as `{ "" = "backend" }`. `*` stands for all other methods.
     #[serde(default)]
     rpc_proxies: BTreeMap<String, String>,
     /// What verifies connection tokens.
@@ -110,16 +113,30 @@ type Invalid = (String, String);
 struct Proxies(BTreeMap<String, Arc<Proxy>>);
 
 impl CentrifugeConfig {
-    /// The settings of `dunlin dev`: one secret, and every channel allows everything.
-    pub(crate) fn for_development(secret: &str) -> Self {
+    /// The settings of `dunlin dev`: every channel allows everything.
+    pub(crate) fn for_development() -> Self {
         let mut namespace = serde_json::json!({ "name": "*", "presence": true, "join_leave": true, "allow_tags_filter": true, "allow_user_limited_channels": true });
         for action in ["subscribe", "publish", "history", "presence"] {
             for clients in ["client", "anonymous"] {
                 namespace[format!("allow_{action}_for_{clients}")] = true.into();
             }
         }
-        let settings = serde_json::json!({ "api_key": secret, "anonymous": "always", "tokens": { "secret": secret }, "namespaces": [namespace] });
+        let settings = serde_json::json!({ "api_key": Dev::SECRET, "anonymous": "always", "tokens": { "secret": Dev::TOKEN_SECRET }, "namespaces": [namespace] });
         serde_json::from_value(settings).expect("these keys exist")
+    }
+
+    /// Refuses a secret of the app as a secret of these tokens.
+    pub(super) fn check_apart_from(&self, secret: &Secret) -> Result<(), Invalid> {
+        for (key, tokens) in [
+            ("tokens", &self.tokens),
+            ("subscription_tokens", &self.subscription_tokens),
+        ] {
+            if tokens.as_ref().is_some_and(|tokens| tokens.has(secret)) {
+                let why = "expected another secret than that of the app; otherwise a token of one kind would be valid as the other";
+                return Err((key.into(), format!("centrifuge.{key}: {why}")));
+            }
+        }
+        Ok(())
     }
 
     /// The error has a text on the invalid line of a file, and the message.
@@ -135,6 +152,7 @@ impl CentrifugeConfig {
             ("ping_interval_s", self.ping_interval_s, 1, 3_600),
             ("pong_timeout_s", self.pong_timeout_s, 0, 3_600),
             ("connect_timeout_s", self.connect_timeout_s, 1, 3_600),
+            ("expiry_grace_s", self.expiry_grace_s, 0, 3_600),
             ("channels_max", self.channels_max, 1, 100_000),
             ("history_limit", self.history_limit, 1, 100_000),
         ] {
@@ -212,10 +230,14 @@ impl CentrifugeConfig {
                     "expected a name without the namespace_boundary that no earlier entry has";
                 return Err(invalid(("name".into(), why.into())));
             }
+            if name != ANY_NAMESPACE && (name.contains(['*', '$']) || !name.is_ascii()) {
+                let why = "expected * alone, or a name in ASCII without * and $";
+                return Err(invalid(("name".into(), why.into())));
+            }
             all.insert(name.clone(), namespace.options(proxies).map_err(invalid)?);
         }
         // Channels without a namespace always exist.
-        if !all.contains_key(proto::app::centrifuge::ANY_NAMESPACE) {
+        if !all.contains_key(ANY_NAMESPACE) {
             all.entry(String::new()).or_insert_with(|| Options {
                 force_recovery: true,
                 ..Options::default()
@@ -230,9 +252,12 @@ impl CentrifugeConfig {
     ) -> Result<Option<String>, Invalid> {
         let is_known = |name: &str| namespaces.contains_key(name);
         match &*self.personal_namespace {
-            _ if !self.personal_channel => Ok(None),
-            "" => Ok(Some(String::new())),
-            name if is_known(name) || is_known("*") => {
+            "" => Ok(self.personal_channel.then(String::new)),
+            _ if !self.personal_channel => Err((
+                "personal_namespace".into(),
+                "needs personal_channel = true".into(),
+            )),
+            name if is_known(name) || is_known(ANY_NAMESPACE) => {
                 Ok(Some(format!("{name}{}", self.namespace_boundary)))
             }
             name => Err((

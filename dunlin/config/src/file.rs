@@ -433,6 +433,7 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
 
     fn check_apps(&self) -> Result<(), Contradiction> {
         let (mut ids, mut keys) = (HashSet::new(), HashSet::new());
+        let mut are_bare_paths_taken = false;
         for (i, app) in self.sections.apps.iter().enumerate() {
             let at = format!("apps[{i}]");
             if !ids.insert(&app.id) {
@@ -443,6 +444,12 @@ _ if text.trim_start().starts_with('{') => Exit::Config.because(format!("{shown}
             if !keys.insert(&app.key) {
                 let message = format!("{at}.key: another app already has this key");
                 return Err((app.key.clone(), message));
+            }
+            if app.centrifuge.as_ref().is_some_and(|own| own.bare_paths)
+                && std::mem::replace(&mut are_bare_paths_taken, true)
+            {
+                let message = format!("{at}.centrifuge.bare_paths: another app already has them");
+                return Err(("bare_paths".into(), message));
             }
             app.check()
                 .map_err(|(needle, message)| (needle, format!("{at}.{message}")))?;
@@ -575,6 +582,9 @@ fn read_keys<K: DeserializeOwned + Default>(
                 || (key == "bus" && message.starts_with("invalid type")) =>
             {
                 "expected a text in quotes"
+            }
+            _ if key.contains(".centrifuge") && message.starts_with("invalid type: string") => {
+                "expected a table or a list, not a text"
             }
             // The message of the standard library.
             "invalid socket address syntax" => LISTEN,

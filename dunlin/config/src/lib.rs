@@ -517,9 +517,9 @@ impl Dev {
         }
         if file.sections.apps.is_empty() {
             // The default app of Soketi and Sockudo.
-            let mut app = AppConfig::new("app-id", "app-key", Secret::new("app-secret"))?;
+            let mut app = AppConfig::new("app-id", "app-key", Secret::new(Self::SECRET))?;
             app.client_events = true;
-            app.centrifuge = Some(centrifuge::CentrifugeConfig::for_development("app-secret"));
+            app.centrifuge = Some(centrifuge::CentrifugeConfig::for_development());
             file.sections.apps.push(app);
         }
         checked(&file, Self::from_file)
@@ -544,6 +544,10 @@ impl Dev {
     /// A second id for the first app: the libraries for Python and Ruby, and `forURL` of
     /// the one for Node.js, accept only digits.
     pub const NUMERIC_ID: &str = "1";
+    /// The secret of the default app, and the key of its server API for Centrifuge.
+    pub const SECRET: &str = "app-secret";
+    /// The secret of that app's Centrifuge tokens.
+    pub const TOKEN_SECRET: &str = "token-secret";
 
     /// The default client address of `dunlin dev`.
     pub fn default_listen() -> SocketAddr {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gateway::core::protocol::centrifuge::questions::parse_proxy_answer;
 use hyper::header::{HeaderName, HeaderValue};
 use proto::app::Secret;
 use proto::app::centrifuge::Proxy;
@@ -73,7 +74,12 @@ impl CentrifugeProxy {
             let has_code = ["error", "disconnect"]
                 .iter()
                 .any(|key| answer[key]["code"].is_u64());
-            Some((status.parse().ok().filter(|_| has_code)?, answer.clone()))
+            let is_refusal = has_code && parse_proxy_answer(answer.to_string().as_bytes()).is_ok();
+            let status = status
+                .parse()
+                .ok()
+                .filter(|status| (201..600).contains(status))?;
+            is_refusal.then(|| (status, answer.clone()))
         });
         let (url, statuses) = (&self.url.0, statuses.collect::<Option<_>>());
         let is_http = ["http", "https"].contains(&url.scheme()) && !url.authority().contains('@');
@@ -112,7 +118,7 @@ impl CentrifugeProxy {
             (
                 "statuses",
                 statuses.is_some(),
-                "for each status an error or a disconnect with a code",
+                "for each status from 201 to 599 an error with a code, or a disconnect with a code from 3000 to 4999",
             ),
         ];
         if let Some((key, _, expected)) = rules.into_iter().find(|(_, holds, _)| !holds) {

@@ -1,5 +1,6 @@
 //! The keys of Centrifuge tokens.
 
+use proto::app::Secret;
 use proto::app::centrifuge::TokenKeys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ pub(super) struct CentrifugeTokens {
     /// Public keys in PEM, for RS256, RS384, RS512, ES256, ES384 and EdDSA.
     #[serde(default)]
     public_keys: Vec<String>,
-    /// Address of a key set, which replaces the keys above.
+    /// Address of a key set, instead of secrets and public keys.
     #[serde(
         deserialize_with = "written::optional",
         default,
@@ -57,6 +58,11 @@ pub(super) struct CentrifugeTokens {
 }
 
 impl CentrifugeTokens {
+    pub(super) fn has(&self, secret: &Secret) -> bool {
+        let mut own = self.secret.iter().chain(&self.previous_secret);
+        own.any(|own| own.0 == *secret)
+    }
+
     pub(super) fn keys(&self) -> Result<TokenKeys, Invalid> {
         let mut keys = Vec::new();
         for (key, secret) in [
@@ -76,6 +82,10 @@ impl CentrifugeTokens {
         for pem in &self.public_keys {
             let key = gateway::tokens::pem::public_key(pem);
             keys.push(key.map_err(|why| ("public_keys".into(), why))?);
+        }
+        if self.jwks_url.is_some() && !keys.is_empty() {
+            let why = "set a key set, or secrets and public keys, not both";
+            return Err(("jwks_url".into(), why.into()));
         }
         let url = self.jwks_url.as_ref().map(key_set).transpose();
         Ok(TokenKeys {
