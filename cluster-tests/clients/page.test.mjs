@@ -7,6 +7,7 @@ import { once } from "node:events";
 import http from "node:http";
 import { after, before } from "node:test";
 import { chromium } from "playwright-core";
+import { Client, api } from "./centrifuge/support.mjs";
 import { Inbox, RawClient, browser as executablePath, browserFlags, channelName, publisher, server, unless, withoutBrowser } from "./support.mjs";
 
 const PANELS = ["ws", "sse"];
@@ -114,7 +115,7 @@ test("after a cut, the missed messages arrive with their offsets, also on a phon
     assert.deepEqual(await column("offset"), numbers.map((n) => `#${n}`));
     assert.deepEqual(await column("text"), numbers.map((n) => `${n} of 10`));
   }
-  await page.click("button[value=pusher]");
+  await page.click("button[value=token]");
   for (const width of [1_200, 360]) {
     await page.setViewportSize({ width, height: 1900 });
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
@@ -139,26 +140,65 @@ test("private and presence channels can be tried", async (t) => {
   assert.equal(signed.status, 403, "only the page gets signatures");
 });
 
-test("the snippets work as they are, and the links lead to the manual", async (t) => {
-  const { page } = await openPlayground(t, channelName());
-  const printed = new Inbox();
-  const run = async (name, first = "") => {
-    await page.click(`button[value=${name}]`);
-    const code = first + (await page.textContent("#commands"));
-    const node = spawn("node", ["--input-type=module", "-e", code], { cwd: import.meta.dirname });
-    t.after(() => node.kill());
-    node.stdout.on("data", (text) => String(text).includes("hello") && printed.push(name));
-    return node;
+/** What browsers have, and Node.js lacks. */
+const GLOBALS = 'import { EventSource } from "eventsource"; import ws from "ws"; globalThis.WebSocket = ws;';
+
+for (const [kind, subscribers, readers] of [
+  ["", ["pusher", "stream", "centrifuge"], ["history", "rewind"]],
+  ["private-", ["token", "centrifuge"], []],
+  ["presence-", ["token", "centrifuge"], []],
+]) {
+  test(`the snippets for a ${kind}channel work as they are`, async (t) => {
+    const { page } = await open(t, new URL(`/#${channelName(kind)}`, server));
+    await page.waitForSelector("#ws[data-state=live]");
+    const printed = new Inbox();
+    const run = async (name) => {
+      await page.click(`button[value=${name}]`);
+      const code = GLOBALS + (await page.textContent("#commands"));
+      const node = spawn("node", ["--input-type=module", "-e", code], { cwd: import.meta.dirname });
+      t.after(() => node.kill());
+      node.stdout.on("data", (text) => String(text).includes("hello") && printed.push(name));
+      return node;
+    };
+    for (const name of subscribers) await run(name);
+    // Nothing shows when the clients are subscribed.
+    for (let round = 0; round < 30 && new Set(printed.items).size < subscribers.length; round += 1) {
+      assert.deepEqual(await once(await run("backend"), "exit"), [0, null]);
+    }
+    assert.deepEqual(new Set(printed.items), new Set(subscribers));
+    for (const name of readers) {
+      await run(name);
+      await printed.first(`an earlier message in ${name}`, (other) => other === name, 30_000);
+    }
+  });
+}
+
+test("Centrifuge clients need no setup: bare paths, no token, any namespace", async (t) => {
+  const [channel, app] = [channelName("any:"), { path: "", apiKey: "app-secret" }];
+  const subscription = await new Client(t, { app, user: null }).subscribe(channel);
+  await subscription.sdk.publish({ n: 1 });
+  await api("publish", { channel, data: { n: 2 } }, { app });
+  assert.deepEqual(await subscription.upTo(2), [1, 2]);
+  assert.equal((await subscription.sdk.history({ limit: -1 })).publications.length, 2);
+  assert.equal((await subscription.sdk.presenceStats()).numClients, 1);
+});
+
+unless(!process.env.DUNLIN && "DUNLIN is not set")("the banner names the Centrifuge protocol only if it is served", async (t) => {
+  const banner = async (...flags) => {
+    const dev = spawn(process.env.DUNLIN, ["dev", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", ...flags], { env: {} });
+    t.after(() => dev.kill("SIGKILL"));
+    const printed = new Inbox();
+    dev.stdout.on("data", (text) => printed.push(text));
+    return printed.when("the banner", (parts) => parts.join("").includes("Ctrl-C") && parts.join(""), 30_000);
   };
-  await run("pusher");
-  await run("stream", 'import { EventSource } from "eventsource";');
-  // Nothing shows when the clients are subscribed.
-  for (let round = 0; round < 30 && new Set(printed.items).size < 2; round += 1) {
-    assert.deepEqual(await once(await run("backend"), "exit"), [0, null]);
-  }
-  assert.deepEqual(new Set(printed.items), new Set(["pusher", "stream"]));
+  assert.match(await banner(), /ws:\/\/127.0.0.1:\d+\/connection\/websocket.*app-secret.*token-secret/s);
+  assert.doesNotMatch(await banner("--app", "a:b:c"), /Centrifuge/);
+});
+
+test("the links lead to the manual", async (t) => {
+  const { page } = await open(t, server);
   const links = await page.locator("footer a").evaluateAll((all) => all.map(({ href }) => href));
-  assert.equal(links.length, 5);
+  assert.equal(links.length, 8);
   for (const link of links) assert.match(await (await fetch(link)).text(), /^# /);
 });
 

@@ -8,6 +8,7 @@ use dunlin_config::environment::Variables;
 use dunlin_config::exit::Failure;
 use dunlin_config::flags::Flags;
 use dunlin_config::reload::Source;
+use proto::app::Apps;
 
 use crate::combined::CombinedServer;
 use crate::process;
@@ -80,10 +81,33 @@ fn greet(clients: SocketAddr, admin: SocketAddr, config: &Dev) {
         "Dunlin {version} is running.\n\n  \
          clients   {scheme}://{clients}   app {id}{number}, key {key}\n  \
          admin     http://{admin}   dashboard\n\n\
+         {centrifuge}\
          Open {scheme}://{clients}/#logs in two windows{tools}\n\
          Press Ctrl-C to stop it. Nothing is stored on disk; `dunlin server` is for production.\n",
         version = env!("CARGO_PKG_VERSION"),
+        centrifuge = centrifuge(clients, config),
         id = app.id,
         key = app.key,
     ));
+}
+
+/// The paragraph about the app that has the bare paths of the Centrifuge protocol, if one has.
+fn centrifuge(clients: SocketAddr, config: &Dev) -> String {
+    let apps = &config.clients.apps;
+    if Apps::new(apps.iter().map(|app| app.app()))
+        .of_bare_paths()
+        .is_none()
+    {
+        return String::new();
+    }
+    let scheme = config.clients.scheme().replace("http", "ws");
+    let secrets = match &apps[..] {
+        [app] if app.has_development_centrifuge() => format!(
+            ", also without a token.\nTheir server API has the key {}, and their tokens the secret {}",
+            Dev::SECRET,
+            Dev::TOKEN_SECRET
+        ),
+        _ => String::new(),
+    };
+    format!("Centrifuge SDKs connect to {scheme}://{clients}/connection/websocket{secrets}.\n\n")
 }

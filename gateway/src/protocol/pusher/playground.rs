@@ -45,13 +45,25 @@ const STYLE: &str = include_str!("../../../../dunlin/admin/src/dashboard/style.c
 const FONT: &[u8] = include_bytes!("../../../../dunlin/admin/src/dashboard/sans.woff2");
 /// The pages of the manual that the page links to. They belong to this version, and need no
 /// network.
-const MANUAL: [(&str, &str); 5] = [
+const MANUAL: [(&str, &str); 8] = [
     (
         "pusher",
         include_str!("../../../../docs/protocol/pusher.md"),
     ),
+    (
+        "centrifuge",
+        include_str!("../../../../docs/protocol/centrifuge.md"),
+    ),
     ("sse", include_str!("../../../../docs/protocol/sse.md")),
     ("http", include_str!("../../../../docs/protocol/http.md")),
+    (
+        "history",
+        include_str!("../../../../docs/protocol/history.md"),
+    ),
+    (
+        "tokens",
+        include_str!("../../../../docs/protocol/tokens.md"),
+    ),
     (
         "laravel",
         include_str!("../../../../docs/protocol/laravel.md"),
@@ -109,6 +121,7 @@ async fn app(State(context): State<Context>, request: Request) -> Response {
         key: &'a str,
         id: &'a str,
         dashboard: Option<String>,
+        centrifuge: bool,
     }
     if request.method() != Method::GET {
         return Problem::method_not_allowed("GET").into_response();
@@ -117,6 +130,7 @@ async fn app(State(context): State<Context>, request: Request) -> Response {
         Some(app) => Json(App {
             key: &app.key,
             id: app.id.as_str(),
+            centrifuge: app.centrifuge.is_some(),
             dashboard: context.config.playground.map(|at| format!("http://{at}/")),
         })
         .into_response(),

@@ -314,31 +314,72 @@ function snippets(name) {
   const isTls = location.protocol === "https:";
   const port = location.port || (isTls ? 443 : 80);
   const signer = kindOf(word) && '\n  channelAuthorization: { endpoint: "/pusher/auth" }, // at your backend';
-  return {
-    terminal: `dunlin sub ${word}${url}\necho hello | dunlin pub ${word}${url}`,
-    pusher: `import Pusher from "pusher-js";
-
-const pusher = new Pusher(${JSON.stringify(key)}, {
+  const secret = key === "app-key" ? "app-secret" : "SECRET";
+  /** @param {string} options */
+  const client = (options) => `const pusher = new Pusher(${JSON.stringify(key)}, {
   cluster: "", wsHost: "${location.hostname}", ${isTls ? "wssPort" : "wsPort"}: ${port},
-  forceTLS: ${isTls}, enabledTransports: ["ws"],${signer}
-});
-pusher.subscribe("${word}").bind("message", (data) => console.log(data));`,
-    stream: kindOf(word) === "presence-" ? "// Presence channels need a WebSocket."
-      : `const stream = new EventSource("${location.origin}/app/${encodeURIComponent(key)}/sse?channel=${word}${kindOf(word) && "&token=TOKEN"}");
-stream.onmessage = ({ data }) => console.log(data);`,
-    backend: `import Pusher from "pusher";
+  forceTLS: ${isTls}, enabledTransports: ["ws"],${options}
+});`;
+  const subscription = `pusher.subscribe("${word}").bind("message", (data) => console.log(data));`;
+  /** @param {string} query */
+  const stream = (query) => kindOf(word) === "presence-" ? "// Presence channels need a WebSocket."
+    : `const stream = new EventSource("${location.origin}/app/${encodeURIComponent(key)}/sse?channel=${word}${query}${kindOf(word) && "&token=TOKEN"}");
+stream.onmessage = ({ data }) => console.log(data);`;
+  const backend = `import Pusher from "pusher";
 
 const pusher = new Pusher({
-  appId: "${appId}", key: ${JSON.stringify(key)}, secret: "${key === "app-key" ? "app-secret" : "SECRET"}",
+  appId: "${appId}", key: ${JSON.stringify(key)}, secret: "${secret}",
   host: "${location.hostname}", port: ${port}, useTLS: ${isTls},
-});
-await pusher.trigger("${word}", "message", "hello");`,
+});`;
+  return {
+    terminal: `dunlin sub ${word}${url}\necho hello | dunlin pub ${word}${url}\ndunlin history ${word}${url}`,
+    pusher: `import Pusher from "pusher-js";\n\n${client(signer)}\n${subscription}`,
+    stream: stream(""),
+    centrifuge: centrifugeSnippet(word),
+    backend: `${backend}\nawait pusher.trigger("${word}", "message", "hello");`,
+    history: `${backend}
+const answer = await pusher.get({ path: "/channels/${word}/history", params: { limit: 50 } });
+for (const { position, data } of (await answer.json()).publications) console.log(position, data);`,
+    rewind: `// The last 50 messages, and then the new ones. An age works too: rewind=90s.\n${stream("&rewind=50")}`,
+    token: `import { SignJWT } from "jose";
+import Pusher from "pusher-js";
+
+// At your backend. One token can cover many channels, such as "private-team.7.*".
+const auth = await new SignJWT({ sub: "42", subscribe: ["${word}"] })
+  .setProtectedHeader({ alg: "HS256", kid: ${JSON.stringify(key)} }).setExpirationTime("1h")
+  .sign(new TextEncoder().encode("${secret}"));
+
+// In the page. A reconnect needs no request to the backend.
+const customHandler = (_, done) => done(null, { auth });
+${client("\n  channelAuthorization: { customHandler }, userAuthentication: { customHandler },")}
+pusher.signin();
+${subscription}`,
   };
+}
+
+/** @param {string} name */
+function centrifugeSnippet(name) {
+  if (!hasCentrifuge) return "// This app has no [apps.centrifuge] in its configuration. The default app of `dunlin dev` has it.";
+  const signer = kindOf(name) && `import { SignJWT } from "jose";
+
+// At your backend.
+const sign = (claims) => new SignJWT({ sub: "42", ...claims }).setProtectedHeader({ alg: "HS256" })
+  .setExpirationTime("1h").sign(new TextEncoder().encode("${key === "app-key" ? "token-secret" : "SECRET"}"));
+`;
+  const url = `${location.origin.replace(/^http/, "ws")}/app/${encodeURIComponent(key)}/connection/websocket`;
+  return `import { Centrifuge } from "centrifuge";
+${signer}
+// After a reconnect, the SDK fetches the missed messages by itself.
+const client = new Centrifuge("${url}"${signer && ", { getToken: sign }"});
+client.newSubscription("${name}"${signer && ", { getToken: sign }"})
+  .on("publication", ({ data }) => console.log(data))
+  .subscribe();
+client.connect();`;
 }
 
 /**
  * The key and id of the app, and the address of the dashboard.
- * @returns {Promise<{ key: string, id: string, dashboard: string | null }>}
+ * @returns {Promise<{ key: string, id: string, dashboard: string | null, centrifuge: boolean }>}
  */
 async function served() {
   for (let attempt = 0; ; attempt += 1) {
@@ -357,7 +398,7 @@ const ws = new Panel("ws", "WebSocket", "polite");
 const sse = new Panel("sse", "Server-sent events", "off");
 /** These are set when the server has answered. */
 let /** @type {string} */ channel, /** @type {string} */ key, /** @type {string} */ appId, /** @type {string} */ inspector;
-let snippet = "terminal";
+let hasCentrifuge = false, snippet = "terminal";
 /** @type {(() => void)[]} */
 let open = [];
 /** @param {keyof Elements} id @returns {NodeListOf<HTMLButtonElement>} */
@@ -446,7 +487,7 @@ byId("copy").addEventListener("click", async () => {
 
 for (const panel of [ws, sse]) panel.state("connecting");
 served().then((found) => {
-  [key, appId] = [found.key, found.id];
+  [key, appId, hasCentrifuge] = [found.key, found.id, found.centrifuge];
   inspector = `${found.dashboard}#channels/${found.id}/`;
   window.addEventListener("hashchange", () => follow(channelInHash()));
   follow(channelInHash());
