@@ -356,26 +356,4 @@ mod tests {
         assert!(app.allows_origin(None));
         assert!(!app.allows_origin(Some("https://two.example")));
     }
-
-    #[test]
-    fn apps_survive_serialisation() {
-        let mut app = App::new("a".parse().unwrap(), "key", "secret");
-        app.enabled = false;
-        app.allowed_origins = vec![
-            origin::AllowedOrigin::Null,
-            "https://*.example.com:8443".parse().unwrap(),
-        ];
-        app.limits = AppLimits {
-            connections_max: Some(3),
-            connects: Some(Rate { burst: 2, per_s: 1 }),
-            ..AppLimits::default()
-        };
-        app.bounds.users_max = Some(7);
-        app.client_event_rate = app.limits.connects;
-        app.authentication_timeout = Some(Duration::from_millis(1_500));
-        let other = App::new("b".parse().unwrap(), "other", "s");
-        let apps = Apps::new([app, other]).with_alias("1".parse().unwrap());
-        let bytes = rmp_serde::to_vec(&apps).unwrap();
-        assert_eq!(rmp_serde::from_slice::<Apps>(&bytes).unwrap(), apps);
-    }
 }

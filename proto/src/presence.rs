@@ -225,6 +225,7 @@ mod tests {
             },
             user: user.into(),
             is_last,
+            info: None,
         }
     }
 

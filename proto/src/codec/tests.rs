@@ -18,6 +18,8 @@ use crate::publication::Publication;
 use crate::shard::{Fence, MapUpdate, Row, ShardId, Sharding};
 use crate::time::UnixTime;
 
+mod history;
+
 fn gateway() -> GatewayRef {
     GatewayRef {
         id: "gw-1".parse().unwrap(),
