@@ -726,7 +726,7 @@ proptest! {
                     expected = gap.latest.offset.0 + 1;
                 }
                 Step::Attached { .. } | Step::Stored { .. } => {}
-                Step::Welcome { .. } | Step::Refused { .. } | Step::Members { .. } => {
+                Step::Registered { .. } | Step::Welcome { .. } | Step::Refused { .. } | Step::Members { .. } => {
                     prop_assert!(false, "nobody is a member");
                 }
                 Step::Count { .. } => {

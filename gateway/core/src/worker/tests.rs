@@ -135,6 +135,9 @@ impl Bench {
         let request = sse::Request {
             channels: vec![key().channel],
             cursor: vec![None],
+            rewind: None,
+            forbidden: Vec::new(),
+            user: None,
             envelope: false,
             valid_for,
             restores_retry: false,

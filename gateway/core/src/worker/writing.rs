@@ -143,6 +143,9 @@ mod tests {
         let request = sse::Request {
             channels: vec![key().channel, "without-owner".parse().unwrap()],
             cursor: vec![None, None],
+            rewind: None,
+            forbidden: Vec::new(),
+            user: None,
             envelope: false,
             valid_for: None,
             restores_retry: false,

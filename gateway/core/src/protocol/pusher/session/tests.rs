@@ -4,7 +4,7 @@ use serde_json::json;
 use super::*;
 use crate::connection::Limits;
 use crate::protocol::harness::{Channels, Harness, Response};
-use crate::protocol::pusher;
+use crate::protocol::pusher::{self, auth};
 use crate::websocket::PING;
 
 fn app() -> App {
