@@ -43,3 +43,15 @@ unless(withoutBrowser)("a channel shows its members with real times, or that nob
   await visit(page, "#channels/app-id/unheard");
   await reads(page, "article", "Nobody is subscribed.");
 });
+
+unless(withoutBrowser)("a developer traces everything", async (t) => {
+  const page = await open(t, `${process.env.DUNLIN_ADMIN}/#clients`);
+  await page.getByRole("link", { name: "Trace everything" }).click();
+  await reads(page, "main b", /^Live$/);
+  const client = new RawClient(t);
+  const { socket_id } = await client.established();
+  await client.subscribe("traced");
+  await publisher().trigger("traced", "message", "seen live");
+  await reads(page, ".record tr", new RegExp(`subscribe.*${socket_id}.*traced`));
+  await reads(page, ".record tr", /publication.*traced.*seen live/);
+});

@@ -1,9 +1,14 @@
 // Opens dashboards in Chromium.
 
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { after } from "node:test";
+import { AxeBuilder } from "@axe-core/playwright";
 import { chromium } from "playwright-core";
 import { browser as executablePath, browserFlags } from "./support.mjs";
+import { eventually } from "./wait.mjs";
+
+const { SCREENSHOTS } = process.env;
 
 let browser;
 after(() => browser?.close());
@@ -50,3 +55,42 @@ export const visit = (page, hash) =>
     location.hash = hash;
     await new Promise((done) => addEventListener("hashchange", done, { once: true }));
   }, hash);
+
+export const picture = async (page, name) => SCREENSHOTS && page.screenshot({ path: join(SCREENSHOTS, `${name}.png`) });
+
+/** Opens the dialog of an action, reads its plan, and confirms it. */
+export async function act(page, verb, plan, meanwhile = async () => {}) {
+  await page.locator("main button", { hasText: new RegExp(`^${verb}`) }).click();
+  await reads(page, "dialog", plan);
+  await meanwhile();
+  await confirm(page, () => page.locator("dialog button.main").click());
+}
+
+/** Confirms again if the cluster has changed by itself, or if a new leader cannot decide yet. */
+export async function confirm(page, push) {
+  let shown;
+  const isDecided = async () => {
+    await page.locator("dialog button.main:enabled").waitFor();
+    await push();
+    await page.locator("dialog", { hasNotText: "Asking the cluster" }).waitFor();
+    shown = await page.locator("dialog").innerText();
+    return !(await page.locator("dialog button.main").count());
+  };
+  await eventually(() => `a decision: ${shown}`, isDecided, { ms: 120_000, intervalMs: 1_000 });
+  await reads(page, "dialog", "Done.");
+  await page.keyboard.press("Escape");
+}
+
+/** Runs axe-core at the present size, and then checks that the page fits into each of `sizes`. */
+export async function isAccessible(page, name, sizes = [[360, 800], [390, 844], [820, 900], [3840, 900], [1440, 900]]) {
+  // Loading axe-core takes longer than running it, so a page loads it once.
+  const axeSource = (await page.evaluate(() => "axe" in window)) ? ";" : undefined;
+  const { violations } = await new AxeBuilder({ page, axeSource }).setLegacyMode().options({ preload: false, resultTypes: ["violations"] }).analyze();
+  assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], name);
+  for (const [width, height] of sizes) {
+    await page.setViewportSize({ width, height });
+    const wide = await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => done(document.documentElement.scrollWidth))));
+    assert.ok(wide <= width, `${name} is ${wide} px wide at ${width}`);
+    if (width === 390 || width === 1440) await picture(page, `${name}-${width}`);
+  }
+}

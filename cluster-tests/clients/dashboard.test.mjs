@@ -5,16 +5,13 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { readFileSync, readdirSync } from "node:fs";
-import { join } from "node:path";
 import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { AxeBuilder } from "@axe-core/playwright";
-import { open, reads, signIn, visit } from "./dashboard.mjs";
+import { act, confirm, isAccessible, open, picture, reads, signIn, visit } from "./dashboard.mjs";
 import { RawClient, gateways, publisher, unless, withoutBrowser } from "./support.mjs";
-import { eventually } from "./wait.mjs";
 
 const { admins, pids, tokens } = JSON.parse(process.env.DUNLIN_CLUSTER);
-const { SOAK, LIST_MISSED_BARS, SCREENSHOTS, DUNLIN } = process.env;
+const { SOAK, LIST_MISSED_BARS, DUNLIN } = process.env;
 const HOT = "match-ticker";
 const MARKUP = `<img src=x onerror=alert(1)>"'\u202e`;
 const SPELLED = MARKUP.replace("\u202e", "\\u202e");
@@ -28,47 +25,12 @@ const test = unless(withoutBrowser);
 
 const dashboard = (t, hash = "", options = {}) => open(t, `http://${admins.n1}/${hash}`, { token: tokens.admin, ...options });
 const answers = (page, question, say) => reads(page, `.answers > div:has-text("${question}") .say`, new RegExp(`^${say}$`));
-const picture = async (page, name) => SCREENSHOTS && page.screenshot({ path: join(SCREENSHOTS, `${name}.png`) });
 
 function bar(t, what, value, most) {
   t.diagnostic(`figure: ${what}: ${value.toFixed(2)} (bar ${most})`);
   if (!SOAK || value <= most) return;
   assert.ok(LIST_MISSED_BARS, `${what}: ${value}`);
   t.diagnostic(`figure: MISSED ${what}: ${value.toFixed(2)} (at most ${most})`);
-}
-
-/** Opens the dialog of an action, reads its plan, and confirms it. */
-async function act(page, verb, plan, meanwhile = async () => {}) {
-  await page.locator("main button", { hasText: new RegExp(`^${verb}`) }).click();
-  await reads(page, "dialog", plan);
-  await meanwhile();
-  await confirm(page, () => page.locator("dialog button.main").click());
-}
-
-/** Confirms again if the cluster has changed by itself, or if a new leader cannot decide yet. */
-async function confirm(page, push) {
-  let shown;
-  const isDecided = async () => {
-    await page.locator("dialog button.main:enabled").waitFor();
-    await push();
-    await page.locator("dialog", { hasNotText: "Asking the cluster" }).waitFor();
-    shown = await page.locator("dialog").innerText();
-    return !(await page.locator("dialog button.main").count());
-  };
-  await eventually(() => `a decision: ${shown}`, isDecided, { ms: 120_000, intervalMs: 1_000 });
-  await reads(page, "dialog", "Done.");
-  await page.keyboard.press("Escape");
-}
-
-async function isAccessible(page, name) {
-  const { violations } = await new AxeBuilder({ page }).setLegacyMode().options({ preload: false }).analyze();
-  assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], name);
-  for (const [width, height] of [[360, 800], [390, 844], [820, 900], [3840, 900], [1440, 900]]) {
-    await page.setViewportSize({ width, height });
-    const wide = await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => done(document.documentElement.scrollWidth))));
-    assert.ok(wide <= width, `${name} is ${wide} px wide at ${width}`);
-    if (width === 390 || width === 1440) await picture(page, `${name}-${width}`);
-  }
 }
 
 /** The CPU that each process uses in the next `MEASURED_MS`, in percent of a core. */
@@ -140,6 +102,7 @@ test("a hot channel is listed with its reason, and shows where its time goes", a
   await startLoad();
   const page = await dashboard(t);
   await reads(page, ".two tbody tr:first-child", /match-ticker.*30\d.* m?s(many publications|slow|busy)/);
+  await reads(page, ".answers .chart", /^[\d,]+\/s[\d,]+\/s0[\d.]+ (s|min) agonow$/);
   await page.getByRole("link", { name: HOT }).click();
   await reads(page, ".stages", /Through n\d to g\d.*Standby confirms.*To the last client/);
   await reads(page, ".pair tbody", /^g120.*g210/);
@@ -212,7 +175,7 @@ test("a user is found and disconnected", async (t) => {
   await page.locator("#find").fill(user);
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: `user ${user}` }).click();
-  await reads(page, "main", "Signed in at g2.");
+  await reads(page, "main", "Connected at g2.");
   await act(page, "Disconnect", "closed, at g2.", () => reads(page, "dialog code", "O\\u0027Zoë"));
   assert.equal((await client.closed()).code, 4009);
 });

@@ -2,6 +2,7 @@
 
 mod cluster_bars;
 mod cluster_scale;
+mod console_bars;
 mod dashboard;
 mod durable;
 mod faults;

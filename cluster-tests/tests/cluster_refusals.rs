@@ -562,7 +562,7 @@ async fn fresh_processes_expose_what_the_reference_page_lists() -> Result<()> {
 }
 
 /// The configuration of docs/operating/bus.md, with passwords filled in.
-fn two_users() -> Result<String> {
+pub(crate) fn two_users() -> Result<String> {
     let page = std::fs::read_to_string(repository().join("docs/operating/bus.md"))?;
     let mut blocks = page
         .split("```")

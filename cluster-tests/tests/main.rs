@@ -30,6 +30,7 @@ mod compression;
 mod connection_count;
 mod console;
 mod console_page;
+mod console_tools;
 mod costs;
 mod databases;
 mod delivery;

@@ -128,7 +128,7 @@ async fn inspect_errors_say_what_to_try() -> Result<()> {
     for arguments in [
         &["inspect"][..],
         &["inspect", "channel"],
-        &["inspect", "channel", "a b"],
+        &["inspect", "channel", "a\tb"],
         &["inspect", "shards", "--admin", "ftp://x"],
         &["nodes"],
     ] {

@@ -117,6 +117,7 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
         });
         let inspector = Arc::new(started.gateway.inspector.clone());
         let mut admin = host.admin(self.role, status, readiness(serves.clone()), inspector);
+        admin.errands.set_configuration(config);
         admin.tenants = Some(tenants);
         started
             .attach(&mut admin, clients, shutdown.clone())

@@ -92,6 +92,14 @@ enum Command {
     Top(cli::top::Options),
     /// Show the state of a running server or of its cluster.
     Inspect(cli::inspect::Options),
+    /// Print what happens to a user, a connection or a channel, as it happens.
+    Trace(cli::console::trace::Options),
+    /// Say whether a message was written to a user's socket, or why not.
+    Explain(cli::console::explain::Options),
+    /// Publish one event without the secret of its app. Needs cluster:admin.
+    TestEvent(cli::console::test_event::Options),
+    /// Store the state and the settings of all processes in an archive, without secrets and content.
+    SupportBundle(cli::console::bundle::Options),
     /// List, drain, remove or recover the nodes of a cluster, or check a change of them.
     Nodes(cli::nodes::Options),
     /// List, move or pin the shards of a cluster.
@@ -202,6 +210,10 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Status(options) => cli::status::run(&options),
         Command::Top(options) => cli::top::run(&options),
         Command::Inspect(options) => cli::inspect::run(&options),
+        Command::Trace(options) => cli::console::trace::run(&options),
+        Command::Explain(options) => cli::console::explain::run(&options),
+        Command::TestEvent(options) => cli::console::test_event::run(&options),
+        Command::SupportBundle(options) => cli::console::bundle::run(&options),
         Command::Nodes(options) => cli::nodes::run(&options),
         Command::Shards(options) => cli::shards::run(&options),
         Command::Upgrade(options) => cli::upgrade::run(&options),

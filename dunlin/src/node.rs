@@ -96,6 +96,7 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         tenants: Some(tenants),
         ..host.admin(Role::Node, status, ready, Arc::new(member.clone()))
     };
+    admin.errands.set_configuration(&config);
     let parts = Parts {
         node: Some(prepared.part(config.name.clone())),
         gateway: None,

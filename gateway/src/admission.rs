@@ -25,6 +25,11 @@ pub struct SharedAdmission {
 }
 
 impl SharedAdmission {
+    /// The number of connections of an app.
+    pub fn connections_of(&self, app: &AppId) -> u32 {
+        self.lock().connections_of(app)
+    }
+
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             counters: Arc::new(Mutex::new(Admission::new(limits))),

@@ -8,6 +8,7 @@
 //! A WebSocket protocol whose refusals are close codes calls only [`websocket`].
 
 mod compression;
+mod recording;
 pub(crate) mod websocket;
 
 use std::net::IpAddr;
@@ -48,6 +49,7 @@ pub(crate) struct Attempt {
     pub(crate) request: Parts,
     /// The subprotocol of a WebSocket that the response accepts.
     pub(crate) subprotocol: Option<&'static str>,
+    pub(crate) applicant: recording::Applicant,
     transport: Transport,
 }
 
@@ -80,6 +82,7 @@ impl Attempt {
             context,
             request: request.into_parts().0,
             subprotocol: None,
+            applicant: Default::default(),
             transport,
         }
     }
@@ -165,6 +168,7 @@ impl Attempt {
             .cloned();
         let mut agreed = compression::negotiate(self);
         client.compresses = !agreed.is_empty();
+        client.remote = self.remote();
         if let Some(name) = self.subprotocol {
             agreed.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
         }

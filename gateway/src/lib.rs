@@ -64,6 +64,8 @@ pub mod protocol;
 mod publisher;
 mod publishing;
 pub mod rebinding;
+#[expect(clippy::disallowed_methods, reason = "shell: dates events")]
+mod recorder;
 mod request;
 #[expect(clippy::disallowed_methods, reason = "shell: waits for clients")]
 mod restart;
@@ -102,7 +104,10 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::format::Format;
 use proto::inspection::{Answer, Question};
+use proto::message::{QueryAnswer, QueryKind};
+use proto::shard::ShardId;
 pub use publisher::Publisher;
+pub use recorder::Recorder;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -135,6 +140,29 @@ impl Inspector {
     /// few seconds. [`Answer::Unavailable`] contains the reason if no node answered.
     pub async fn ask(&self, question: Question) -> Answer {
         self.mesh.ask(question).await
+    }
+
+    /// Asks the owner of a shard, or of the question's channel.
+    ///
+    /// # Errors
+    /// The owner has refused, or has not answered.
+    pub async fn query(
+        &self,
+        shard: Option<ShardId>,
+        what: QueryKind,
+    ) -> Result<QueryAnswer, ErrorCode> {
+        self.mesh.query(shard, what).await
+    }
+
+    /// Publishes as a backend does.
+    ///
+    /// # Errors
+    /// The owner has refused, or the outcome is unknown.
+    pub async fn publish(
+        &self,
+        order: core::uplink::Order,
+    ) -> Result<core::uplink::Accepted, ErrorCode> {
+        self.mesh.publish(order).await
     }
 
     /// Closes all connections of the user that has this channel, at all gateways.

@@ -196,6 +196,9 @@ async fn serve(
             ended.await.map_err(|_| Error::WorkerPanicked)
         });
     }
+    metrics
+        .recorder
+        .start(workers.iter().map(worker::Handle::access).collect());
     let (to_mesh, to_workers) = (mesh.handle(), workers.clone());
     let mut delay = std::pin::pin!(async {
         let _ = begun.wait_for(|stop| *stop).await;

@@ -227,6 +227,11 @@ impl Mesh {
             if let Some((ticket, caller)) = caller {
                 self.callers.insert(ticket, caller, permit);
             }
+            if let Input::Publish { ticket, order } = &input
+                && let Some(event) = self.output.metrics.recorder.publication(order)
+            {
+                self.callers.trace(*ticket, event);
+            }
             self.edge.handle(now, input, effects);
         }
     }
@@ -248,9 +253,9 @@ impl Mesh {
                     requests.entry(node).or_default().push(request);
                 }
                 Effect::PublishReply((ticket, result)) => {
-                    let outcomes = &self.output.metrics.outcomes;
+                    let metrics = &self.output.metrics;
                     self.callers
-                        .answer_publish(ticket, result, outcomes, workers);
+                        .answer_publish(ticket, result, metrics, workers);
                 }
                 Effect::QueryReply { ticket, result } => self.callers.answer_query(ticket, result),
                 Effect::InspectReply { ticket, answer } => {

@@ -41,6 +41,8 @@ pub use tracer::Tracer;
 pub struct Metrics {
     /// Delays of single channels.
     pub tracer: Tracer,
+    /// What happens to single clients.
+    pub recorder: crate::Recorder,
     /// What happens to users.
     pub outcomes: Outcomes,
     pub(crate) connections: ConnectionMetrics,
@@ -85,6 +87,7 @@ impl Metrics {
         let registrar = &Registrar { registry };
         let metrics = Self {
             tracer: Tracer::default(),
+            recorder: crate::Recorder::default(),
             outcomes: Outcomes::default(),
             connections: ConnectionMetrics::register(registrar)?,
             subscriptions: SubscriptionMetrics::register(registrar)?,

@@ -24,7 +24,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::admission::ConnectionPermit;
 use crate::config::Config;
-use crate::core::worker::NewClient;
+use crate::core::worker::{NewClient, Remote};
 use crate::core::workers::WorkerId;
 use crate::history::Histories;
 use crate::load::LoadGuard;
@@ -35,6 +35,7 @@ use crate::tokens::Tokens;
 use mailbox::Inbox;
 pub(crate) use mailbox::Mailbox;
 pub(crate) use socket::{tune, write_timeout};
+pub(crate) use tasks::Access;
 use tasks::Worker;
 pub(crate) use tls::Encryption;
 
@@ -74,6 +75,7 @@ pub(crate) struct Client {
     pub(crate) permit: ConnectionPermit,
     /// Whether its handshake has agreed on compression.
     pub(crate) compresses: bool,
+    pub(crate) remote: Remote,
     opening: NewClient,
 }
 
@@ -88,6 +90,7 @@ impl Client {
         Self {
             permit,
             compresses: false,
+            remote: Remote::default(),
             opening,
         }
     }
@@ -98,6 +101,7 @@ impl Client {
         Self {
             permit,
             compresses: false,
+            remote: Remote::default(),
             opening,
         }
     }
@@ -129,6 +133,7 @@ pub(crate) struct Environment {
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
     mailbox: Mailbox,
+    access: Access,
     accepts: mpsc::Sender<Takeover>,
     runtime: tokio::runtime::Handle,
     restart: watch::Sender<Option<CloseReason>>,
@@ -138,6 +143,10 @@ impl Handle {
     /// The runtime of its tasks.
     pub(crate) fn runtime(&self) -> tokio::runtime::Handle {
         self.runtime.clone()
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        self.access.clone()
     }
 
     pub(crate) fn mailbox(&self) -> Mailbox {
@@ -172,6 +181,7 @@ pub(crate) fn spawn(
     let (mailbox, inbox) = mailbox::new(Arc::downgrade(&worker));
     let (restart, restarts) = watch::channel(None);
     let handle = Handle {
+        access: Access::to(&worker),
         mailbox,
         accepts,
         runtime: runtime.handle().clone(),

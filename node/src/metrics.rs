@@ -46,6 +46,8 @@ pub struct Metrics {
     pub memory: Arc<MemoryMetrics>,
     /// Webhook deliveries.
     pub jobs: jobs::JobMetrics,
+    /// The live traces of operators, which show webhooks.
+    pub traces: proto_bus::traces::SharedTraces,
     /// Shards that this node serves.
     pub shards_owned: IntGauge,
     /// Requests that were not valid.
@@ -265,6 +267,7 @@ impl Metrics {
             malformed: errors.with_label_values(&[bus, "malformed"]),
             shards: add(registry, ShardFamilies::new()?)?,
             jobs: jobs::JobMetrics::register(registry)?,
+            traces: Default::default(),
             disk: Arc::new(DiskMetrics::register(registry)?), memory: Arc::new(MemoryMetrics::register(registry)?),
             shards_owned: gauge("dunlin_shards_owned", "Shards that this node serves.")?,
             map_version: gauge(

@@ -3,6 +3,7 @@
 mod answer;
 mod conditions;
 mod sender;
+mod traced;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -134,6 +135,8 @@ impl Webhooks {
                     requests.spawn(async move {
                         let began = Timestamp::now();
                         let result = sender.send(&request).await;
+                        let failure = result.as_ref().err().map(|(response, _)| response);
+                        traced::offer(&metrics.traces, &request, failure);
                         metrics
                             .jobs
                             .count(&request, began, Timestamp::now(), result.is_ok());

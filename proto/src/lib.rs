@@ -20,6 +20,7 @@ pub mod channel;
 pub mod codec;
 mod compat;
 pub mod condition;
+pub mod console;
 pub mod content;
 pub mod deliveries;
 pub mod error;

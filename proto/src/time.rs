@@ -68,6 +68,11 @@ impl UnixTime {
         OFFSET.store(secs.saturating_mul(1_000_000), Ordering::Relaxed);
     }
 
+    /// Whole milliseconds since 1970.
+    pub fn millis(self) -> u64 {
+        self.0 / 1_000
+    }
+
     /// Whole seconds since 1970.
     pub fn secs(self) -> u64 {
         self.0 / 1_000_000

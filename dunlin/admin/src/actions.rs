@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use admin_core::journal::{Entry, EventDetails};
 use admin_core::messages::Order;
-use admin_core::plans::{Action, Preview};
-use apps_core::edit::Settings;
+use admin_core::plans::{Action, Plan, Preview};
+use apps_core::edit::{Refusal, Settings};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
@@ -38,10 +38,34 @@ pub(super) struct Change {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ChangeBody {
-    plan: bool,
-    expect: Option<String>,
+    #[serde(flatten)]
+    step: Step,
     pub(super) app: Option<String>,
     pub(super) user: Option<String>,
+}
+
+/// Whether a request asks for a plan, or confirms one.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Step {
+    plan: bool,
+    expect: Option<String>,
+}
+
+impl Step {
+    pub(super) fn needs_plan(&self) -> bool {
+        self.plan || self.expect.is_some()
+    }
+
+    /// The plan, or the refusal of its confirmation. `None`: the action is to be done.
+    pub(super) fn respond(&self, plan: &Plan) -> Option<Response> {
+        if self.plan {
+            return Some(Json(plan).into_response());
+        }
+        let error = plan.refusal(self.expect.as_ref()?)?;
+        let body = json!({ "error": error, "status": 409, "plan": plan });
+        Some((StatusCode::CONFLICT, Json(body)).into_response())
+    }
 }
 
 impl FromRequest<Admin> for Change {
@@ -79,15 +103,11 @@ impl Change {
         perform: impl Future<Output = Response>,
     ) -> Response {
         let Self { admin, body, by } = self;
-        if body.plan || body.expect.is_some() {
+        if body.step.needs_plan() {
             let preview = preview(admin, &action).await;
             let plan = admin.with_view(|seen| action.plan(seen, preview)).await;
-            let Some(expect) = body.expect.as_ref().filter(|_| !body.plan) else {
-                return Json(plan).into_response();
-            };
-            if let Some(error) = plan.refusal(expect) {
-                let body = json!({ "error": error, "status": 409, "plan": plan });
-                return (StatusCode::CONFLICT, Json(body)).into_response();
+            if let Some(response) = body.step.respond(&plan) {
+                return response;
             }
         }
         // Before its consequences.
@@ -132,6 +152,14 @@ impl FromRequest<Admin> for ChangeRequest {
 }
 
 impl ChangeRequest {
+    /// Removes `plan` and `expect` from the body.
+    pub(super) fn take_step(&mut self) -> Result<Step, Refusal> {
+        let own = ["plan", "expect"].map(|key| self.body.remove_entry(key));
+        let own: Settings = own.into_iter().flatten().collect();
+        serde_json::from_value(own.into())
+            .map_err(|error| (400, format!("plan or expect: {error}")))
+    }
+
     /// Records what the sender has done.
     pub(super) fn record(&self, did: String) {
         tracing::info!(by = self.by, "an operator has {did}");

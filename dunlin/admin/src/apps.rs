@@ -1,5 +1,8 @@
 //! `/admin/apps`: lists apps, and changes those that the cluster stores.
 
+use admin_core::api::usage::{AppRange, Usage};
+use admin_core::app_plan;
+use admin_core::plans::Plan;
 use apps_core::edit::{Edit, Refusal, Settings};
 use axum::Router;
 use axum::extract::{Path, State};
@@ -14,7 +17,7 @@ use proto::id::AppId;
 use serde_json::{Value, json};
 
 use super::actions::ChangeRequest;
-use super::{Admin, NOT_A_NODE, problem};
+use super::{Admin, ErrorResponse, NOT_A_NODE, problem, usage};
 
 /// How often a change is made again because another one came first.
 const ATTEMPTS: usize = 50;
@@ -30,18 +33,23 @@ pub(super) fn changing() -> Router<Admin> {
         .route("/admin/apps/{id}/{verb}", post(change))
 }
 
-/// A gateway knows all sources. A node knows the stored apps.
 async fn list(State(admin): State<Admin>) -> Response {
-    let catalog = admin.tenants.as_ref().and_then(node::Tenants::catalog);
-    let listed = match (&admin.apps, catalog) {
-        (Some(listed), _) => listed.borrow().clone(),
-        (None, Some(catalog)) => Listing {
-            apps: dunlin_apps::list([(CLUSTER, &stored(&catalog).collect::<Vec<_>>())]),
-            problems: Vec::new(),
-        },
-        (None, None) => return problem(StatusCode::SERVICE_UNAVAILABLE, STARTING.into()),
-    };
-    Json(json!(listed)).into_response()
+    match listing(&admin) {
+        Some(listed) => Json(json!(listed)).into_response(),
+        None => problem(StatusCode::SERVICE_UNAVAILABLE, STARTING.into()),
+    }
+}
+
+/// A gateway knows all sources. A node knows the stored apps, once it has started.
+pub(super) fn listing(admin: &Admin) -> Option<Listing> {
+    if let Some(listed) = &admin.apps {
+        return Some(listed.borrow().clone());
+    }
+    let catalog = admin.tenants.as_ref()?.catalog()?;
+    Some(Listing {
+        apps: dunlin_apps::list([(CLUSTER, &stored(&catalog).collect::<Vec<_>>())]),
+        problems: Vec::new(),
+    })
 }
 
 async fn add(request: ChangeRequest) -> Response {
@@ -54,16 +62,12 @@ async fn add(request: ChangeRequest) -> Response {
 }
 
 async fn change(Path((id, verb)): Path<(String, String)>, request: ChangeRequest) -> Response {
-    match perform(&id, &verb, &request).await {
-        Ok(answer) => Json(answer).into_response(),
-        Err((status, why)) => problem(
-            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
-            why,
-        ),
-    }
+    let response = perform(&id, &verb, request).await;
+    response.map_err(ErrorResponse::from).into_response()
 }
 
-async fn perform(id: &str, verb: &str, request: &ChangeRequest) -> Result<Value, Refusal> {
+async fn perform(id: &str, verb: &str, mut request: ChangeRequest) -> Result<Response, Refusal> {
+    let step = request.take_step()?;
     let tenants = request
         .admin
         .tenants
@@ -71,19 +75,35 @@ async fn perform(id: &str, verb: &str, request: &ChangeRequest) -> Result<Value,
         .ok_or((404, NOT_A_NODE.to_owned()))?;
     let id: AppId = id.parse().map_err(|error| (400, format!("id: {error}")))?;
     let edit = Edit::of(verb, request.body.clone(), random)?;
+    let mut used = Usage::default();
+    if step.needs_plan() {
+        let range = AppRange {
+            prefix: id.to_string(),
+            ..AppRange::default()
+        };
+        used = usage::of_cluster(&request.admin, range).await?;
+    }
     for _ in 0..ATTEMPTS {
         let catalog = tenants.catalog().ok_or((503, STARTING.to_owned()))?;
-        let (change, app) = prepare(&catalog, &id, edit.clone())?;
-        if let Some(key) = app.as_ref().and_then(AppConfig::key_of_format_2)
-            && request.admin.format().is_one()
-        {
-            let code = ErrorCode::UpgradePending;
-            let why = format!(
-                "{code}: {key} of a stored app needs format 2. {}",
-                code.remedy()
-            );
-            return Err((code.http_status(), why));
+        let prepared = prepare(&request.admin, &catalog, &id, edit.clone());
+        let says = match &prepared {
+            Ok((_, app)) => {
+                let is_enabled = app.as_ref().is_some_and(|app| app.enabled);
+                Ok(app_plan::sentences(&id, &edit, is_enabled, &used))
+            }
+            Err(invalid @ (400, _)) => return Err(invalid.clone()),
+            Err((_, why)) => Err(format!("Not possible: {}.", why.trim_end_matches('.'))),
+        };
+        // The change is stored only on top of this catalog, so the plan holds until then.
+        let known = catalog
+            .entries
+            .get(&id)
+            .and_then(|entry| entry.settings.as_ref());
+        let state = (&id, verb, &request.body, known.map(|text| text.0.expose()));
+        if let Some(response) = step.respond(&Plan::of(says, state)) {
+            return Ok(response);
         }
+        let (change, app) = prepared?;
         let mut own = request
             .admin
             .apps
@@ -97,15 +117,15 @@ async fn perform(id: &str, verb: &str, request: &ChangeRequest) -> Result<Value,
         if tenants.change(change).await.map_err(|why| (503, why))? {
             request.record(format!("{} app {id}", edit.done()));
             let key = app.map(|app| app.key);
-            return Ok(
-                json!({ "id": id, "key": key, "secret": edit.new_secret(), "overridden": is_overridden }),
-            );
+            let answer = json!({ "id": id, "key": key, "secret": edit.new_secret(), "overridden": is_overridden });
+            return Ok(Json(answer).into_response());
         }
     }
     Err((503, "other changes keep coming first; try again".into()))
 }
 
 fn prepare(
+    admin: &Admin,
     catalog: &Catalog,
     id: &AppId,
     edit: Edit,
@@ -130,6 +150,16 @@ fn prepare(
             stored(catalog).find(|other| other.id != app.id && other.key == app.key)
     {
         return Err((409, format!("app {} has this key already", other.id)));
+    }
+    if let Some(key) = app.as_ref().and_then(AppConfig::key_of_format_2)
+        && admin.format().is_one()
+    {
+        let code = ErrorCode::UpgradePending;
+        let why = format!(
+            "{code}: {key} of a stored app needs format 2. {}",
+            code.remedy()
+        );
+        return Err((code.http_status(), why));
     }
     let store = |entry: &mut Entry| {
         entry.settings = settings.map(|settings| settings.to_string().as_str().into());

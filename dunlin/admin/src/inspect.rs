@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use futures_util::stream::{self, StreamExt};
-use proto::channel::ChannelKey;
+use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::id::NodeId;
 use proto::inspection::{Answer, Question};
 use proto::shard::{MapUpdate, ShardId};
@@ -25,6 +25,8 @@ use super::{Admin, problem};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Most nodes that are asked at the same time. A gateway accepts twice as many questions.
 const ASKED_MAX: usize = 32;
+const NEEDS_FORMAT_2: &str = "name: such a channel name needs format 2; see `dunlin upgrade`";
+
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
         .route(
@@ -66,8 +68,7 @@ impl ChannelQuery {
             app: app
                 .parse()
                 .map_err(|error| not_found(format!("app: {error}")))?,
-            channel: name
-                .parse()
+            channel: ChannelName::new(&name, Alphabet::Wide)
                 .map_err(|error| not_found(format!("name: {error}")))?,
         })
     }
@@ -75,6 +76,9 @@ impl ChannelQuery {
 
 async fn channel(State(admin): State<Admin>, Query(which): Query<ChannelQuery>) -> Response {
     match which.key() {
+        Ok(key) if key.channel.format() > admin.format() => {
+            problem(StatusCode::NOT_FOUND, NEEDS_FORMAT_2.into())
+        }
         Ok(key) => ask(&admin, Question::Channel { key }).await,
         Err(problem) => *problem,
     }
@@ -167,6 +171,12 @@ async fn ask(admin: &Admin, question: Question) -> Response {
 }
 
 pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
+    // A node of an earlier release cannot decode such a name.
+    if let Question::Channel { key } | Question::Latest { key } = &question
+        && key.channel.format() > admin.format()
+    {
+        return Answer::Unavailable(NEEDS_FORMAT_2.into());
+    }
     let answer = tokio::time::timeout(PATIENCE, admin.inspector.ask(question)).await;
     answer.unwrap_or_else(|_| {
         Answer::Unavailable(format!("no node answered within {} s", PATIENCE.as_secs()))

@@ -57,7 +57,17 @@ mod access;
 mod actions;
 #[expect(clippy::disallowed_methods, reason = "shell: creates random keys")]
 mod apps;
+mod bundle;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: limits the time of a search"
+)]
+mod channels;
+#[expect(clippy::disallowed_methods, reason = "shell: dates traces")]
+mod console;
 mod dashboard;
+#[expect(clippy::disallowed_methods, reason = "shell: a task for each errand")]
+mod errands;
 #[expect(clippy::disallowed_methods, reason = "shell: gives orders random ids")]
 mod gateways;
 mod inspect;
@@ -77,6 +87,7 @@ mod live;
     reason = "shell: records the time of events"
 )]
 mod notices;
+mod parameters;
 #[expect(clippy::disallowed_methods, reason = "shell: measures at intervals")]
 pub mod reporter;
 mod shards;
@@ -86,6 +97,7 @@ mod shards;
 )]
 pub mod telemetry;
 mod upgrade;
+mod usage;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: asks for vitals at intervals"
@@ -178,6 +190,7 @@ pub struct Admin {
     pub relay: Relay,
     pub journal: watch::Sender<Journal>,
     pub watcher: Arc<Watcher>,
+    pub errands: Arc<errands::Errands>,
     pub roster: Arc<Mutex<Roster>>,
     /// Receives a message when the gateway should disconnect its clients and stop. `None`
     /// if this process is not a gateway of a cluster.
@@ -195,6 +208,7 @@ impl Admin {
     #[expect(clippy::disallowed_methods, reason = "shell: starts a task")]
     pub async fn run(self, listener: TcpListener, parts: Parts, shutdown: watch::Receiver<bool>) {
         let address = listener.local_addr().map(|address| address.to_string());
+        self.errands.sources.set(&parts);
         let reporter = tokio::spawn(reporter::run(
             self.clone(),
             parts,
@@ -252,8 +266,12 @@ impl Admin {
             .route("/admin/status", get(status))
             .merge(inspect::routes())
             .merge(live::routes())
+            .merge(console::routes())
             .merge(shards::reading())
             .merge(apps::reading())
+            .merge(channels::reading())
+            .route("/admin/apps/usage", get(usage::show))
+            .route("/admin/support-bundle", get(bundle::download))
             .merge(jobs::reading())
             .merge(upgrade::reading())
             .layer(from_fn_with_state(
@@ -266,6 +284,7 @@ impl Admin {
             .route("/admin/nodes/{name}/remove", post(remove))
             .merge(shards::changing())
             .merge(apps::changing())
+            .merge(channels::changing())
             .merge(jobs::changing())
             .merge(upgrade::changing())
             .layer(from_fn_with_state(
@@ -422,6 +441,22 @@ fn decided(decided: Result<NodeRef, MemberError>, done: StatusCode) -> Response 
         MemberError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
     };
     problem(status, error.to_string())
+}
+
+/// A status with its reason, for handlers that use `?`.
+struct ErrorResponse(u16, String);
+
+impl From<(u16, String)> for ErrorResponse {
+    fn from((status, why): (u16, String)) -> Self {
+        Self(status, why)
+    }
+}
+
+impl IntoResponse for ErrorResponse {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.0);
+        problem(status.unwrap_or(StatusCode::BAD_GATEWAY), self.1)
+    }
 }
 
 /// An error response.

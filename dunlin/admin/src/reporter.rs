@@ -12,7 +12,6 @@ use admin_core::messages::{
 use admin_core::meter::{
     Demand, Durations, GatewayMeter, GatewayTotals, NodeMeter, NodeTotals, Window,
 };
-use admin_core::outcomes::Outcomes;
 use admin_core::seen::leads;
 use apps_core::FromGateway;
 use dunlin_apps::Mail;
@@ -81,7 +80,6 @@ struct Reporter {
     node: NodeMeter,
     gateway: GatewayMeter,
     demand: Demand,
-    outcomes: Outcomes,
     notices: Notices,
     /// When the process was ready for the first time.
     ready_at: Option<Timestamp>,
@@ -109,7 +107,6 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         node: NodeMeter::default(),
         gateway: GatewayMeter::default(),
         demand: Demand::default(),
-        outcomes: Outcomes::default(),
         notices: Notices::default(),
         ready_at: None,
     };
@@ -136,6 +133,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                         reporter.report(now).await;
                     }
                 }
+                WatchMessage::Inquiry(_, request) => crate::errands::receive_inquiry(&reporter.admin, request),
                 WatchMessage::Load(announcement) => if let Some(part) = &reporter.parts.gateway {
                     part.admission.receive_load(&announcement.load);
                 },
@@ -149,6 +147,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
                 },
             },
             order = orders.next() => match order {
+                Order::Errand(request) => super::errands::receive(&reporter.admin, request),
                 Order::Apps(page) => reporter.send_to_follower(Mail::Page(page)),
                 order => {
                     if matches!(order, Order::Recall { .. }) {
@@ -204,13 +203,14 @@ impl Reporter {
             vitals
                 .timings
                 .retain(|(_, timing)| timing.arrivals + timing.sweeps > 0);
-            self.outcomes.add(now, part.metrics.outcomes.take());
+            let mut outcomes = self.admin.errands.outcomes();
+            outcomes.add(now, part.metrics.outcomes.take());
             for (kind, verdict) in [
                 (of_clients::REQUESTS_FAIL, Verdict::Failed),
                 (of_clients::REQUESTS_LIMITED, Verdict::Limited),
                 (of_clients::REQUESTS_REFUSED, Verdict::Refused),
             ] {
-                conditions::replace(kind, &self.outcomes.causes(verdict));
+                conditions::replace(kind, &outcomes.causes(verdict));
             }
         }
     }
@@ -243,7 +243,9 @@ impl Reporter {
                 }
             });
         let is_failing = self
-            .outcomes
+            .admin
+            .errands
+            .outcomes()
             .since_failure(now)
             .is_some_and(|since| since < FAILING);
         let conditions = conditions::current();
@@ -274,9 +276,10 @@ impl Reporter {
             vitals.conditions = conditions::current();
             vitals.not_ready = (self.admin.ready)().err();
             vitals.is_full = !part.admission.has_room();
-            vitals.failed = self.outcomes.number(&[Verdict::Failed]);
-            vitals.refused = self.outcomes.number(&[Verdict::Limited, Verdict::Refused]);
-            vitals.requests = self.outcomes.rows();
+            let outcomes = self.admin.errands.outcomes();
+            vitals.failed = outcomes.number(&[Verdict::Failed]);
+            vitals.refused = outcomes.number(&[Verdict::Limited, Verdict::Refused]);
+            vitals.requests = outcomes.rows();
             vitals.process = self.process.clone();
             vitals.apps = part
                 .apps

@@ -165,6 +165,7 @@ fn admin(ready: Result<(), String>) -> Admin {
         },
         journal: watch::Sender::default(),
         watcher: Arc::default(),
+        errands: Arc::default(),
         roster: Arc::default(),
         leave: None,
         tenants: None,

@@ -53,7 +53,7 @@ pub struct ListedApp {
     pub app: AppConfig,
     pub source: &'static str,
     /// The source whose app has the same id or key, and is served instead.
-    pub(crate) overridden_by: Option<&'static str>,
+    pub overridden_by: Option<&'static str>,
 }
 
 /// The apps of all sources, for operators.

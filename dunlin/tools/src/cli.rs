@@ -8,6 +8,7 @@ pub mod certs;
 pub mod channels;
 pub mod completions;
 pub mod config;
+pub mod console;
 pub mod disown;
 pub mod history;
 pub mod import;

@@ -160,13 +160,24 @@ impl Connection {
         path: &str,
         token: Option<&Secret>,
     ) -> anyhow::Result<(StatusCode, String)> {
+        let (status, body) = self.download(path, token, ADMIN_ANSWER_BYTES_MAX).await?;
+        Ok((status, String::from_utf8_lossy(&body).into_owned()))
+    }
+
+    /// Sends a GET request with an optional token, for a response that need not be text.
+    pub(crate) async fn download(
+        &mut self,
+        path: &str,
+        token: Option<&Secret>,
+        bytes_max: usize,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
         let mut request = Request::get(path).header(HOST, &self.server.authority);
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, format!("Bearer {}", token.expose()));
         }
         let response = self.send(request.body(Full::default())?).await?;
         let status = response.status();
-        Ok((status, read_up_to(response, ADMIN_ANSWER_BYTES_MAX).await?))
+        Ok((status, read_bytes(response, bytes_max).await?))
     }
 
     /// Sends a POST request with an optional token, and reads the whole response.
@@ -383,12 +394,16 @@ pub(crate) async fn read(response: Response<Incoming>) -> anyhow::Result<String>
 }
 
 async fn read_up_to(response: Response<Incoming>, bytes_max: usize) -> anyhow::Result<String> {
+    Ok(String::from_utf8_lossy(&read_bytes(response, bytes_max).await?).into_owned())
+}
+
+async fn read_bytes(response: Response<Incoming>, bytes_max: usize) -> anyhow::Result<Bytes> {
     let reading = Limited::new(response.into_body(), bytes_max).collect();
     let body = tokio::time::timeout(ANSWER_TIMEOUT, reading)
         .await
         .context("the response did not end in time")?;
     let body = body.map_err(|error| anyhow!("the response was cut off: {error}"))?;
-    Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+    Ok(body.to_bytes())
 }
 
 /// The error code in a response of Dunlin.

@@ -145,6 +145,11 @@ fn take(
 }
 
 impl Admission {
+    /// The number of connections of an app.
+    pub fn connections_of(&self, app: &AppId) -> u32 {
+        self.apps.get(app).map_or(0, |of| of.connections)
+    }
+
     /// A gateway without connections.
     pub fn new(limits: Limits) -> Self {
         Self {

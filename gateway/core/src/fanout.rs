@@ -12,6 +12,8 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
+use proto::position::Position;
+
 use super::hub::{ChannelIndex, Hub, Unfollowed};
 use crate::broadcast::Broadcast;
 
@@ -45,6 +47,8 @@ struct Job {
 
 #[derive(Debug)]
 struct Sweep {
+    /// The position of the channel before its broadcasts.
+    before: Option<Position>,
     broadcasts: Arc<[Arc<Broadcast>]>,
     slots: Range<usize>,
 }
@@ -96,6 +100,11 @@ impl Fanout {
         self.jobs.contains_key(&channel)
     }
 
+    /// During a sweep: the position that all subscribers have reached.
+    pub fn before_sweep(&self, channel: ChannelIndex) -> Option<Position> {
+        self.jobs.get(&channel)?.sweep.as_ref()?.before
+    }
+
     /// What waits for the next sweeps of a channel.
     pub fn waiting(&self, channel: ChannelIndex) -> impl Iterator<Item = &Arc<Broadcast>> {
         let job = self.jobs.get(&channel);
@@ -121,6 +130,7 @@ impl Fanout {
             let count = job.waiting.len().min(TOGETHER);
             let broadcasts: Arc<[_]> = job.waiting.drain(..count).collect();
             self.waiting -= places(&*broadcasts);
+            let before = hub.observe_sweep(channel, &broadcasts);
             if let Some(last) = broadcasts.last() {
                 hub.set_position(channel, last.position());
             }
@@ -128,6 +138,7 @@ impl Fanout {
                 hub.keep(channel, broadcast);
             }
             job.sweep = Some(Sweep {
+                before,
                 broadcasts,
                 slots: 0..hub.begin_sweep(channel),
             });

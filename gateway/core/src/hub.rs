@@ -26,9 +26,11 @@ use slab::Slab;
 use crate::broadcast::{Broadcast, Keeps, View};
 use crate::step::FollowId;
 
+mod progress;
 mod resuming;
 
 pub use crate::workers::ConnectionIndex;
+pub(crate) use progress::Start;
 pub use resuming::{NewMember, ResumeBatch, ResumeOutcome};
 
 /// A channel of this worker. The index is reused after the last subscriber has left.
@@ -52,6 +54,8 @@ struct Channel {
     follow: FollowId,
     /// The position for new subscribers; `None`: the edge does not follow the channel yet.
     position: Option<Position>,
+    /// Each later offset has been a message for all subscribers.
+    dense_from: Offset,
     /// The retained publication for new subscribers of a cache channel.
     kept: Option<Arc<Broadcast>>,
     subscribers: Vec<Subscriber>,
@@ -102,6 +106,12 @@ struct Subscription {
     channel: ChannelIndex,
     list: List,
     slot: u32,
+    /// The connection has been given each later publication. [`NOWHERE`] until its acknowledgement.
+    from: Position,
+    /// Whether it may have been given earlier ones.
+    has_past: bool,
+    /// Whether its session may withhold messages.
+    withholds: bool,
 }
 
 /// The list of a channel that contains a counterpart.
@@ -249,10 +259,17 @@ impl Hub {
                 (List::Subscribers, channel.subscribers.len() - 1)
             }
         };
+        // Most connections have only a few.
+        if self.connections[at].len() < 4 {
+            self.connections[at].reserve_exact(1);
+        }
         self.connections[at].push(Subscription {
             channel: index,
             list,
             slot: slot as u32,
+            from: NOWHERE,
+            has_past: false,
+            withholds: false,
         });
         self.subscriptions += 1;
         match (known, list, channel.position) {
@@ -316,6 +333,7 @@ impl Hub {
             return None;
         }
         channel.position = Some(position);
+        channel.dense_from = position.offset;
         Some(index)
     }
 
@@ -530,6 +548,7 @@ impl Hub {
             key: key.clone(),
             follow: FollowId(self.follows),
             position: None,
+            dense_from: Offset::ZERO,
             kept: None,
             // Most channels have one subscriber.
             subscribers: Vec::with_capacity(1),
@@ -550,6 +569,7 @@ impl Hub {
             channel: index,
             list,
             slot,
+            ..
         } = links.swap_remove(at);
         self.subscriptions -= 1;
         if let Some(moved) = links.get(at) {

@@ -42,6 +42,11 @@ impl Outbox {
         self.frames.is_empty()
     }
 
+    /// The number of frames that are not written completely.
+    pub fn frames(&self) -> usize {
+        self.frames.len()
+    }
+
     /// All waiting bytes.
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -23,6 +23,7 @@ mod keepalive;
 #[doc(hidden)]
 pub mod lines;
 pub mod mastodon;
+mod note;
 mod notice;
 mod opaque;
 pub mod pusher;
@@ -33,6 +34,7 @@ pub mod sse;
 pub use close::{Close, CloseReason, Farewell};
 pub use context::{Action, Activity, Context, Metric, Recover, Subscription, Subscriptions};
 pub use encoding::{Encoded, Encoder, Encoding};
+pub use note::Note;
 pub use notice::{Acknowledgement, Notice, Progress};
 pub use opaque::Opaque;
 pub use session::{Frame, Profile, RequestId, Session, Transport};

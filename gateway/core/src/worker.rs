@@ -58,9 +58,11 @@ mod clients;
 mod counting;
 mod delivery;
 mod held;
+mod inspecting;
 mod interface;
 mod misses;
 mod moving;
+mod observed;
 mod presence;
 mod receiving;
 mod reports;
@@ -73,8 +75,10 @@ mod writing;
 pub use crate::output::Sent;
 pub use crate::protocol::Transport;
 use channels::Channels;
+pub use clients::Remote;
 use clients::{Clients, Task};
 use delivery::Delivery;
+pub use inspecting::Selection;
 pub use interface::{
     Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher, Rewinder,
 };
@@ -132,8 +136,19 @@ impl<S: io::Write> Worker<S> {
         opening: Opening<S>,
         effects: &mut Vec<Effect>,
     ) -> ConnectionIndex {
+        self.open_from(now, opening, &Remote::default(), effects)
+    }
+
+    /// Takes a new connection, and what operators see of its request.
+    pub fn open_from(
+        &mut self,
+        now: Timestamp,
+        opening: Opening<S>,
+        remote: &Remote,
+        effects: &mut Vec<Effect>,
+    ) -> ConnectionIndex {
         self.advance(now);
-        let client = self.clients.open(&self.channels.hub, opening);
+        let client = self.clients.open(&self.channels.hub, opening, remote);
         self.settle(effects);
         client
     }
@@ -147,6 +162,8 @@ impl<S: io::Write> Worker<S> {
         effects: &mut Vec<Effect>,
     ) -> bool {
         self.advance(now);
+        let waiting = self.clients.waiting_frames(client);
+        self.clients.observer.before_input = waiting.map(|frames| (client, frames));
         let (events, violation) = self.reader(client).decode(bytes);
         for event in events {
             let message = self.reader(client).accept(event);
@@ -161,6 +178,7 @@ impl<S: io::Write> Worker<S> {
         }
         self.timers.schedule_session(&mut self.clients, client);
         self.settle(effects);
+        self.clients.observer.before_input = None;
         self.clients.get(client).is_some()
     }
 
@@ -339,6 +357,9 @@ impl<S: io::Write> Worker<S> {
     pub fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.clients.close_turns();
         self.writer().flush();
+        if !self.clients.observer.deliveries.is_empty() {
+            self.clients.emit_deliveries(None);
+        }
         self.settle(effects);
     }
 
@@ -533,6 +554,7 @@ impl<S: io::Write> Worker<S> {
             Task::Depart(departure) => {
                 presence.exit_all(channels, client, &departure);
                 watchlists.remove(client);
+                channels.observe_close(clients, client, *departure.ending);
                 channels.remove(clients, client, &departure.app);
             }
         }

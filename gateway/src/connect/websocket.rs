@@ -37,7 +37,7 @@ pub(crate) async fn accept(
     app: &Arc<App>,
 ) -> Response {
     if let Err(refusal) = attempt.check_rate() {
-        return too_often(&attempt, refusal);
+        return too_often(&attempt, Some(app), refusal);
     }
     let (reason, message) = match attempt.check_app(app).map(|()| attempt.admit(app)) {
         Ok(Ok(permit)) => return upgrade(&attempt, Client::admitted(permit, app, session)).await,
@@ -47,7 +47,7 @@ pub(crate) async fn accept(
                 (CloseReason::OverQuota, Problem::from(refusal).message)
             }
             (_, Limiter::Connections) => (CloseReason::Full, Problem::from(refusal).message),
-            _ => return too_often(&attempt, refusal),
+            _ => return too_often(&attempt, Some(app), refusal),
         },
         Err(problem) if problem.code == ErrorCode::AppDisabled => {
             (CloseReason::AppDisabled, problem.message)
@@ -67,7 +67,7 @@ pub(crate) async fn refuse(
 ) -> Response {
     match attempt.check_rate() {
         Ok(()) => close_with(&attempt, session, app, close).await,
-        Err(refusal) => too_often(&attempt, refusal),
+        Err(refusal) => too_often(&attempt, app, refusal),
     }
 }
 
@@ -84,9 +84,11 @@ pub(crate) fn upgrade_required(headers: &HeaderMap, advice: &str) -> Problem {
     Problem::new(ErrorCode::UpgradeRequired, message)
 }
 
-fn too_often(attempt: &Attempt, refusal: Refusal) -> Response {
+fn too_often(attempt: &Attempt, app: Option<&App>, refusal: Refusal) -> Response {
     attempt.count_refusal(None, RefusalCause::Rate);
-    Problem::from(refusal).into_response()
+    let problem = Problem::from(refusal);
+    attempt.record_refusal(app, problem.code.as_str(), &problem.message);
+    problem.into_response()
 }
 
 async fn close_with(
@@ -101,6 +103,7 @@ async fn close_with(
         reason => RefusalCause::Request(Outcome::of_status(400, reason.label())),
     };
     attempt.count_refusal(app, cause);
+    attempt.record_refusal(app, close.reason.label(), &close.message);
     match attempt.context.admission.permit_refused() {
         Some(permit) => upgrade(attempt, Client::refused(permit, session.farewell(&close))).await,
         None => Problem::new(ErrorCode::OverCapacity, close.message).into_response(),
@@ -124,6 +127,7 @@ async fn upgrade(attempt: &Attempt, client: Client) -> Response {
         Ok(head) => attempt.hand_over(head, client).await,
         Err(cause) => {
             let message = format!("the WebSocket handshake is not valid: {cause}");
+            attempt.record_refusal(None, "bad_handshake", &message);
             Problem::new(ErrorCode::BadRequest, message).into_response()
         }
     }

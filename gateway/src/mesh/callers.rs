@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use proto::console::Event;
 use proto::error::ErrorCode;
 use proto::inspection::Answer;
 use proto::message::QueryAnswer;
@@ -12,7 +13,7 @@ use super::handle::Caller;
 use crate::core::uplink::{Accepted, Ticket};
 use crate::core::worker::{self, Publisher};
 use crate::in_flight::Permit;
-use crate::metrics::Outcomes;
+use crate::metrics::Metrics;
 use crate::worker::Mailbox;
 
 /// Each caller stays until its answer, which the edge gives by a deadline. A caller that no longer
@@ -21,6 +22,8 @@ use crate::worker::Mailbox;
 pub(super) struct Callers {
     /// The permit counts the bytes of a publish until its answer.
     waiting: HashMap<Ticket, (Caller, Option<Arc<Permit>>)>,
+    /// The publishes that have begun during a trace.
+    traced: HashMap<Ticket, Box<Event>>,
 }
 
 impl Callers {
@@ -29,18 +32,31 @@ impl Callers {
         assert!(earlier.is_none(), "a ticket is issued once");
     }
 
+    pub(super) fn trace(&mut self, ticket: Ticket, event: Event) {
+        self.traced.insert(ticket, Box::new(event));
+    }
+
     pub(super) fn answer_publish(
         &mut self,
         ticket: Ticket,
         result: Result<Accepted, ErrorCode>,
-        outcomes: &Outcomes,
+        metrics: &Metrics,
         workers: &[Mailbox],
     ) {
+        if !self.traced.is_empty()
+            && let Some(mut event) = self.traced.remove(&ticket)
+        {
+            event.position = result.ok().map(|accepted| accepted.position);
+            event.reason = result.err().map(|code| code.as_str().into());
+            metrics.recorder.observe(event);
+        }
         match self.take(ticket) {
             Some(Caller::Backend(answer)) => drop(answer.send(result)),
             Some(Caller::Client(publisher, app)) => {
                 let outcome = result.map_or_else(Outcome::from, |_| Outcome::ACCEPTED);
-                outcomes.count(Some(&app), Operation::Publish, outcome);
+                metrics
+                    .outcomes
+                    .count(Some(&app), Operation::Publish, outcome);
                 if let Err(code) = result {
                     reject(publisher, code, workers);
                 }

@@ -115,6 +115,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
 fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
     let code = problem.code;
     attempt.count_refusal(app, RefusalCause::of(code));
+    attempt.record_refusal(app, code.as_str(), &problem.message);
     let mut response = problem.into_response();
     // Without this header the page cannot read the reason.
     if let Some(app) = app.filter(|_| code != ErrorCode::ForbiddenOrigin) {
@@ -137,6 +138,9 @@ async fn authorize(
         Some(token) => Some(attempt.context.verify_token(app, token).await?),
         None => None,
     };
+    if let Some(user) = grant.as_ref().and_then(|grant| grant.user.as_ref()) {
+        attempt.applicant.user.get_or_init(|| Arc::clone(&user.id));
+    }
     for channel in &stream.channels {
         let why = match (channel.kind(), &grant) {
             _ if app.is_open(channel) => continue,
@@ -148,6 +152,10 @@ async fn authorize(
             (_, None) => "an event stream of this channel needs a token",
         };
         let message = format!("{channel}: {why}");
+        attempt
+            .applicant
+            .channel
+            .get_or_init(|| channel.clone().into());
         return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
     }
     Ok(grant)

@@ -5,6 +5,7 @@
 //! holds it for at most one slice.
 
 mod accepting;
+mod access;
 mod sockets;
 
 use std::collections::HashMap;
@@ -32,6 +33,7 @@ use crate::mesh;
 use crate::metrics::Metrics;
 use crate::protocol::{CloseReason, Frontends};
 use crate::tokens::Tokens;
+pub(crate) use access::Access;
 
 /// Bytes that one read takes. All connections share one buffer.
 const READ_BYTES: usize = 16 * 1_024;
@@ -150,6 +152,7 @@ impl Worker {
                         frontend.report(&report);
                     }
                 }
+                Effect::Observed(event) => self.metrics.recorder.observe(event),
                 Effect::Lookup(lookup) => self.look_up(lookup),
                 Effect::Rewind(rewinder) => {
                     let histories = self.histories.clone();
@@ -339,6 +342,7 @@ impl Worker {
 
     /// Looks after the connections.
     pub(super) async fn tick(self: &Arc<Self>) {
+        self.update_traces();
         while self.call(|state| {
             let effects = &mut state.effects;
             state.core.tick(Timestamp::now(), TICK_SLICE, effects)

@@ -47,6 +47,8 @@ pub mod permissions;
 mod queue;
 mod switching;
 pub mod ticks;
+#[expect(clippy::disallowed_methods, reason = "shell: dates events")]
+pub mod traces;
 
 pub use memory::MemoryBus;
 pub use nats::{ConnectError, NatsBus, NatsOptions};

@@ -2,7 +2,10 @@
 //! added, but not removed or changed. The types are separate from the ones on the bus, which may
 //! change with the protocol between processes.
 
+pub mod channels;
+pub mod console;
 pub mod contents;
 pub mod inspect;
 pub mod jobs;
 pub mod shards;
+pub mod usage;

@@ -34,7 +34,7 @@ pub struct Board {
 }
 
 /// The last vitals of a process.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct LastVitals<T> {
     pub vitals: T,
     /// At the last tick.

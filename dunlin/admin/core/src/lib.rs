@@ -10,10 +10,14 @@
 //! ```
 
 pub mod api;
+pub mod app_plan;
 pub mod board;
+pub mod bundle;
 pub mod channel;
 mod compat;
+pub mod console;
 mod delays;
+pub mod errand;
 pub mod escape;
 pub mod findings;
 pub mod incidents;

@@ -31,8 +31,12 @@ pub const APPS_MAX: usize = 16;
 #[serde(untagged)]
 pub enum WatchMessage {
     Apps(Envelope),
-    Notice { notice: Notice },
+    Notice {
+        notice: Notice,
+    },
     Load(proto::load::Announcement),
+    /// From a gateway, after any text. Earlier releases would take an object for a `Watch`.
+    Inquiry(String, crate::errand::Request),
     Watch(Watch),
 }
 
@@ -117,6 +121,8 @@ pub enum Order {
         gateway: GatewayId,
         task: Task,
     },
+    /// Some processes have to do something, and to reply with its result.
+    Errand(crate::errand::Request),
     /// An operator has acted. All processes record it.
     Record(Entry),
     /// A node has started, and asks another one for the events of its absence.

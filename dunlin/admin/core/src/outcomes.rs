@@ -118,15 +118,19 @@ impl Outcomes {
     pub fn rows(&self) -> Vec<Requests> {
         let mut rows: Vec<_> = self.period.total.0.iter().collect();
         rows.sort_by_key(|((.., outcome), number)| (outcome.verdict, u64::MAX - **number));
-        let rows = rows.into_iter().take(ROWS_MAX);
-        rows.map(|((app, operation, outcome), number)| Requests {
-            app: app.clone(),
-            operation: *operation,
-            verdict: outcome.verdict,
-            reason: outcome.reason.into(),
-            count: *number,
-        })
-        .collect()
+        rows.into_iter().take(ROWS_MAX).map(row).collect()
+    }
+
+    /// The requests of one app in the last minute.
+    pub fn last_minute(&self, app: &AppId) -> impl Iterator<Item = Requests> {
+        let first = (
+            Some(app.clone()),
+            Operation::Connect,
+            proto::outcome::Outcome::FIRST,
+        );
+        let rows = self.minute.total.0.range(first..);
+        rows.take_while(move |((of, ..), _)| of.as_ref() == Some(app))
+            .map(row)
     }
 
     /// The number of requests of the last ten seconds that have one of these verdicts.
@@ -135,6 +139,16 @@ impl Outcomes {
         rows.filter(|((.., outcome), _)| verdicts.contains(&outcome.verdict))
             .map(|(_, number)| number)
             .sum()
+    }
+}
+
+fn row(((app, operation, outcome), number): (&proto::outcome::Key, &u64)) -> Requests {
+    Requests {
+        app: app.clone(),
+        operation: *operation,
+        verdict: outcome.verdict,
+        reason: outcome.reason.into(),
+        count: *number,
     }
 }
 

@@ -150,6 +150,17 @@ impl Action {
 }
 
 impl Plan {
+    /// A plan with these sentences, or blocked for this reason. It holds while `state` is the same.
+    pub fn of(says: Result<Vec<String>, String>, state: impl Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        state.hash(&mut hasher);
+        Self {
+            blocked: says.as_ref().err().cloned(),
+            says: says.unwrap_or_default(),
+            expect: format!("{:016x}", hasher.finish()),
+        }
+    }
+
     /// Why the confirmation of an earlier plan is refused.
     pub fn refusal(&self, expect: &str) -> Option<&str> {
         let changed = "The cluster has changed since the plan was made.";

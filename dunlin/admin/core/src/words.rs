@@ -18,7 +18,7 @@ pub fn count(value: u64) -> String {
 }
 
 /// A number with its noun: 1 shard, 2 shards.
-pub(crate) fn counted(value: u64, noun: &str) -> String {
+pub fn counted(value: u64, noun: &str) -> String {
     format!(
         "{} {noun}{}",
         count(value),

@@ -13,9 +13,15 @@ import { Refused, SignedOut, base, json, session } from "./server.js";
  * @property {object} [body]
  * @property {string[]} [nodes] to choose from
  * @property {boolean} [isFinal] the name of the object has to be typed
+ * @property {(answer: any) => unknown} [result] what to show when it is done
  */
 
 export const dialog = /** @type {HTMLDialogElement} */ (part("dialog"));
+// A result can contain a secret.
+dialog.addEventListener("close", () => dialog.open || dialog.replaceChildren());
+
+/** One word for a shell. @param {string} text */
+export const quoted = (text) => (/^[\w.:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
 /** @param {string} name @param {NodeRow} node */
 export const nodeActions = (name, node) =>
@@ -82,8 +88,8 @@ export const jobActions = (filter) =>
   );
 
 /** @param {Action} action */
-const button = (action, text = `${action.verb} ${action.object}`) =>
-  h("button", { onclick: () => open(action) }, `${text}…`);
+export const button = (action, text = `${action.verb} ${action.object}`) =>
+  h("button", { onclick: () => openAction(action) }, `${text}…`);
 
 /** Why this viewer can only be shown the command. */
 function restriction() {
@@ -112,11 +118,13 @@ const RETRY_MS = 3_000;
 let latest = 0;
 
 /** @param {Action} action */
-function open(action) {
+export function openAction(action) {
   const restricted = restriction();
   let [node, typed, problem, isDone] = [action.nodes?.[0] ?? "", "", "", false];
   /** @type {Plan | undefined} */
   let plan;
+  /** @type {unknown} */
+  let outcome;
   /** @param {{ plan: true } | { expect?: string }} wish */
   const send = async (wish) => {
     const mine = ++latest;
@@ -131,7 +139,9 @@ function open(action) {
     else if (answer instanceof SignedOut) problem = `Nothing was done: ${answer.message}.`;
     else if (answer instanceof Error) problem = "There was no answer. The events show whether anything was done.";
     else if ("plan" in wish) plan = answer;
-    else isDone = true;
+    else [isDone, outcome] = [true, answer];
+    // A new secret must not be lost because the dialog was closed too early.
+    if (isDone && action.result && !dialog.open) dialog.showModal();
     draw();
     // What blocks a plan often passes by itself.
     if (plan?.blocked) setTimeout(() => mine === latest && dialog.open && send({ plan: true }), RETRY_MS);
@@ -169,10 +179,10 @@ function open(action) {
       h(
         "div",
         { role: "status" },
-        h("p.bad", {}, plan?.blocked ?? problem),
-        (plan?.says ?? [restricted || waiting]).map((text) => h("p", {}, text)),
+        h("p.bad", {}, foreign(plan?.blocked ?? problem)),
+        (plan?.says ?? [restricted || waiting]).map((text) => h("p", {}, text && foreign(text))),
       ),
-      h("code", {}, foreign(command(action, node))),
+      isDone && action.result ? h("div", {}, action.result(outcome)) : h("code", {}, foreign(command(action, node))),
       action.isFinal &&
         !restricted &&
         h("label", {}, `Type ${action.object} to confirm`, h("input", { oninput, autocomplete: "off" })),

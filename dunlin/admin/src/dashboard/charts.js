@@ -1,24 +1,62 @@
 // Small charts. The text beside each one says the same, so screen readers skip them.
 
 import { h } from "./dom.js";
+import { count } from "./format.js";
+
+/** @typedef {{ least: number, label: (value: number) => string }} Scale an axis, which reaches at least `least` */
+
+/** @type {Scale} */
+export const MICROSECONDS = {
+  least: 1_000,
+  label: (us) => (us < 1e6 ? `${count(us / 1e3)} ms` : `${count(us / 1e6)} s`),
+};
+
+/** @param {string} unit @returns {Scale} */
+export const counted = (unit, plural = unit) => ({
+  least: 2,
+  label: (value) => count(value) + (value === 1 ? unit : plural),
+});
 
 /** @param {string} look @param {...unknown} shapes in a square of 100 */
 const chart = (look, ...shapes) =>
   h(`svg.${look}`, { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" }, shapes);
 
-/** Lines over time, from zero to the highest value. The first one is filled. @param {...number[]} series */
-export function trend(...series) {
-  const top = Math.max(1, ...series.flat());
+/** The end of an axis: the next round number whose half is round too. @param {number} value */
+function ceiling(value) {
+  const power = 10 ** Math.floor(Math.log10(value));
+  return power * ([1, 2, 4, 6, 8].find((digit) => digit * power >= value) ?? 10);
+}
+
+/**
+ * Lines over time, with axes. The first one is filled.
+ * @param {Scale} scale @param {number} step seconds between two values @param {...number[]} series
+ */
+export function trend({ least, label }, step, ...series) {
+  const top = ceiling(Math.max(least, ...series.flat()));
   const line = (/** @type {number[]} */ values) => {
     const points = values.length > 1 ? values : [values[0] ?? 0, values[0] ?? 0];
     return points
-      .map((value, i) => `${((100 * i) / (points.length - 1)).toFixed(1)} ${(100 - (96 * value) / top).toFixed(1)}`)
+      .map((value, i) => `${((100 * i) / (points.length - 1)).toFixed(1)} ${(100 - (100 * value) / top).toFixed(1)}`)
       .join("L");
   };
-  return chart(
-    "trend",
-    h("path.area", { d: `M0 100L${line(series[0])}V100z` }),
-    series.map((values) => h("path.line", { d: `M${line(values)}` })),
+  const axis = (/** @type {string} */ name, /** @type {string[]} */ labels) =>
+    h(
+      `div.${name}`,
+      {},
+      labels.map((text) => h("span", {}, text)),
+    );
+  const seconds = step * Math.max(1, series[0].length - 1);
+  return h(
+    "div.chart",
+    { "aria-hidden": "true" },
+    axis("values", [label(top), label(top / 2), "0"]),
+    chart(
+      "trend",
+      h("path.area", { d: `M0 100L${line(series[0])}V100z` }),
+      h("path.grid", { d: "M0 0H100M0 50H100M0 0V100H100" }),
+      series.map((values) => h("path.line", { d: `M${line(values)}` })),
+    ),
+    axis("times", [seconds < 120 ? `${seconds} s ago` : `${count(seconds / 60)} min ago`, "now"]),
   );
 }
 

@@ -93,3 +93,12 @@ export const facts = (rows) =>
     {},
     rows.filter(([, value]) => value).map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
   );
+
+/** @param {unknown} heading @param {...unknown} children */
+export const section = (heading, ...children) => h("section", {}, h("h2", {}, heading), ...children);
+
+/** Most characters of a client's data in a cell. */
+export const EXCERPT_MAX = 300;
+
+/** @param {string} text */
+export const excerpt = (text) => [foreign(text.slice(0, EXCERPT_MAX)), text.length > EXCERPT_MAX && "…"];

@@ -9,6 +9,12 @@ const optional = (format) => (value) => (value === null || value === undefined ?
 export const count = optional((value) => (value < 10 ? tenths : whole).format(value));
 export const percent = optional((value) => `${value}%`);
 
+/** @param {number} number @param {string} noun */
+export const amount = (number, noun, plural = `${noun}s`) => `${count(number)} ${number === 1 ? noun : plural}`;
+
+/** @param {string} code such as `bad_signature` */
+export const words = (code) => code.replaceAll("_", " ");
+
 export const delay = optional((micros) => {
   if (micros < 10_000) return `${(micros / 1e3).toFixed(1)} ms`;
   return micros < 1e6 ? `${Math.floor(micros / 1e3)} ms` : `${tenths.format(micros / 1e6)} s`;

@@ -4,21 +4,45 @@ import { dialog } from "./actions.js";
 import { href, place } from "./address.js";
 import { dim, fill, foreign, h, part, title } from "./dom.js";
 import { count, named, time } from "./format.js";
+import { apps } from "./screens/apps.js";
 import { channels } from "./screens/channels.js";
+import { clients, connections, users } from "./screens/clients.js";
+import { errors } from "./screens/errors.js";
 import { events } from "./screens/events.js";
-import { find, users } from "./screens/find.js";
+import { explain } from "./screens/explain.js";
+import { find } from "./screens/find.js";
 import { help } from "./screens/help.js";
 import { jobs } from "./screens/jobs.js";
 import { overview } from "./screens/overview.js";
 import { dashboardOf, gateways, nodes } from "./screens/processes.js";
 import { shards } from "./screens/shards.js";
+import { support } from "./screens/support.js";
+import { trace } from "./screens/trace.js";
 import { Refused, SignedOut, hasToken, keepToken, session } from "./server.js";
 import { follow } from "./stream.js";
 
 const SCREENS = new Map(
-  Object.entries({ overview, channels, events, shards, gateways, nodes, jobs, find, users, help }),
+  Object.entries({
+    overview,
+    channels,
+    events,
+    shards,
+    gateways,
+    nodes,
+    jobs,
+    find,
+    users,
+    help,
+    clients,
+    connections,
+    errors,
+    explain,
+    trace,
+    apps,
+    support,
+  }),
 );
-const MENU = ["Overview", "Channels", "Events", "Shards", "Gateways", "Nodes", "Jobs"];
+const MENU = ["Overview", "Clients", "Channels", "Errors", "Apps", "Events", "Shards", "Gateways", "Nodes", "Jobs"];
 const field = /** @type {HTMLInputElement} */ (part("#find"));
 
 /** @type {State | undefined} */
@@ -33,10 +57,11 @@ let shownPath = "";
 function show() {
   const [asked, ...path] = place().path;
   const name = SCREENS.has(asked) ? asked : "overview";
+  const entry = ["users", "connections", "explain"].includes(name) ? "clients" : name;
   fill(
     part("nav"),
     MENU.map((text) =>
-      h("a", { href: href([text.toLowerCase()]), "aria-current": text.toLowerCase() === name && "page" }, text),
+      h("a", { href: href([text.toLowerCase()]), "aria-current": text.toLowerCase() === entry && "page" }, text),
     ),
   );
   if (state) fill(part("main"), SCREENS.get(name)?.(state, path));
@@ -152,6 +177,8 @@ field.form?.addEventListener("submit", (event) => {
 addEventListener("resize", show);
 addEventListener("details", show);
 addEventListener("hashchange", () => {
+  // Fields show what the address says, also after a step back.
+  for (const form of part("main").querySelectorAll("form")) form.reset();
   // Another order or filter is still the same screen.
   if (!state || shownPath === href(place().path)) return show();
   shownPath = href(place().path);
@@ -162,7 +189,8 @@ addEventListener("hashchange", () => {
   (part(".results a") ?? part("h1")).focus();
 });
 addEventListener("keydown", (event) => {
-  if (dialog.open || event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey || event.altKey) return;
+  const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLTextAreaElement;
+  if (dialog.open || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key === "?") location.hash = "help";
   if (event.key !== "/") return;
   event.preventDefault();

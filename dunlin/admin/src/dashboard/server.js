@@ -69,18 +69,31 @@ export async function openSession() {
   });
 }
 
-/** @type {{ path: string, at?: number, waits?: boolean, value?: any, error?: string }} */
-let opened = { path: "" };
+/** The pause between requests that reach all gateways. */
+export const SELDOM_MS = 3_000;
+/** The pause for an answer that must stand still while it is read. */
+export const ONCE = Infinity;
+
+/** The requests of the open screen. @type {Map<string, { at?: number, waits?: boolean, value?: any, error?: string }>} */
+const opened = new Map();
+addEventListener("hashchange", () => opened.clear());
+
+export const redraw = () => dispatchEvent(new Event("details"));
+
+export function renewDetails() {
+  opened.clear();
+  redraw();
+}
 
 /**
- * The details of the thing that is open. They are requested once for each state, and their arrival
- * is the event `details`.
+ * The details of the thing that is open. They are requested at most once for each state, and their
+ * arrival is the event `details`.
  * @param {State} state @param {string} path
  */
-export function details(state, path) {
-  if (opened.path !== path) opened = { path };
-  const asked = opened;
-  if (asked.at !== state.at && !asked.waits) {
+export function details(state, path, pauseMs = 1) {
+  const asked = opened.get(path) ?? {};
+  opened.set(path, asked);
+  if (!asked.waits && (asked.at === undefined || Math.abs(state.at - asked.at) >= pauseMs)) {
     Object.assign(asked, { at: state.at, waits: true });
     void json(path)
       .then(
@@ -89,7 +102,7 @@ export function details(state, path) {
       )
       .then((result) => {
         Object.assign(asked, result, { waits: false });
-        dispatchEvent(new Event("details"));
+        redraw();
       });
   }
   return asked;

@@ -22,9 +22,10 @@ export const numbers = (heading, value, format) => [`#${heading}`, (row) => form
  * @param {string} caption for screen readers
  * @param {T[]} rows in the order that applies until a heading is clicked
  * @param {Column<T>[]} columns
- * @param {{ sortable?: boolean, look?: (row: T) => string }} [options] `look` is the class of a row
+ * @param {{ sortable?: boolean, stacks?: boolean, look?: (row: T) => string }} [options] `look` is the class of
+ *   a row. With `stacks`, narrow screens show the cells of a row below each other.
  */
-export function table(caption, rows, columns, { sortable, look } = {}) {
+export function table(caption, rows, columns, { sortable, stacks, look } = {}) {
   const { path, query } = place();
   const sorted = [...rows];
   const classes = columns.map(
@@ -37,7 +38,7 @@ export function table(caption, rows, columns, { sortable, look } = {}) {
     const sign = Number(query.get("sort") === key) - Number(query.get("sort") === `-${key}`);
     sorted.sort((a, b) => sign * compare(value(a), value(b)));
     const descends = sign ? sign > 0 : heading.includes("#");
-    const next = h("a", { href: href(path, { sort: descends ? `-${key}` : key }) }, text);
+    const next = h("a", { href: href(path, { ...Object.fromEntries(query), sort: descends ? `-${key}` : key }) }, text);
     return h(
       `th${classes[i]}`,
       { scope: "col", "aria-sort": sign !== 0 && (sign > 0 ? "ascending" : "descending") },
@@ -48,10 +49,16 @@ export function table(caption, rows, columns, { sortable, look } = {}) {
     h(
       `tr.${look?.(row) ?? ""}`,
       {},
-      columns.map(([, cell], i) => h(`td${classes[i]}`, {}, cell(row))),
+      columns.map(([, cell], i) => h(`td${classes[i]}`, { "data-label": stacks && head[i].textContent }, cell(row))),
     ),
   );
-  return h("table", {}, h("caption.hidden", {}, caption), h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
+  return h(
+    stacks ? "table.stacks" : "table",
+    {},
+    h("caption.hidden", {}, caption),
+    h("thead", {}, h("tr", {}, head)),
+    h("tbody", {}, body),
+  );
 }
 
 /** @param {number | string} a @param {number | string} b */

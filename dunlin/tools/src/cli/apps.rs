@@ -10,6 +10,7 @@ use dunlin_config::values;
 use proto::id::AppId;
 use serde_json::Value;
 
+use super::console::Confirmation;
 use super::inspect::{AdminTarget, print};
 use super::table::Table;
 use crate::terminal::{self, note, printable};
@@ -51,6 +52,8 @@ struct AppTarget {
     #[arg(value_parser = values::text::<AppId>())]
     id: AppId,
     #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
     at: AdminTarget,
 }
 
@@ -69,7 +72,7 @@ struct Keys {
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let (verb, AppTarget { id, at }, body) = match &options.command {
+    let (verb, target, body) = match &options.command {
         Command::List(at) => return list(at),
         Command::Add(keys) => ("add", &keys.app, keys.read()?),
         Command::Set(keys) => ("set", &keys.app, keys.read()?),
@@ -82,7 +85,11 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         Command::Enable(app) => ("enable", app, Settings::new()),
         Command::Remove(app) => ("remove", app, Settings::new()),
     };
-    let answer = at.submit(&format!("/admin/apps/{id}/{verb}"), &body.into())?;
+    let (id, at) = (&target.id, &target.at);
+    let path = format!("/admin/apps/{id}/{verb}");
+    let Some(answer) = target.confirmation.submit(at, &path, body.into())? else {
+        return Ok(());
+    };
     if answer["overridden"] == true {
         note(
             "a gateway has an app with this id or key in its configuration or database, which wins over the stored one",

@@ -14,12 +14,11 @@ use clap::{Args, Subcommand};
 use dunlin_config::environment;
 use dunlin_config::exit::{Exit, Failure};
 use hyper::StatusCode;
-use proto::channel::ChannelName;
 use proto::error::ErrorCode;
-use proto::id::{AppId, NodeId};
-use proto::mastodon;
+use proto::id::NodeId;
 use serde::de::DeserializeOwned;
 
+use super::console::{self, ChannelChoice};
 use super::table::Table;
 use crate::client::{Connection, Server, code, problem};
 use crate::terminal::{json, one_line};
@@ -77,23 +76,13 @@ enum Question {
     },
     /// Show one channel: its owner, its position, its history, and the gateways that follow it.
     Channel {
-        /// Name of the channel. For Mastodon, its name in Redis, such as timeline:public.
-        #[arg(value_parser = channel)]
-        name: (ChannelName, Option<AppId>),
-        /// Id of the app.
-        #[arg(long, value_name = "ID", default_value = "app-id")]
-        app: AppId,
+        #[command(flatten)]
+        channel: ChannelChoice,
         #[command(flatten)]
         at: AdminTarget,
     },
-}
-
-/// A channel, and its app if the name implies one.
-fn channel(text: &str) -> Result<(ChannelName, Option<AppId>), String> {
-    match text.strip_prefix("timeline:").and_then(mastodon::channel) {
-        Some(name) => Ok((name, Some(mastodon::app()))),
-        None => Ok((text.parse().map_err(|why| format!("{why}"))?, None)),
-    }
+    #[command(flatten)]
+    Console(console::Question),
 }
 
 /// The server to query, and the output format.
@@ -131,12 +120,13 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             let question = format!("busiest{}", query.unwrap_or_default());
             at.ask(&question, |busiest| print_busiest(&busiest))
         }
-        Question::Channel { name, app, at } => {
-            let (name, app) = (&name.0, name.1.as_ref().unwrap_or(app));
+        Question::Console(question) => return console::inspect(question),
+        Question::Channel { channel, at } => {
+            let key = channel.key()?;
             let mut query = form_urlencoded::Serializer::new(String::from("channel?"));
             query
-                .append_pair("app", app.as_str())
-                .append_pair("name", name.as_str());
+                .append_pair("app", key.app.as_str())
+                .append_pair("name", key.channel.as_str());
             at.ask(&query.finish(), |channel| print_channel(&channel))
         }
     };
@@ -192,7 +182,7 @@ impl AdminTarget {
         answer.map_err(|error| Exit::Unavailable.with(error))
     }
 
-    async fn get(&self, path: &str) -> anyhow::Result<(StatusCode, String)> {
+    pub(super) async fn get(&self, path: &str) -> anyhow::Result<(StatusCode, String)> {
         let token = environment::admin_token();
         let mut connection = self.connect().await?;
         connection.get_with_token(path, token.as_ref()).await
@@ -236,7 +226,7 @@ impl AdminTarget {
         changed.map_err(|error: anyhow::Error| Exit::Unavailable.with(error))
     }
 
-    async fn connect(&self) -> anyhow::Result<Connection> {
+    pub(super) async fn connect(&self) -> anyhow::Result<Connection> {
         self.admin.connect().await.map_err(|error| {
             anyhow!(
                 "{error:#}; is a server running there? Set its admin address with --admin or DUNLIN_ADMIN_URL"
@@ -414,7 +404,7 @@ pub(super) fn print_nodes(answer: &Nodes) -> String {
     table.to_string()
 }
 
-fn yes_or_no(value: bool) -> &'static str {
+pub(super) fn yes_or_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
@@ -560,7 +550,7 @@ fn print_busiest(answer: &BusiestChannels) -> String {
 }
 
 /// One line for each name and value.
-fn labelled(lines: Vec<(&str, String)>) -> String {
+pub(super) fn labelled(lines: Vec<(&str, String)>) -> String {
     let mut text = String::new();
     for (name, value) in lines {
         let _ = writeln!(text, "{name:<8} {}", one_line(&value));

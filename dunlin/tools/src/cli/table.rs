@@ -19,6 +19,14 @@ impl Table {
         }
     }
 
+    /// The table, or this line if it has no rows.
+    pub(super) fn or(&self, none: &str) -> String {
+        match self.rows.is_empty() {
+            true => format!("{none}\n"),
+            false => self.to_string(),
+        }
+    }
+
     /// Adds a row, with a cell for each heading. An empty cell becomes `-`.
     pub(super) fn row<const N: usize>(&mut self, cells: [&dyn fmt::Display; N]) {
         let cell = |cell: &dyn fmt::Display| match printable(&cell.to_string()) {

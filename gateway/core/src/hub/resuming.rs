@@ -111,6 +111,7 @@ impl Hub {
             channel: index,
             list: List::Resuming,
             slot: resuming.len() as u32 - 1,
+            ..link
         };
     }
 
@@ -339,6 +340,7 @@ impl Hub {
             channel: index,
             list: List::Subscribers,
             slot: subscribers.len() as u32 - 1,
+            ..link
         };
     }
 

@@ -23,6 +23,7 @@ mod expiry;
 mod filter;
 mod form;
 pub mod messages;
+mod notes;
 mod orders;
 pub mod questions;
 mod requests;
@@ -33,6 +34,6 @@ mod terms;
 
 pub(super) use broadcasts::ENCODERS;
 pub use form::Form;
-pub use orders::{Order, session_channel};
+pub use orders::{Order, is_session_channel, session_channel};
 pub use session::{Opening, session};
 pub use terms::Terms;

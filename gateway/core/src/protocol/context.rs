@@ -17,7 +17,7 @@ use proto::presence::User;
 use proto::rules::ChannelRules;
 use proto::time::Timestamp;
 
-use super::{Close, Encoded, Encoding, Opaque, RequestId, SharedFrame};
+use super::{Close, Encoded, Encoding, Note, Opaque, RequestId, SharedFrame};
 use crate::broadcast::Broadcast;
 use crate::connection::{Connection, Limits};
 use crate::history::Rewind;
@@ -135,6 +135,8 @@ pub enum Action {
     Schedule,
     /// Update a metric.
     Count(Metric),
+    /// Keep something for operators.
+    Note(Note),
     /// End the connection.
     Close(Close),
     /// End the connection when its turn has come. A gateway ends only a few such connections in

@@ -80,6 +80,9 @@ impl Harness {
             writes: Default::default(),
         };
         act(&mut *self.session, &mut context);
+        response
+            .actions
+            .retain(|action| !matches!(action, Action::Note(_)));
         self.output.flush(&mut response.written);
         response
     }

@@ -68,6 +68,10 @@ fn encode(broadcast: &Broadcast) -> Encoded {
 }
 
 impl Session for LinesSession {
+    fn protocol(&self) -> &'static str {
+        "lines"
+    }
+
     fn profile(&self) -> Profile {
         Profile {
             accepts_binary: true,

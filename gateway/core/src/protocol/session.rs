@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::channel::ChannelName;
 use proto::time::Timestamp;
 
 use super::{Acknowledgement, Activity, Close, Context, Farewell, Notice, Opaque};
@@ -14,6 +15,14 @@ use crate::broadcast::Broadcast;
 pub trait Session: fmt::Debug + Send {
     /// The properties of the connection. They never change.
     fn profile(&self) -> Profile;
+
+    /// The name of the protocol, for operators.
+    fn protocol(&self) -> &'static str;
+
+    /// Whether its [`filter`](Self::filter) may withhold messages of a channel, for operators.
+    fn withholds(&self, _channel: &ChannelName) -> bool {
+        false
+    }
 
     /// The connection has begun. This is the first call with a context.
     fn open(&mut self, context: &mut Context<'_>);

@@ -202,6 +202,7 @@ impl Channels {
                 .touch(connection.app(), key, &self.namespaces.rules(key));
         }
         self.beginnings.take(index, &key.channel);
+        self.observe_stop(clients, index, key, None);
         let before = self.hub.subscriptions();
         let unfollowed = self.hub.unsubscribe(index, key);
         clients.count(Count::Unsubscribed(before - self.hub.subscriptions()));
@@ -219,6 +220,7 @@ impl Channels {
         if !self.hub.has(index, key) {
             return;
         }
+        self.observe_stop(clients, index, key, Some(code));
         let unfollowed = self.hub.unsubscribe(index, key);
         self.unfollow(unfollowed);
         clients.count(Count::SubscriptionRefused(key.app.clone(), code.into()));
@@ -321,6 +323,7 @@ impl Channels {
         position: Option<Position>,
         missed: Option<Result<&[Arc<Broadcast>], Gap>>,
     ) -> usize {
+        self.observe_start(clients, index, key, position);
         let now = clients.now;
         if let Some(since) = clients
             .open_mut(index)
@@ -375,8 +378,9 @@ impl Channels {
         key: &ChannelKey,
         broadcast: Option<&Broadcast>,
     ) {
-        if broadcast.is_none() {
-            self.misses.report(clients, index, key);
+        match broadcast {
+            Some(cached) => self.hub.start_with_cached(index, cached),
+            None => self.misses.report(clients, index, key),
         }
         clients.notify(
             &self.hub,

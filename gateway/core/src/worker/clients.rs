@@ -27,10 +27,14 @@ use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 
 mod apps;
 mod closing;
+mod observing;
 mod sessions;
 mod turns;
 
 pub(super) use closing::CLIENT_CLOSED;
+pub(super) use observing::Ending;
+use observing::Observer;
+pub use observing::Remote;
 use turns::Turns;
 
 /// Connections for which memory is kept in any case.
@@ -45,6 +49,7 @@ pub(super) struct Clients<S> {
     pub(super) budget: Budget,
     /// For the driver, at the end of the current call.
     pub(super) effects: Vec<Effect>,
+    pub(super) observer: Observer,
     pub(super) inflater: Inflater,
     deflater: Deflater,
     /// By [`ConnectionIndex`].
@@ -96,6 +101,7 @@ pub(super) struct Departure {
     pub(super) app: Arc<App>,
     /// Whether the gateway has moved it, so that it will be back soon.
     pub(super) is_moved: bool,
+    pub(super) ending: Box<Ending>,
 }
 
 impl<S: io::Write> Clients<S> {
@@ -105,6 +111,7 @@ impl<S: io::Write> Clients<S> {
             now,
             budget: Budget::new(config.budget_bytes),
             effects: Vec::new(),
+            observer: Observer::default(),
             inflater: Inflater::default(),
             deflater: Deflater::default(),
             table: Slab::new(),
@@ -129,6 +136,7 @@ impl<S: io::Write> Clients<S> {
             client,
             compresses,
         }: Opening<S>,
+        remote: &Remote,
     ) -> ConnectionIndex {
         let now = self.now;
         let index = match client {
@@ -140,6 +148,7 @@ impl<S: io::Write> Clients<S> {
                 let stage = Stage::Open(OpenClient::new(connection, session));
                 let client = Client::new(socket, transport, compresses, stage, now);
                 let index = self.insert(hub, client, head);
+                self.observe_open(index, remote);
                 self.call(hub, index, |session, context| session.open(context));
                 index
             }
@@ -306,6 +315,7 @@ impl<S: io::Write> Clients<S> {
         let is_sparse = room > KEPT_CONNECTIONS && self.table.len() < room / 4;
         if is_sparse {
             self.table.shrink_to_fit();
+            self.observer.shrink_to(self.table.capacity());
         }
         is_sparse
     }

@@ -66,9 +66,13 @@ impl<S: io::Write> Delivery<'_, S> {
         let cause = Cause::Published {
             is_direct: self.channels.fanout.is_alone(slice),
         };
-        for slot in slice.slots.clone() {
-            if let Some(recipient) = self.channels.hub.subscriber(slice.channel, slot) {
-                self.send(recipient, &slice.broadcasts, cause, &mut counts);
+        if self.is_observed(slice) {
+            self.sweep_observed(slice, cause, &mut counts);
+        } else {
+            for slot in slice.slots.clone() {
+                if let Some(recipient) = self.channels.hub.subscriber(slice.channel, slot) {
+                    self.send(recipient, &slice.broadcasts, cause, &mut counts);
+                }
             }
         }
         let deliveries = counts.delivered;

@@ -326,6 +326,9 @@ impl Welcome {
             (Some(true), _) => cursor,
             _ => position,
         };
+        delivery
+            .channels
+            .observe_start(delivery.clients, index, key, Some(start));
         let acknowledgement = Acknowledgement {
             channel,
             position: recipient.positions.then_some(start),

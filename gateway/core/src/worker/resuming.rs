@@ -140,12 +140,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 included
             };
             counts.delivered += included as u64;
-            self.send(
-                subscriber.recipient,
-                &missed[included..],
-                cause,
-                &mut counts,
-            );
+            self.send_observed(subscriber.recipient, missed, included, cause, &mut counts);
         }
         self.clients
             .count(Count::Delivered(replay.key.app.clone(), counts));
@@ -171,7 +166,7 @@ impl<S: io::Write> Delivery<'_, S> {
         page: &[Arc<Broadcast>],
     ) {
         let mut counts = Counts::default();
-        self.send(recipient, page, Cause::Acknowledged, &mut counts);
+        self.send_observed(recipient, page, 0, Cause::Acknowledged, &mut counts);
         self.clients
             .count(Count::Delivered(key.app.clone(), counts));
     }
@@ -211,6 +206,11 @@ impl<S: io::Write> Delivery<'_, S> {
                 self.acknowledge(key, subscriber, gap.latest, Err(gap));
                 self.send(subscriber.recipient, &broadcast, Cause::Missed, &mut counts);
             }
+            self.observe_gap(
+                subscriber.recipient.connection,
+                subscriber.cursor,
+                &broadcast[0],
+            );
         }
         self.clients
             .count(Count::Delivered(key.app.clone(), counts));

@@ -18,6 +18,7 @@ use crate::workers::Workers;
 
 mod compression;
 mod crowd;
+mod evidence;
 mod moving;
 mod readers;
 

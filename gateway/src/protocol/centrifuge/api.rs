@@ -145,7 +145,9 @@ impl Api<'_> {
             .metrics
             .outcomes
             .count(Some(&self.app.id), Operation::Publish, code.into());
-        Err(Problem::new(code, message))
+        let problem = Problem::new(code, message);
+        self.context.record_request(self.app, None, &problem);
+        Err(problem)
     }
 
     /// Performs the commands in order, also after an error.
@@ -266,6 +268,7 @@ impl Api<'_> {
     async fn publish(&self, all: Vec<Publish>) -> Vec<Result<StreamPosition, Error>> {
         let Self { context, app, .. } = *self;
         if let Err(problem) = check_rate(context, app, all.len()) {
+            context.record_publish(Some(app), None, &problem);
             context
                 .metrics
                 .outcomes

@@ -65,6 +65,7 @@ pub(super) async fn connect(
     let (form, app, settings) = match (form, route.app(&context, &head)) {
         (Some(form), Ok((app, settings))) => (form, app, settings),
         (_, Err(problem)) if route.key.is_some() => {
+            context.record_connect(&head, &problem);
             return pusher::refused(problem, !body.is_end_stream());
         }
         _ => return pusher::unknown_path(State(context), Request::from_parts(head, body)).await,
@@ -93,6 +94,7 @@ pub(super) async fn connect(
     };
     opened.unwrap_or_else(|problem| {
         attempt.count_refusal(Some(&app), RefusalCause::of(problem.code));
+        attempt.record_refusal(Some(&app), problem.code.as_str(), &problem.message);
         let mut response = problem.closing().into_response();
         allow_origin(
             response.headers_mut(),

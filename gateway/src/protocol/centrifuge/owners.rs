@@ -53,6 +53,13 @@ pub(super) async fn publish(
             .metrics
             .outcomes
             .count(Some(&app.id), Operation::Publish, outcome);
+        if let Err(code) = result {
+            context.record_publish(
+                Some(app),
+                None,
+                &crate::problem::Problem::new(code, code.to_string()),
+            );
+        }
         Ok(result?.position)
     });
     counted.collect()

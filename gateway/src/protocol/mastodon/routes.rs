@@ -137,7 +137,12 @@ impl Call {
         let token = self
             .query
             .token(self.header("authorization"), self.header(SUBPROTOCOL))?;
-        self.instance.tokens.viewer(token).await
+        let viewer = self.instance.tokens.viewer(token).await?;
+        self.attempt
+            .applicant
+            .user
+            .get_or_init(|| viewer.account.to_string().into());
+        Ok(viewer)
     }
 
     async fn event_stream(&self) -> Result<Response, Refusal> {
@@ -276,6 +281,8 @@ impl Call {
             _ => RefusalCause::Request(Outcome::of_status(refusal.status, refusal.text)),
         };
         self.attempt.count_refusal(Some(&self.instance.app), cause);
+        self.attempt
+            .record_refusal(Some(&self.instance.app), refusal.text, "");
     }
 }
 

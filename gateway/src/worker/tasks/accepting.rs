@@ -70,7 +70,7 @@ impl Worker {
         let client = self.call(|state| {
             let effects = &mut state.effects;
             let (now, apps) = (Timestamp::now(), self.config.apps.borrow());
-            let client = state.core.open(now, opening, effects);
+            let client = state.core.open_from(now, opening, &client.remote, effects);
             state.core.check_app(now, client, &apps, effects);
             client
         });

@@ -2,6 +2,7 @@
 
 mod from_answers;
 
+pub use from_answers::rfc3339;
 use serde::{Deserialize, Serialize};
 
 /// `GET /admin/inspect/nodes`.

@@ -2,14 +2,15 @@
 
 import { shardActions } from "../actions.js";
 import { link } from "../address.js";
-import { bar, trend } from "../charts.js";
-import { dim, foreign, h, title } from "../dom.js";
+import { MICROSECONDS, bar, trend } from "../charts.js";
+import { dim, excerpt, foreign, h, section, title } from "../dom.js";
 import { count, delay, size, time } from "../format.js";
+import { userLinks } from "../record.js";
 import { details } from "../server.js";
 import { numbers, table } from "../table.js";
+import { CONTENTS, channelList, tabs } from "./contents.js";
+import { traceLink } from "./trace.js";
 
-/** Most characters of a publication in a cell. */
-const SHOWN_MAX = 300;
 const CHANGES = { joined: "member joined", left: "member left", branched: "new epoch" };
 
 /** @param {State} state @param {{ most?: number, beside?: string[] }} options `beside` is the channel that is open */
@@ -48,12 +49,12 @@ export function channelTable(state, { most, beside }) {
 }
 
 /** @type {View} */
-export function channels(state, [app, name]) {
+export function channels(state, [app, name, tab = ""]) {
   if (name === undefined)
     return [
-      title("Hot channels"),
-      h("p.dim", {}, "Hot is not bad. Slow channels come first."),
-      channelTable(state, {}),
+      title("Channels"),
+      channelList(state),
+      section("Hot channels", h("p.dim", {}, "Hot is not bad. Slow channels come first."), channelTable(state, {})),
     ];
   /** @type {{ value?: ChannelDetails, error?: string }} */
   const { value, error } = details(state, `/admin/channel?${new URLSearchParams({ app, name })}`);
@@ -69,10 +70,18 @@ export function channels(state, [app, name]) {
   const one = h(
     "article",
     {},
-    h("div.top", {}, title(foreign(name), " ", where), channel && shardActions(state, channel.shard, channel.owner.id)),
-    error
-      ? h("p.bad", {}, foreign(error))
-      : value && [verdict(value), path(value), delays(value), members(value), publications(value)],
+    h(
+      "div.top",
+      {},
+      title(foreign(name), " ", where),
+      traceLink({ app, channel: name }),
+      channel && shardActions(state, channel.shard, channel.owner.id),
+    ),
+    tabs(app, name, tab),
+    CONTENTS.get(tab)?.(state, app, name) ??
+      (error
+        ? h("p.bad", {}, foreign(error))
+        : value && [verdict(value), path(value), delays(value), members(value, app), publications(value)]),
   );
   return [
     h(
@@ -132,14 +141,14 @@ function delays({ findings, channel, members }) {
         "div",
         {},
         h("h2", {}, `Delay in the last ${seconds} s`),
-        trend(findings.median_us, findings.slowest_us),
+        trend(MICROSECONDS, 1, findings.median_us, findings.slowest_us),
         h("p.dim", {}, `Slowest and median gateway; at most ${delay(Math.max(0, ...findings.slowest_us))}`),
       ),
   );
 }
 
-/** @param {ChannelDetails} details */
-function members({ members }) {
+/** @param {ChannelDetails} details @param {string} app */
+function members({ members }, app) {
   if (!members?.users) return null;
   const { users, ids } = members;
   return h(
@@ -150,7 +159,7 @@ function members({ members }) {
       ? h(
           "p.members",
           {},
-          ids.map((id, i) => [i > 0 && ", ", foreign(id)]),
+          userLinks({ app, users: ids }),
           users > ids.length && dim(` and ${count(users - ids.length)} more`),
         )
       : h("p.dim", {}, "Their ids need a token with the scope content:read."),
@@ -167,11 +176,7 @@ function publications({ latest, channel: { state } }) {
     ["~Time", (row) => h("span.whole", {}, row.at ? time(row.at) : "–")],
     ["Event", (row) => (row.event ? foreign(row.event) : dim(row.change ? CHANGES[row.change] : "members changed"))],
     ["#~Size", (row) => size(row.bytes)],
-    [
-      "Data",
-      ({ data, user }) =>
-        user ? foreign(user) : data && [foreign(data.slice(0, SHOWN_MAX)), data.length > SHOWN_MAX && "…"],
-    ],
+    ["Data", ({ data, user }) => (user ? foreign(user) : data && excerpt(data))],
   ];
   const history = `The history keeps ${count(state.kept)} of ${count(state.offset)} publications${state.ack === "owner" ? ", at the owner only" : ""}.`;
   const rows = latest ?? [];

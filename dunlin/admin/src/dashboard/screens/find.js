@@ -1,10 +1,18 @@
-// The search field, and users. No process has a list of all channels or users, so those are
-// opened by their exact name.
+// The search field. No process has a list of all channels, users or connections, so those are opened
+// by their exact name.
 
-import { userActions } from "../actions.js";
 import { link } from "../address.js";
-import { dim, foreign, h, title } from "../dom.js";
-import { details } from "../server.js";
+import { dim, facts, foreign, h, section, title } from "../dom.js";
+import { moment } from "./explain.js";
+
+const CHANNEL = /^[^\s"<>]+$/;
+const CONNECTION = /^\d+\.\d+$/;
+
+/** The apps that a text can be about, each with the rest of the text. @param {State} state @param {string} text */
+function inApps(state, text) {
+  const [, app, name] = /^([\w-]+)\/(.+)$/.exec(text) ?? [];
+  return [...(app ? [[app, name]] : []), ...state.apps.map((known) => [known, text])];
+}
 
 /** Everything that a text can mean, the most likely first. @param {State} state @param {string} text */
 function matches(state, text) {
@@ -12,56 +20,66 @@ function matches(state, text) {
   const known = [
     ...Object.keys(state.nodes).map((name) => ["nodes", name]),
     ...Object.keys(state.gateways).map((name) => ["gateways", name]),
+    ...state.apps.map((app) => ["apps", app]),
     ...Object.values(state.hot)
       .filter((row) => !row.is_hidden)
       .map((row) => ["channels", row.app, row.channel]),
   ].filter(isPart);
   if (/^\d+$/.test(text) && Number(text) < state.shards.owners.length) known.unshift(["shards", text]);
-  const guesses = state.apps.map((app) => [app, text]);
-  const [, app, name] = /^([\w-]+)\/(.+)$/.exec(text) ?? [];
-  if (app) guesses.unshift([app, name]);
-  const channels = guesses.filter(([, name]) => /^[\w=@,.;-]+$/.test(name)).map((guess) => ["channels", ...guess]);
+  if (CONNECTION.test(text)) known.unshift(["connections", text]);
+  const guesses = inApps(state, text);
+  const channels = guesses.filter(([, name]) => CHANNEL.test(name)).map((guess) => ["channels", ...guess]);
   const all = [...known, ...channels, ...guesses.map((guess) => ["users", ...guess])];
   return [...new Map(all.map((path) => [path.join("/"), path])).values()];
 }
 
-/** @type {View} */
-export function find(state, [text = ""]) {
-  const item = (/** @type {string[]} */ path) =>
-    h(
-      "li",
-      {},
-      link(path, [`${path[0].slice(0, -1)} `, h("b", {}, foreign(path.at(-1) ?? ""))]),
-      path.length > 2 && dim(` of app ${path[1]}`),
-    );
-  return [
-    title("Find ", foreign(text)),
-    h("ol.results", {}, matches(state, text).map(item)),
-    h("p.dim", {}, "For a channel or user of another app, type APP/NAME."),
-  ];
+const bold = (text = "") => h("b", {}, foreign(text));
+
+/** @param {Element} target @param {string | false} app */
+const result = (target, app) => h("li", {}, target, app && dim(` in app ${app}`));
+
+/** Reads `USER CHANNEL`, which a time or a position may follow. @param {string[]} guess */
+function question([app, text]) {
+  const [, user, channel, when] = /^(\S+)\s+(\S+)(?:\s+(.+))?$/.exec(text) ?? [];
+  if (!user || !CHANNEL.test(channel)) return null;
+  const query = moment(when);
+  const message =
+    query.at || query.position ? [query.at ? "the message of " : "message ", bold(when)] : "the last message";
+  return result(
+    link(["explain"], ["Did ", bold(user), " get ", message, " in ", bold(channel), "?"], {
+      app,
+      user,
+      channel,
+      ...query,
+    }),
+    app,
+  );
 }
 
+/** @param {string[]} guess */
+const byPrefix = ([app, prefix]) =>
+  CHANNEL.test(prefix) && result(link(["channels"], ["channels that begin with ", bold(prefix)], { app, prefix }), app);
+
+/** @param {string[]} path */
+const byName = (path) =>
+  result(link(path, [`${path[0].slice(0, -1)} `, bold(path.at(-1))]), path.length > 2 && path[1]);
+
 /** @type {View} */
-export function users(state, [app = "", user = ""]) {
-  /** @type {{ value?: ChannelState, error?: string }} */
-  const { value, error } = details(
-    state,
-    `/admin/inspect/channel?${new URLSearchParams({ app, name: `#server-to-user-${user}` })}`,
-  );
-  const places = (value?.state?.followers ?? []).map(({ gateway }, i) => [
-    i > 0 && ", ",
-    link(["gateways", gateway.id]),
-  ]);
-  return [
-    h(
-      "div.top.narrow",
-      {},
-      title(foreign(user), " ", dim("user of app ", foreign(app))),
-      places.length > 0 && userActions(app, user),
-    ),
-    error
-      ? h("p.bad", {}, foreign(error))
-      : value && h("p", {}, places.length ? ["Signed in at ", places, "."] : "Not signed in at any gateway."),
-    h("p.dim", {}, "A gateway stays in this list for five seconds after the user's last connection has ended."),
-  ];
-}
+export const find = (state, [text = ""]) => [
+  title("Find ", foreign(text)),
+  h(
+    "ol.results",
+    {},
+    inApps(state, text).map(question),
+    matches(state, text).map(byName),
+    inApps(state, text).map(byPrefix),
+  ),
+  section(
+    "You can also type",
+    facts([
+      ["42 orders", "Did user 42 get the last message of the channel orders?"],
+      ["42 orders 14:05", "Or the message of that time? An offset works too."],
+      ["shop/42", "A user or channel of the app shop"],
+    ]),
+  ),
+];

@@ -39,6 +39,12 @@ export const help = () => [
       "Requests that were wrong, for example in their signature, or exceeded a limit of their app or address.",
     ],
     ["Waiting", "Bytes for clients whose sockets are full."],
+    [
+      "Offset",
+      "The number of a publication in its channel. With the epoch of the channel before it, it is a position.",
+    ],
+    ["Written", "The gateway has given the message to the client's socket. Only the client knows whether it arrived."],
+    ["Queued", "The message waits at the gateway, because the client's socket is full."],
     ["CPU", "100% is one core."],
     [
       "Keys",

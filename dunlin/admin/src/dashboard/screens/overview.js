@@ -1,7 +1,7 @@
 // What is wrong, is it over, may I go on.
 
 import { link } from "../address.js";
-import { trend } from "../charts.js";
+import { MICROSECONDS, counted, trend } from "../charts.js";
 import { dim, foreign, h, title } from "../dom.js";
 import { count, delay, length } from "../format.js";
 import { nodeMap, shardsOf } from "../map.js";
@@ -9,6 +9,15 @@ import { channelTable } from "./channels.js";
 import { eventList } from "./events.js";
 import { gatewaySummary } from "./processes.js";
 
+/** Seconds between two values of a trend. */
+const STEP_S = 10;
+/** @type {Record<string, import("../charts.js").Scale>} */
+const SCALES = {
+  served: counted("/s"),
+  restart: counted(" shard", " shards"),
+  missed: counted(` in ${STEP_S} s`),
+  slow: MICROSECONDS,
+};
 /** Lines of a condition that are shown until it is opened. */
 const LINES = 3;
 /** The conditions whose lines are all shown. @type {Set<string>} */
@@ -69,7 +78,11 @@ export function overview(state) {
         h("h2", {}, link([screen], answer.ask)),
         h(`p.say.${answer.state}`, {}, answer.say),
         h("p.why", {}, foreign(answer.why)),
-        trend(figure === state.missed ? figure.trend : figure.trend.concat(figure.now ?? [])),
+        trend(
+          SCALES[answer.question],
+          STEP_S,
+          figure === state.missed ? figure.trend : figure.trend.concat(figure.now ?? []),
+        ),
         h("p", {}, format(figure.now), " ", dim(unit)),
       );
     });

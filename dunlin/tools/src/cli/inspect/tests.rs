@@ -248,12 +248,3 @@ fn busy_channels_are_rows_and_missing_nodes_are_named() {
         "no publications in the last 10 s\n"
     );
 }
-
-#[test]
-fn a_channel_of_mastodon_has_its_name_in_redis() {
-    let (name, app) = channel("timeline:public:local").unwrap();
-    assert_eq!(name.as_str(), "private-public.local");
-    assert_eq!(app, Some(mastodon::app()));
-    assert_eq!(channel("timeline").unwrap().1, None);
-    assert!(channel("room:1").is_err());
-}

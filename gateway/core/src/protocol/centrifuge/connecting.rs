@@ -47,6 +47,7 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
+        context.note_library(&request.name, &request.version);
         let channels: Vec<_> = request.subs.keys().cloned().collect();
         self.stage = Stage::Connecting(Box::new(Connecting {
             id,

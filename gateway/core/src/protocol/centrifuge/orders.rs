@@ -49,6 +49,12 @@ pub fn session_channel(session: &str) -> Option<ChannelName> {
     ChannelName::of_user(&format!("session {session}")).ok()
 }
 
+/// Whether a name is that of a [`session_channel`]. It contains a secret, so operators do not see it.
+pub fn is_session_channel(name: &str) -> bool {
+    let user = name.strip_prefix(proto::channel::ChannelKind::User.prefix());
+    user.is_some_and(|user| user.starts_with("session "))
+}
+
 impl Order<'_> {
     /// The message.
     pub fn content(self) -> Content {

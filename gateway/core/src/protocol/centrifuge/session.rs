@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::app::centrifuge::Settings;
 use proto::channel::ChannelName;
+use proto::console::Operation;
 use proto::time::Timestamp;
 
 use super::Form;
@@ -112,6 +113,15 @@ pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
 }
 
 impl Session for Centrifuge {
+    fn protocol(&self) -> &'static str {
+        "centrifuge"
+    }
+
+    fn withholds(&self, channel: &ChannelName) -> bool {
+        let subscription = self.subscriptions.get(channel.as_str());
+        subscription.is_some_and(|known| known.filter.is_some())
+    }
+
     fn profile(&self) -> Profile {
         Profile {
             transport: self.form.transport(),
@@ -296,6 +306,7 @@ impl Centrifuge {
         match (refusal, request.filter(|_| !self.form.is_unidirectional())) {
             (Refusal::Error(error), Some(request)) => {
                 if !matches!(self.stage, Stage::Connected) {
+                    Refusal::Error(error.clone()).note(Operation::Connect, None, context);
                     (self.stage, self.wait) = (Stage::Refused, Wait::Nothing);
                 }
                 self.reply(
@@ -374,7 +385,15 @@ impl Centrifuge {
                 sub_refresh: Some(request),
                 ..
             } => self.refresh_subscription(id, request, context),
-            command => self.request(id, command, settings, context),
+            command => {
+                let channel = command.channel().map(str::to_owned);
+                let operation = command
+                    .publish
+                    .as_ref()
+                    .map_or(Operation::Request, |_| Operation::Publish);
+                self.request(id, command, settings, context)
+                    .inspect_err(|refusal| refusal.note(operation, channel.as_deref(), context))
+            }
         }
     }
 
@@ -401,6 +420,7 @@ impl Centrifuge {
             }
             then => request.map_or(Ok(()), |id| {
                 self.request_answered(id, then, answer, context)
+                    .inspect_err(|refusal| refusal.note(Operation::Request, None, context))
             }),
         }
     }

@@ -40,8 +40,10 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         let admitted = self.admit_subscription(&request, settings, context);
-        let (channel, options) = admitted
-            .inspect_err(|refusal| context.count(Metric::SubscriptionRefused(refusal.outcome())))?;
+        let (channel, options) = admitted.inspect_err(|refusal| {
+            context.count(Metric::SubscriptionRefused(refusal.outcome()));
+            refusal.note_subscribe(&request.channel, context);
+        })?;
         let (token, data) = (
             std::mem::take(&mut request.token),
             std::mem::take(&mut request.data),
@@ -323,6 +325,9 @@ impl Centrifuge {
         of_server: Code,
         context: &mut Context<'_>,
     ) {
+        if self.subscriptions.get(channel.as_str()).is_some() {
+            context.note(protocol::Note::Revocation(channel.clone(), reason));
+        }
         match self
             .unsubscribe(channel.as_str(), context)
             .map(|ended| ended.origin)
@@ -362,6 +367,7 @@ impl Centrifuge {
             );
         }
         context.count(Metric::SubscriptionRefused(refusal.outcome()));
+        refusal.note_subscribe(channel.as_str(), context);
         let id = self
             .unsubscribe(channel.as_str(), context)
             .and_then(|failed| failed.pending?.id);

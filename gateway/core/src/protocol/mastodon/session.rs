@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelName;
+use proto::console::Operation;
 use proto::mastodon::{BEGINS_WITHIN, channel, is_shared, is_system};
 use proto::time::Timestamp;
 use serde_json::Value;
@@ -19,7 +20,7 @@ use super::{AccountId, Refusal, Report, Revoked, Viewer, close, recheck};
 use crate::broadcast::Broadcast;
 use crate::protocol::keepalive::Keepalive;
 use crate::protocol::{
-    Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric, Notice, Opaque,
+    Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric, Note, Notice, Opaque,
     Profile, Session, Subscription,
 };
 
@@ -102,6 +103,14 @@ pub fn session(
 }
 
 impl Session for MastodonSession {
+    fn protocol(&self) -> &'static str {
+        "mastodon"
+    }
+
+    fn withholds(&self, channel: &ChannelName) -> bool {
+        is_shared(channel) || is_system(channel)
+    }
+
     fn profile(&self) -> Profile {
         Profile {
             transport: self.format.transport(),
@@ -111,6 +120,7 @@ impl Session for MastodonSession {
     }
 
     fn open(&mut self, context: &mut Context<'_>) {
+        context.note(Note::User(self.viewer.account.to_string()));
         self.heartbeat_at = context.now + HEARTBEAT;
         report(
             Report::Recheck(recheck::Input::Opened(self.viewer.id)),
@@ -299,6 +309,7 @@ impl MastodonSession {
     }
 
     fn refuse(&self, refusal: Refusal, context: &mut Context<'_>) {
+        context.note_refusal(Operation::Subscribe, None, refusal.text, "");
         context.send(self.format.encode(&refusal.message()));
     }
 

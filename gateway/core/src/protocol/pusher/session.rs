@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelName;
+use proto::console::Operation;
 use proto::content::{Content, Publisher};
 use proto::time::Timestamp;
 
@@ -42,6 +43,10 @@ pub(super) struct PusherSession {
 }
 
 impl Session for PusherSession {
+    fn protocol(&self) -> &'static str {
+        "pusher"
+    }
+
     fn profile(&self) -> Profile {
         Profile::WEBSOCKET
     }
@@ -71,6 +76,7 @@ impl Session for PusherSession {
                 }
                 Err(Malformed(message)) => {
                     context.count(Metric::Malformed);
+                    context.note_refusal(Operation::Request, None, "malformed", &message);
                     context.send(error(None, message).frame());
                 }
             }
@@ -249,7 +255,14 @@ impl PusherSession {
                 }
             }
             Command::Publish(event) => {
+                let channel = event.channel.clone();
                 if let Err(message) = self.publish(event, context) {
+                    context.note_refusal(
+                        Operation::Publish,
+                        Some(&channel),
+                        "client_event_rejected",
+                        &message,
+                    );
                     context.send(error(Some(MESSAGE_REJECTED), message).frame());
                 }
             }
@@ -349,13 +362,21 @@ impl PusherSession {
             }
             Err(sign_in::Refusal::Signature(refusal)) => {
                 context.count(Metric::AuthFailed(refusal.reason()));
+                context.note_refusal(
+                    Operation::SignIn,
+                    None,
+                    refusal.reason(),
+                    &refusal.to_string(),
+                );
                 error(unauthorized, format!("signing in: {refusal}"))
             }
             Err(sign_in::Refusal::Data(message)) => {
+                context.note_refusal(Operation::SignIn, None, "invalid_user", &message);
                 error(unauthorized, format!("signing in: {message}"))
             }
             Err(sign_in::Refusal::OtherUser) => {
                 let message = "this connection has signed in as another user; open a new one";
+                context.note_refusal(Operation::SignIn, None, "other_user", message);
                 error(None, message.into())
             }
         };
@@ -396,9 +417,12 @@ impl PusherSession {
 }
 
 fn refuse_token(action: &str, obstacle: &Obstacle, context: &mut Context<'_>) {
+    let mut reason = "other_user";
     if let Obstacle::Invalid(error) = obstacle {
         context.count(Metric::AuthFailed(error.reason()));
+        reason = error.code().as_str();
     }
+    context.note_refusal(Operation::SignIn, None, reason, &obstacle.to_string());
     let unauthorized = Some(close::code(CloseReason::Unauthorized));
     context.send(error(unauthorized, format!("{action}: {obstacle}")).frame());
 }

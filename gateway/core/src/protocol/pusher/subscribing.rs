@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proto::channel::{ChannelKind, ChannelName};
+use proto::console::Operation;
 use proto::error::ErrorCode;
 use proto::outcome::Outcome;
 use proto::presence::User;
@@ -209,6 +210,15 @@ impl Refusal {
     /// Sends and counts the refusal. `channel`: the name as the client wrote it.
     pub(super) fn send(self, channel: String, context: &mut Context<'_>) {
         let is_limit = matches!(self, Self::Limited(..));
+        let reason = match self {
+            Self::InvalidChannel(_) => "invalid_channel",
+            Self::InvalidUser(_) => "invalid_user",
+            Self::InvalidRewind(_) => "invalid_rewind",
+            Self::Unauthorized("missing", _) => ErrorCode::MissingSignature.as_str(),
+            Self::Unauthorized(reason, _) => reason,
+            Self::Forbidden(_) => ErrorCode::ForbiddenChannel.as_str(),
+            Self::Limited(..) => "limit_reached",
+        };
         let (kind, status, message) = match self {
             Self::InvalidChannel(message) => ("InvalidChannel", 400, message),
             Self::InvalidUser(message) => ("InvalidUser", 400, message),
@@ -230,6 +240,7 @@ impl Refusal {
         };
         let outcome = Outcome::of_status(if is_limit { 429 } else { status }, kind);
         context.count(Metric::SubscriptionRefused(outcome));
+        context.note_refusal(Operation::Subscribe, Some(&channel), reason, &message);
         context.send(
             ServerMessage::SubscriptionRefused {
                 channel,

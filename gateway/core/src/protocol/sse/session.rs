@@ -97,6 +97,10 @@ pub fn session(request: Request) -> Box<dyn Session> {
 }
 
 impl Session for EventStream {
+    fn protocol(&self) -> &'static str {
+        "sse"
+    }
+
     fn profile(&self) -> Profile {
         Profile::STREAM
     }

@@ -32,6 +32,9 @@ impl<S: io::Write> Clients<S> {
         index: ConnectionIndex,
         message: String,
     ) {
+        // First, so that the record knows what has waited.
+        let close = Close::new(CloseReason::OverCapacity, message);
+        let farewell = self.end_with(index, &close, close.reason.label());
         let Some(client) = self.get_mut(index) else {
             return;
         };
@@ -40,7 +43,9 @@ impl<S: io::Write> Clients<S> {
         let channels = hub.channels_of(index).take(LOGGED_CHANNELS);
         let channels = channels.map(|(key, _)| key.clone()).collect();
         self.effects.push(Effect::TooSlow(index, channels));
-        self.close(index, &Close::new(CloseReason::OverCapacity, message));
+        if let Some(farewell) = farewell {
+            self.send_farewell(index, farewell);
+        }
         self.count_waiting(index);
     }
 
@@ -72,7 +77,7 @@ impl<S: io::Write> Clients<S> {
 
     /// The client has answered the server's close frame, or has sent its own.
     pub(in crate::worker) fn finish_handshake(&mut self, index: ConnectionIndex) {
-        if self.end_session(index, CLIENT_CLOSED) {
+        if self.end_session(index, CLIENT_CLOSED, "") {
             // The answer is in the outbox. The connection ends when it is written.
             self.mark_dirty(index);
         } else {
@@ -87,7 +92,7 @@ impl<S: io::Write> Clients<S> {
 
     /// Removes a client and drops its socket.
     pub(in crate::worker) fn remove(&mut self, index: ConnectionIndex, label: &'static str) {
-        self.end_session(index, label);
+        self.end_session(index, label, "");
         if let Some(mut client) = self.table.try_remove(index.0 as usize) {
             self.budget.recount(&mut client.counted, 0);
         }
@@ -119,17 +124,29 @@ impl<S: io::Write> Clients<S> {
     }
 
     fn close_as(&mut self, index: ConnectionIndex, close: &Close, label: &'static str) {
-        if let Some(open) = self.open_mut(index) {
-            let farewell = open.session.farewell(close);
-            self.end_session(index, label);
+        if let Some(farewell) = self.end_with(index, close, label) {
             self.send_farewell(index, farewell);
         }
     }
 
+    /// Ends a session, and returns its last bytes.
+    fn end_with(
+        &mut self,
+        index: ConnectionIndex,
+        close: &Close,
+        label: &'static str,
+    ) -> Option<Farewell> {
+        let farewell = self.open_mut(index)?.session.farewell(close);
+        self.end_session(index, label, &close.message);
+        Some(farewell)
+    }
+
     /// The only way from open to closing. Returns whether the client was open.
-    fn end_session(&mut self, index: ConnectionIndex, label: &'static str) -> bool {
+    fn end_session(&mut self, index: ConnectionIndex, label: &'static str, message: &str) -> bool {
         let since = self.now;
-        let Some(client) = self.get_mut(index).filter(|client| client.open().is_some()) else {
+        let (Some(ending), Some(client)) =
+            (self.observe_end(index, label, message), self.get_mut(index))
+        else {
             return false;
         };
         let transport = client.transport();
@@ -159,6 +176,7 @@ impl<S: io::Write> Clients<S> {
                 connection: connection.id(),
                 app,
                 is_moved,
+                ending,
             }),
         );
         self.queue(index, Task::Schedule);

@@ -43,6 +43,7 @@ impl<S: io::Write> Clients<S> {
         index: ConnectionIndex,
         notice: Notice<'_>,
     ) {
+        self.observe_notice(index, &notice);
         self.call(hub, index, |session, context| {
             session.notify(notice, context)
         });
@@ -116,6 +117,7 @@ impl<S: io::Write> Clients<S> {
 
     /// What a session asks for after its close is ignored.
     fn perform(&mut self, index: ConnectionIndex, action: Action) {
+        self.observe_action(index, &action);
         let Some(connection) = self.connection(index) else {
             return;
         };
@@ -182,6 +184,7 @@ impl<S: io::Write> Clients<S> {
                     Count::SubscriptionRefused(connection.app().id.clone(), outcome)
                 }
             }),
+            Action::Note(note) => self.observe_note(index, note),
             Action::Close(close) => self.close(index, &close),
             Action::CloseInTurn(close) => self.turns.push(index, id, close),
         }

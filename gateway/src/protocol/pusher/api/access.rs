@@ -35,9 +35,12 @@ pub(super) fn authenticate(
                 .message
                 .push_str("; tokens are only accepted for publishing and for reading the history");
         }
+        context.record_request(&app, Some(head), &problem);
         problem
     })?;
-    context.admit_request(&app)?;
+    context
+        .admit_request(&app)
+        .inspect_err(|problem| context.record_request(&app, Some(head), problem))?;
     Ok((app, signed))
 }
 

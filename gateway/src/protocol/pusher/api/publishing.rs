@@ -95,7 +95,10 @@ pub(crate) async fn handle(
         let answered = answer(context, app, head, body, kind).await;
         let outcome = match &answered {
             Ok(Ok(_)) => Outcome::ACCEPTED,
-            Ok(Err(problem)) | Err(problem) => problem.code.into(),
+            Ok(Err(problem)) | Err(problem) => {
+                context.record_publish(app.map(AsRef::as_ref), Some(head), problem);
+                problem.code.into()
+            }
         };
         context
             .metrics

@@ -89,7 +89,7 @@ impl From<Vec<EventInfo>> for Events {
 }
 
 /// A time with milliseconds, or an empty text for a year with more than four digits.
-fn rfc3339(at: UnixTime) -> String {
+pub fn rfc3339(at: UnixTime) -> String {
     let nanos = i128::from(at.0 / 1_000) * 1_000_000;
     let at = OffsetDateTime::from_unix_timestamp_nanos(nanos).ok();
     at.and_then(|at| at.format(&Rfc3339).ok())

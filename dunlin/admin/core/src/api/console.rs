@@ -1,0 +1,85 @@
+//! The JSON about users, connections, errors, traces and explanations.
+
+pub use proto::console::record::Group;
+pub use proto::console::{Connection, Event, Kind, Operation, State, Subscription};
+use serde::{Deserialize, Serialize};
+
+/// A process whose part of an answer is missing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unanswered {
+    pub name: String,
+    pub why: String,
+}
+
+/// `/admin/inspect/user`, `/admin/inspect/connection` and `/admin/inspect/lagging`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Clients {
+    /// Those with the longest queues first.
+    pub connections: Vec<Connection>,
+    /// The newest first.
+    pub events: Vec<Event>,
+    /// The number of connections and events that are not listed.
+    pub left_out: u64,
+    pub unanswered: Vec<Unanswered>,
+}
+
+/// `/admin/inspect/errors`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Errors {
+    /// The latest first.
+    pub groups: Vec<Group>,
+    /// The number of groups that are not listed, summed over the gateways.
+    pub left_out: u64,
+    pub unanswered: Vec<Unanswered>,
+}
+
+/// `/admin/trace`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trace {
+    /// The oldest first.
+    pub events: Vec<Event>,
+    /// For the next poll.
+    pub cursor: String,
+    /// The number of events above the limits, since the previous poll.
+    pub left_out: u64,
+    /// Sentences about what else is missing.
+    pub notes: Vec<String>,
+    pub ends_in_s: u64,
+    pub ended: bool,
+    pub unanswered: Vec<Unanswered>,
+}
+
+/// `/admin/explain`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Explanation {
+    pub verdict: Verdict,
+    pub sentence: String,
+    /// `None`: the history does not have it.
+    pub publication: Option<Publication>,
+    pub connections: Vec<Connection>,
+    pub events: Vec<Event>,
+    pub unanswered: Vec<Unanswered>,
+}
+
+/// What has become of a message for one user or connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    NeverPublished,
+    NotConnected,
+    NotSubscribed,
+    Refused,
+    CutOff,
+    /// To a socket. No server knows whether the client has read it.
+    Written,
+    Unknown,
+}
+
+/// The message that an explanation is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Publication {
+    pub position: String,
+    /// Milliseconds since 1970.
+    pub at: u64,
+    pub event: String,
+}

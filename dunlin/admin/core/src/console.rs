@@ -1,0 +1,224 @@
+//! Questions about single clients, and how the replies of several processes become one answer.
+//!
+//! ```text
+//!   any process ── Inquiry ──▶ gateways: open connections, record, trace
+//!               ◀─ Evidence ── nodes: webhooks of a trace
+//! ```
+//!
+//! An inquiry is an [errand](crate::errand) that only reads, so a gateway may send it too. No owner
+//! knows closed connections, or in which presence channels a user is. So all gateways are asked about
+//! a user, and each answer names those that have not replied.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use proto::channel::ChannelKey;
+use proto::console::Subject;
+use proto::console::record::{EXAMPLES_MAX, Horizon};
+use proto::console::traces::Poll;
+use proto::id::AppId;
+use serde::{Deserialize, Serialize};
+
+use crate::api::console::{Clients, Connection, Errors, Event, Group, Trace, Unanswered};
+
+pub mod search;
+#[cfg(test)]
+mod tests;
+pub mod verdict;
+
+/// Most connections, events or groups in a reply and in an answer.
+pub const ROWS_MAX: usize = 200;
+/// Most events in one answer of a trace.
+const TRACED_MAX: usize = 1_000;
+/// A trace ends this long after its start.
+const TRACE_MS_MAX: u64 = 15 * 60_000;
+
+/// What a process is asked.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Inquiry {
+    /// The connections and events of a subject, in all channels or in one.
+    Clients(Subject, Option<ChannelKey>),
+    Lagging(Option<AppId>),
+    Errors(Option<AppId>),
+    Trace(Poll),
+    /// The reply is a [`search::Located`].
+    Locate(ChannelKey, search::Wanted),
+}
+
+/// The reply of one process.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Evidence {
+    pub connections: Vec<Connection>,
+    pub events: Vec<Event>,
+    /// Events of the channel that could concern any user.
+    pub anonymous: Vec<Event>,
+    pub groups: Vec<Group>,
+    pub left_out: u64,
+    /// Since when the gateway has recorded, in milliseconds since 1970.
+    pub started_at: u64,
+    pub horizon: Horizon,
+    /// Whether a trace has begun in the process with this poll.
+    pub is_first: bool,
+}
+
+/// The replies to one inquiry, with the names of their processes.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    pub replies: Vec<(String, Evidence)>,
+    pub unanswered: Vec<Unanswered>,
+}
+
+/// All that the asking process knows about a trace. The operator's program keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cursor {
+    pub trace: u64,
+    pub number: u64,
+    /// Milliseconds since 1970.
+    pub started_at: u64,
+}
+
+impl Survey {
+    /// Adds a reply. `may_read`: whether the operator has the scope `content:read`.
+    pub fn add(&mut self, process: String, mut evidence: Evidence, may_read: bool) {
+        let examples = evidence
+            .groups
+            .iter_mut()
+            .flat_map(|group| &mut group.examples);
+        for event in examples
+            .chain(&mut evidence.events)
+            .chain(&mut evidence.anonymous)
+        {
+            event.process.clone_from(&process);
+            if !may_read {
+                event.redact();
+            }
+        }
+        if !may_read {
+            evidence.connections.iter_mut().for_each(Connection::redact);
+        }
+        self.replies.push((process, evidence));
+    }
+
+    pub fn into_clients(self) -> Clients {
+        let mut all = Clients {
+            unanswered: self.unanswered,
+            ..Clients::default()
+        };
+        for (_, evidence) in self.replies {
+            all.connections.extend(evidence.connections);
+            all.events
+                .extend(evidence.events.into_iter().chain(evidence.anonymous));
+            all.left_out += evidence.left_out;
+        }
+        all.connections
+            .sort_by_key(|connection| Reverse(connection.queued_bytes));
+        all.events.sort_by_key(|event| Reverse(event.at));
+        all.left_out +=
+            truncate(&mut all.connections, ROWS_MAX) + truncate(&mut all.events, ROWS_MAX);
+        all
+    }
+
+    pub fn into_errors(self) -> Errors {
+        let (mut merged, mut left_out) = (BTreeMap::<_, Group>::new(), 0);
+        for (_, evidence) in self.replies {
+            left_out += evidence.left_out;
+            for mut group in evidence.groups {
+                let key = (
+                    group.app.clone(),
+                    group.kind,
+                    group.operation,
+                    group.reason.clone(),
+                );
+                if let Some(other) = merged.remove(&key) {
+                    group.count += other.count;
+                    group.first_at = group.first_at.min(other.first_at);
+                    group.last_at = group.last_at.max(other.last_at);
+                    group.examples.extend(other.examples);
+                    group.examples.sort_by_key(|event| Reverse(event.at));
+                    group.examples.truncate(EXAMPLES_MAX);
+                }
+                merged.insert(key, group);
+            }
+        }
+        let mut groups: Vec<_> = merged.into_values().collect();
+        groups.sort_by_key(|group| Reverse(group.last_at));
+        left_out += truncate(&mut groups, ROWS_MAX);
+        Errors {
+            groups,
+            left_out,
+            unanswered: self.unanswered,
+        }
+    }
+
+    /// The answer to the poll with this cursor.
+    pub fn into_trace(self, cursor: Cursor, now: u64) -> Trace {
+        let number = cursor.number.saturating_add(1);
+        let mut trace = Trace {
+            cursor: Cursor { number, ..cursor }.to_string(),
+            ends_in_s: cursor.ends_in_s(now),
+            ended: cursor.ends_in_s(now) == 0,
+            unanswered: self.unanswered,
+            ..Trace::default()
+        };
+        for (name, evidence) in self.replies {
+            if evidence.is_first && cursor.number > 0 {
+                trace.notes.push(format!("Earlier events of {name} are missing: it has just started, or the trace was paused."));
+            }
+            trace.events.extend(evidence.events);
+            trace.left_out += evidence.left_out;
+        }
+        // The most frequent kinds are left out first.
+        let mut counts = BTreeMap::<_, usize>::new();
+        trace
+            .events
+            .iter()
+            .for_each(|event| *counts.entry(event.kind).or_default() += 1);
+        if trace.events.len() > TRACED_MAX {
+            trace
+                .events
+                .sort_by_key(|event| (counts[&event.kind], event.at));
+        }
+        trace.left_out += truncate(&mut trace.events, TRACED_MAX);
+        trace.events.sort_by_key(|event| event.at);
+        trace
+    }
+}
+
+impl Cursor {
+    /// Zero: the trace has ended.
+    pub fn ends_in_s(self, now: u64) -> u64 {
+        TRACE_MS_MAX
+            .saturating_sub(now.abs_diff(self.started_at))
+            .div_ceil(1_000)
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.trace, self.number, self.started_at)
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.split('-').map(str::parse).collect::<Vec<_>>()[..] {
+            [Ok(trace), Ok(number), Ok(started_at)] => Ok(Self {
+                trace,
+                number,
+                started_at,
+            }),
+            _ => Err("expected the cursor of the previous answer"),
+        }
+    }
+}
+
+/// Returns the number of rows that it has removed.
+fn truncate<T>(rows: &mut Vec<T>, most: usize) -> u64 {
+    rows.drain(most.min(rows.len())..).count() as u64
+}

@@ -1,0 +1,263 @@
+use std::sync::Arc;
+
+use proto::content::Content;
+use proto::message::HistoryPage;
+use proto::position::{Epoch, Offset, Position};
+use proto::publication::{Body, Publication};
+use proto::shard::Fence;
+use proto::time::UnixTime;
+
+use super::search::{Located, Search, Target, Wanted};
+use super::verdict::Case;
+use super::*;
+use crate::api::console::Verdict::{self, *};
+use crate::api::console::{Kind, Operation, Subscription};
+use crate::journal::{Entry, EventDetails};
+
+/// The time of message 5, which each case asks for.
+const AT: u64 = 10_000_000;
+
+fn at(offset: u64) -> Position {
+    Position {
+        epoch: Epoch(1),
+        offset: Offset(offset),
+    }
+}
+
+fn key() -> ChannelKey {
+    ChannelKey {
+        app: "a".parse().unwrap(),
+        channel: "news".parse().unwrap(),
+    }
+}
+
+fn span(from: u64, written: u64, queued: u64) -> Vec<Subscription> {
+    let [from, written, queued] = [from, written, queued].map(|offset| Some(at(offset)));
+    vec![Subscription {
+        name: "news".into(),
+        from,
+        written,
+        queued,
+        ..Subscription::default()
+    }]
+}
+
+fn event(kind: Kind, reason: &'static str, at: u64, channels: Vec<Subscription>) -> Event {
+    Event {
+        at,
+        channels,
+        connection: "1.2".parse().ok(),
+        opened_at: Some(AT - 100),
+        operation: (kind == Kind::Refusal).then_some(Operation::Subscribe),
+        reason: (!reason.is_empty()).then_some(reason.into()),
+        ..Event::in_channel(kind, &key())
+    }
+}
+
+/// `open`: the subscriptions of the user's open connection.
+fn case(open: Option<Vec<Subscription>>, events: Vec<Event>) -> Case {
+    let connection = |channels| Connection {
+        id: "1.2".into(),
+        gateway: "g1".into(),
+        opened_at: AT - 100,
+        channels,
+        ..Connection::default()
+    };
+    let connections = open.into_iter().map(connection).collect();
+    let mut survey = Survey::default();
+    survey.add(
+        "g1".into(),
+        Evidence {
+            connections,
+            events,
+            ..Evidence::default()
+        },
+        true,
+    );
+    Case {
+        now: AT + 1_000,
+        subject: Subject::User(key().app, "42".into()),
+        key: key(),
+        wanted: Wanted::Latest,
+        located: Located::Possible(Target {
+            position: Some(at(5)),
+            at: Some(AT),
+            event: Some("e".into()),
+            excluded: None,
+        }),
+        survey,
+        journal: Vec::new(),
+    }
+}
+
+fn cases() -> Vec<(Verdict, Case)> {
+    let close = |reason, at, channels| case(None, vec![event(Kind::Close, reason, at, channels)]);
+    let refusal = |at| event(Kind::Refusal, "bad_signature", at, vec![]);
+    let left = event(Kind::Unsubscribe, "", AT - 1, span(0, 4, 4));
+    vec![
+        (NotConnected, case(None, vec![])),
+        (NotConnected, close("client_closed", AT - 1, span(0, 4, 4))),
+        (NotConnected, close("client_gone", AT + 1, span(0, 4, 4))),
+        (
+            NotConnected,
+            close("terminated", AT - 600_000, span(0, 4, 4)),
+        ),
+        (NotSubscribed, case(Some(span(5, 9, 9)), vec![])),
+        (NotSubscribed, close("client_closed", AT + 1, vec![])),
+        (NotSubscribed, case(Some(vec![]), vec![refusal(AT + 1)])),
+        (
+            NotSubscribed,
+            case(Some(vec![]), vec![refusal(AT - 9), left]),
+        ),
+        (Refused, case(Some(vec![]), vec![refusal(AT - 1)])),
+        (CutOff, close("terminated", AT - 1, span(0, 4, 4))),
+        (CutOff, close("slow_consumer", AT + 1, span(0, 4, 9))),
+        (Written, close("slow_consumer", AT + 1, span(0, 5, 9))),
+        (Written, case(Some(span(4, 5, 5)), vec![refusal(AT - 1)])),
+        (Unknown, case(Some(span(0, 4, 5)), vec![])),
+        (Unknown, case(Some(span(0, 4, 4)), vec![])),
+        (Unknown, close("client_gone", AT + 1, span(0, 4, 5))),
+    ]
+}
+
+#[test]
+fn the_verdict_follows_the_evidence() {
+    for (expected, case) in cases() {
+        let explanation = case.explain();
+        assert_eq!(explanation.verdict, expected, "{explanation:?}");
+        assert!(!explanation.sentence.contains("receive"));
+    }
+}
+
+#[test]
+fn missing_evidence_leaves_only_a_write_certain() {
+    let losses: [fn(&mut Case); 6] = [
+        |case| {
+            case.survey.unanswered.push(Unanswered {
+                name: "g2".into(),
+                why: String::new(),
+            })
+        },
+        |case| case.survey.replies[0].1.started_at = AT + 1,
+        |case| case.survey.replies[0].1.horizon.ends = Some(AT),
+        |case| case.survey.replies[0].1.left_out = 1,
+        |case| case.now += 3_600_000,
+        |case| {
+            case.journal.push(Entry {
+                at: UnixTime(AT * 1_000),
+                what: EventDetails::GatewayGone("g2".parse().unwrap()),
+            })
+        },
+    ];
+    for lose in losses {
+        for (verdict, mut case) in cases() {
+            lose(&mut case);
+            let expected = if verdict == Written { Written } else { Unknown };
+            assert_eq!(case.clone().explain().verdict, expected, "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_dropped_refusal_is_not_taken_for_a_missing_subscription() {
+    for (dropped, expected) in [(AT - 101, NotSubscribed), (AT - 50, Unknown)] {
+        let mut case = case(Some(vec![]), vec![]);
+        case.survey.replies[0].1.horizon.refusals = Some(dropped);
+        assert_eq!(case.explain().verdict, expected);
+    }
+}
+
+#[test]
+fn a_filter_or_another_epoch_proves_no_write() {
+    let changes: [fn(&mut Subscription); 2] = [
+        |subscription| subscription.is_filtered = true,
+        |subscription| subscription.from.as_mut().unwrap().epoch = Epoch(2),
+    ];
+    for change in changes {
+        let mut channels = span(0, 9, 9);
+        change(&mut channels[0]);
+        assert_eq!(case(Some(channels), vec![]).explain().verdict, Unknown);
+    }
+}
+
+#[test]
+fn a_gap_explains_only_the_messages_in_it() {
+    for (previous, expected) in [(4, CutOff), (5, Unknown)] {
+        let mut channels = span(7, 9, 9);
+        channels[0].has_past = true;
+        let mut gap = event(Kind::Gap, "expired", AT + 1, vec![]);
+        (gap.previous, gap.position) = (Some(at(previous)), Some(at(7)));
+        assert_eq!(case(Some(channels), vec![gap]).explain().verdict, expected);
+    }
+}
+
+#[test]
+fn only_a_complete_history_proves_that_nothing_was_published() {
+    // Message n has the time 100 n.
+    let message = |&offset: &u64| {
+        let (accepted_at, body) = (
+            UnixTime(offset * 100_000),
+            Body::Message(Content::new("e", "")),
+        );
+        (
+            Epoch(1),
+            Arc::new(Publication {
+                offset: Offset(offset),
+                accepted_at,
+                body,
+            }),
+        )
+    };
+    let search = |kept: &[u64], time| {
+        let messages = kept.iter().map(message).collect();
+        let page = HistoryPage {
+            fence: Fence(1),
+            position: at(3),
+            messages,
+            next: None,
+            gap: None,
+        };
+        let mut search = Search::new(
+            key(),
+            Wanted::Nearest {
+                at: time,
+                within: 20,
+            },
+        );
+        match search.receive(&page).break_value().unwrap() {
+            Located::Possible(target) => Some(target.position),
+            _ => None,
+        }
+    };
+    assert_eq!(search(&[1, 2, 3], 190), Some(Some(at(2))));
+    assert_eq!(
+        [50, 150, 350].map(|time| search(&[1, 2, 3], time)),
+        [None; 3]
+    );
+    for kept in [&[][..], &[2, 3], &[1, 3]] {
+        assert_eq!(search(kept, 150), Some(None), "{kept:?}");
+    }
+}
+
+#[test]
+fn a_trace_reports_what_it_lacks_and_ends() {
+    let mut events = vec![Event::default(); TRACED_MAX + 1];
+    events.push(event(Kind::Close, "terminated", AT, vec![]));
+    let mut survey = Survey::default();
+    survey.add(
+        "g1".into(),
+        Evidence {
+            events,
+            left_out: 5,
+            is_first: true,
+            ..Evidence::default()
+        },
+        true,
+    );
+    let trace = survey.into_trace("7-1-0".parse().unwrap(), TRACE_MS_MAX);
+    assert_eq!(
+        (trace.left_out, trace.notes.len(), trace.ended),
+        (7, 1, true)
+    );
+    assert_eq!(trace.events.last().unwrap().kind, Kind::Close);
+}

@@ -1,0 +1,157 @@
+//! `/admin/channels` and `/admin/channel/…`: lists, members, histories and test events. Only
+//! gateways can query owners and publish, so each request becomes an errand for one of them.
+
+pub(super) mod owners;
+
+use admin_core::api::channels::{HistorySearch, TestEvent};
+use admin_core::errand::Errand;
+use apps_core::edit::Refusal;
+use axum::extract::{RawQuery, State};
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use dunlin_config::tokens::{Holder, Scope};
+use proto::content::EVENT_BYTES_MAX;
+use proto::id::AppId;
+
+use super::actions::ChangeRequest;
+use super::errands::{ask, gateway_of};
+use super::parameters::Parameters;
+use super::{Admin, ErrorResponse, NOT_A_NODE, Role};
+
+pub(super) fn reading() -> Router<Admin> {
+    Router::new()
+        .route("/admin/channels", get(list))
+        .route("/admin/channel/members", get(members))
+        .route("/admin/channel/history", get(history))
+}
+
+pub(super) fn changing() -> Router<Admin> {
+    Router::new().route("/admin/channel/publish", post(publish))
+}
+
+async fn list(
+    State(admin): State<Admin>,
+    Extension(holder): Extension<Holder>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, ErrorResponse> {
+    let given = Parameters::of_query(query.as_deref(), &["app", "prefix", "after", "limit"])?;
+    let app: AppId = given.required("app")?;
+    // Timelines are named after accounts.
+    if app == proto::mastodon::app() {
+        check_content(&holder, "the list of Mastodon's timelines")?;
+    }
+    let errand = Errand::Channels {
+        app: app.clone(),
+        prefix: given.optional("prefix")?.unwrap_or_default(),
+        after: given.optional("after")?,
+        limit: given.limit()?,
+    };
+    respond(&admin, &app, errand).await
+}
+
+async fn members(
+    State(admin): State<Admin>,
+    Extension(holder): Extension<Holder>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, ErrorResponse> {
+    check_content(&holder, "the list of members")?;
+    let given = Parameters::of_query(query.as_deref(), &["app", "name", "after", "limit"])?;
+    let errand = Errand::Members {
+        key: given.key()?,
+        after: given.optional("after")?,
+        limit: given.limit()?,
+    };
+    respond(&admin, &given.required("app")?, errand).await
+}
+
+async fn history(
+    State(admin): State<Admin>,
+    Extension(holder): Extension<Holder>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, ErrorResponse> {
+    let known = ["app", "name", "search", "event", "before", "limit"];
+    let given = Parameters::of_query(query.as_deref(), &known)?;
+    let search = HistorySearch {
+        key: given.key()?,
+        text: given.optional("search")?,
+        event: given.optional("event")?,
+        before: given.optional("before")?,
+        limit: given.limit()?,
+        shows_content: holder.may(Scope::ContentRead),
+        bytes: 0,
+    };
+    // The matches would reveal the content.
+    if search.text.is_some() {
+        check_content(&holder, "a search in a history")?;
+    }
+    respond(&admin, &given.required("app")?, Errand::History(search)).await
+}
+
+async fn publish(mut request: ChangeRequest) -> Result<Response, ErrorResponse> {
+    let step = request.take_step()?;
+    let admin = &request.admin;
+    // A gateway cannot record an event for the cluster.
+    if admin.role == Role::Gateway {
+        return Err((404, NOT_A_NODE.into()).into());
+    }
+    let given = Parameters::of_body(&request.body, &["app", "name", "event", "data"])?;
+    let event = TestEvent {
+        key: given.key()?,
+        event: given.required("event")?,
+        data: given.optional("data")?.unwrap_or_default(),
+    };
+    for (name, text, most) in [
+        ("event", &event.event, EVENT_BYTES_MAX),
+        ("data", &event.data, TestEvent::DATA_BYTES_MAX),
+    ] {
+        if text.len() > most {
+            return Err((
+                400,
+                format!("{name}: a test event has at most {most} bytes here"),
+            )
+                .into());
+        }
+    }
+    let app = event.key.app.clone();
+    let gateway = gateway_of(admin, &app).await?;
+    ask(admin, &gateway, Errand::Check(event.clone())).await?;
+    if let Some(response) = step.respond(&event.plan()) {
+        return Ok(response);
+    }
+    // The event names no channel, because a name can contain the id of a user.
+    match ask(admin, &gateway, Errand::Publish(event)).await {
+        Ok(receipt) => {
+            request.record(format!("published a test event in app {app}"));
+            Ok(Json(receipt).into_response())
+        }
+        Err((status, why)) => {
+            request.record(format!("sent an unconfirmed test event in app {app}"));
+            Err((
+                status,
+                format!(
+                    "the event is not confirmed, so check the history before you repeat it: {why}"
+                ),
+            )
+                .into())
+        }
+    }
+}
+
+async fn respond(admin: &Admin, app: &AppId, errand: Errand) -> Result<Response, ErrorResponse> {
+    let gateway = gateway_of(admin, app).await?;
+    Ok(Json(ask(admin, &gateway, errand).await?).into_response())
+}
+
+fn check_content(holder: &Holder, what: &str) -> Result<(), Refusal> {
+    let refusal = || {
+        (
+            403,
+            format!("{what} needs a token with the scope content:read"),
+        )
+    };
+    holder
+        .may(Scope::ContentRead)
+        .then_some(())
+        .ok_or_else(refusal)
+}

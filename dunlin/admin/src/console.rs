@@ -1,0 +1,365 @@
+//! The routes about single clients: users, connections, errors, live traces and explanations.
+//! [`admin_core::console`] decides.
+
+pub(super) mod evidence;
+
+use std::collections::BTreeSet;
+
+use admin_core::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
+use admin_core::console::search::{Located, Wanted};
+use admin_core::console::verdict::Case;
+use admin_core::console::{Cursor, Inquiry, Survey};
+use admin_core::errand::{Errand, Peer, PeerRole, not_understood};
+use apps_core::edit::Refusal;
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::http::header::CACHE_CONTROL;
+use axum::response::{IntoResponse, Json};
+use axum::routing::{MethodRouter, get};
+use axum::{Extension, Router};
+use dunlin_config::tokens::{Holder, Scope};
+use proto::channel::{Alphabet, ChannelKey, ChannelName};
+use proto::console::Subject;
+use proto::console::traces::Poll;
+use proto::id::{AppId, ConnectionId, GatewayRef};
+use proto::inspection::{Answer, Question};
+use proto::mastodon;
+use proto::time::UnixTime;
+use serde::Serialize;
+
+use super::errands::{self, QUICK};
+use super::inspect::answer;
+use super::parameters::Parameters;
+use super::{Admin, Role, problem};
+
+/// How far from the given time a message may be, by default.
+const WITHIN_S: u32 = 60;
+
+/// One request of an operator.
+struct Call {
+    admin: Admin,
+    parameters: Parameters,
+    /// Whether the operator has the scope `content:read`.
+    may_read: bool,
+}
+
+pub(super) fn routes() -> Router<Admin> {
+    let traced = &["app", "user", "connection", "channel", "all", "cursor"];
+    let explained = &[
+        "app",
+        "user",
+        "connection",
+        "channel",
+        "position",
+        "at",
+        "within_s",
+    ];
+    Router::new()
+        .route("/admin/inspect/user", route(&["app", "id"], user))
+        .route("/admin/inspect/connection", route(&["id"], connection))
+        .route("/admin/inspect/lagging", route(&["app"], lagging))
+        .route("/admin/inspect/errors", route(&["app"], errors))
+        .route("/admin/trace", route(traced, trace))
+        .route("/admin/explain", route(explained, explain))
+}
+
+fn route<T, F>(known: &'static [&str], handler: fn(Call) -> F) -> MethodRouter<Admin>
+where
+    T: Serialize,
+    F: Future<Output = Result<T, Refusal>> + Send + 'static,
+{
+    get(
+        move |State(admin), Extension(holder): Extension<Holder>, RawQuery(query)| async move {
+            let may_read = holder.may(Scope::ContentRead);
+            let result = match Parameters::of_query(query.as_deref(), known) {
+                Ok(parameters) => {
+                    handler(Call {
+                        admin,
+                        parameters,
+                        may_read,
+                    })
+                    .await
+                }
+                Err(refusal) => Err(refusal),
+            };
+            match result {
+                Ok(body) => ([(CACHE_CONTROL, "no-store")], Json(body)).into_response(),
+                Err((status, error)) => problem(
+                    StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
+                    error,
+                ),
+            }
+        },
+    )
+}
+
+async fn user(call: Call) -> Result<Clients, Refusal> {
+    let subject = call.user(call.parameters.required("id")?)?;
+    call.check_app().await?;
+    Ok(call.clients(&subject, None).await?.into_clients())
+}
+
+async fn connection(call: Call) -> Result<Clients, Refusal> {
+    let subject = Subject::Connection(call.parameters.required("id")?);
+    Ok(call.clients(&subject, None).await?.into_clients())
+}
+
+async fn lagging(call: Call) -> Result<Clients, Refusal> {
+    let inquiry = Inquiry::Lagging(call.parameters.optional("app")?);
+    let gateways = call.gateways(&Subject::All).await?;
+    Ok(call.survey(gateways, inquiry).await.into_clients())
+}
+
+async fn errors(call: Call) -> Result<Errors, Refusal> {
+    let inquiry = Inquiry::Errors(call.parameters.optional("app")?);
+    let gateways = call.gateways(&Subject::All).await?;
+    Ok(call.survey(gateways, inquiry).await.into_errors())
+}
+
+async fn trace(call: Call) -> Result<Trace, Refusal> {
+    let subject = match (
+        call.client()?,
+        call.channel()?,
+        call.parameters.optional("all")?,
+    ) {
+        (Some(client), None, None) => client,
+        (None, Some(key), None) => Subject::Channel(key),
+        (None, None, Some(true)) if call.admin.role == Role::Dev => Subject::All,
+        (None, None, Some(true)) => {
+            return Err((
+                403,
+                "only `dunlin dev` traces everything; name a user, a connection or a channel"
+                    .into(),
+            ));
+        }
+        _ => {
+            return Err((
+                400,
+                "expected exactly one of user, connection, channel and all=true".into(),
+            ));
+        }
+    };
+    let now = UnixTime::now().millis();
+    let cursor = match call.parameters.optional("cursor")? {
+        Some(cursor) => cursor,
+        None => {
+            call.check_app().await?;
+            Cursor {
+                trace: proto::random::number(),
+                number: 0,
+                started_at: now,
+            }
+        }
+    };
+    if cursor.ends_in_s(now) == 0 {
+        return Ok(Survey::default().into_trace(cursor, now));
+    }
+    let mut processes = call.gateways(&subject).await?;
+    processes.extend(errands::peers(&call.admin, Question::Nodes).await?);
+    let Cursor { trace, number, .. } = cursor;
+    let inquiry = Inquiry::Trace(Poll {
+        trace,
+        number,
+        subject,
+    });
+    Ok(call
+        .survey(processes, inquiry)
+        .await
+        .into_trace(cursor, now))
+}
+
+async fn explain(call: Call) -> Result<Explanation, Refusal> {
+    let (Some(subject), Some(key)) = (call.client()?, call.channel()?) else {
+        return Err((400, "expected app, channel, and user or connection".into()));
+    };
+    let Call {
+        admin, parameters, ..
+    } = &call;
+    let wanted = match (
+        parameters.optional("position")?,
+        parameters.optional("at")?,
+        parameters.optional("within_s")?,
+    ) {
+        (position, None, None) => position.unwrap_or(Wanted::Latest),
+        (None, Some(at), within_s) => Wanted::Nearest {
+            at,
+            within: u64::from(within_s.unwrap_or(WITHIN_S)) * 1_000,
+        },
+        _ => {
+            return Err((
+                400,
+                "expected either position, or at with an optional within_s".into(),
+            ));
+        }
+    };
+    // In this order, each step also covers what has happened during the one before.
+    let located = match locate(admin, &key, wanted).await {
+        Err((500.. | 409, why)) => Located::Unreadable(why),
+        located => located?,
+    };
+    let survey = call.clients(&subject, Some(key.clone())).await?;
+    let journal = admin.with_view(|seen| seen.journal.to_vec()).await;
+    let now = UnixTime::now().millis();
+    Ok(Case {
+        now,
+        subject,
+        key,
+        wanted,
+        located,
+        survey,
+        journal,
+    }
+    .explain())
+}
+
+async fn locate(admin: &Admin, key: &ChannelKey, wanted: Wanted) -> Result<Located, Refusal> {
+    let gateway = errands::gateway_of(admin, &key.app).await?;
+    let errand = Errand::Inquiry(Inquiry::Locate(key.clone(), wanted));
+    serde_json::from_value(errands::ask(admin, &gateway, errand).await?)
+        .map_err(|_| not_understood())
+}
+
+impl Call {
+    fn user(&self, id: String) -> Result<Subject, Refusal> {
+        self.check_scope()?;
+        Ok(Subject::User(self.parameters.required("app")?, id.into()))
+    }
+
+    fn client(&self) -> Result<Option<Subject>, Refusal> {
+        match (
+            self.parameters.optional("user")?,
+            self.parameters.optional("connection")?,
+        ) {
+            (Some(_), Some(_)) => Err((400, "expected user or connection, not both".into())),
+            (Some(user), None) => self.user(user).map(Some),
+            (None, connection) => Ok(connection.map(Subject::Connection)),
+        }
+    }
+
+    fn channel(&self) -> Result<Option<ChannelKey>, Refusal> {
+        let Some(name) = self.parameters.optional::<String>("channel")? else {
+            return Ok(None);
+        };
+        let channel = ChannelName::new(&name, Alphabet::Wide)
+            .map_err(|error| (400, format!("channel: {error}")))?;
+        if channel.user().is_some() {
+            self.check_scope()?;
+        }
+        let app = self.parameters.required("app")?;
+        // Operators of Mastodon know the names in Redis.
+        let timeline = name
+            .strip_prefix("timeline:")
+            .filter(|_| app == mastodon::app());
+        let channel = timeline.and_then(mastodon::channel).unwrap_or(channel);
+        Ok(Some(ChannelKey { app, channel }))
+    }
+
+    fn check_scope(&self) -> Result<(), Refusal> {
+        let error = "looking up a user needs a token with the scope content:read; `dunlin token admin` creates one";
+        self.may_read
+            .then_some(())
+            .ok_or_else(|| (403, error.into()))
+    }
+
+    /// A mistyped app must not look like an app without clients. Other errors show in the survey.
+    async fn check_app(&self) -> Result<(), Refusal> {
+        let Some(app) = self.parameters.optional::<AppId>("app")? else {
+            return Ok(());
+        };
+        let admin = &self.admin;
+        let refusal = match admin.role {
+            Role::Node => errands::gateway_of(admin, &app).await.err(),
+            _ => errands::ask(admin, &errands::own(admin), Errand::Serves(app))
+                .await
+                .err(),
+        };
+        refusal
+            .filter(|(status, _)| *status == 404)
+            .map_or(Ok(()), Err)
+    }
+
+    /// The gateways that may know a subject. The id of a connection shows its gateway, unless that
+    /// has ended or has got a new incarnation.
+    async fn gateways(&self, subject: &Subject) -> Result<BTreeSet<Peer>, Refusal> {
+        if let (Subject::Connection(connection), Role::Node | Role::Gateway) =
+            (subject, self.admin.role)
+            && let Answer::Gateways(all) = answer(&self.admin, Question::Gateways).await
+        {
+            let mut all = all.into_iter().map(|info| GatewayRef {
+                id: info.name,
+                incarnation: info.incarnation,
+            });
+            if let Some(own) =
+                all.find(|gateway| ConnectionId::gateway_half(gateway) == connection.gateway)
+            {
+                return Ok([Peer {
+                    role: PeerRole::Gateway,
+                    name: own.id.to_string(),
+                }]
+                .into());
+            }
+        }
+        errands::peers(&self.admin, Question::Gateways).await
+    }
+
+    async fn clients(
+        &self,
+        subject: &Subject,
+        only: Option<ChannelKey>,
+    ) -> Result<Survey, Refusal> {
+        let gateways = self.gateways(subject).await?;
+        let mut survey = self
+            .survey(gateways, Inquiry::Clients(subject.clone(), only))
+            .await;
+        if !survey.unanswered.is_empty() {
+            let followers = self.gateways_of_user(subject).await.unwrap_or_default();
+            for silent in survey
+                .unanswered
+                .iter_mut()
+                .filter(|silent| followers.contains(&silent.name))
+            {
+                silent.why +=
+                    "; the user's owner lists this gateway, so the user may be connected there";
+            }
+        }
+        Ok(survey)
+    }
+
+    /// The gateways that follow the channel of a user, according to its owner.
+    async fn gateways_of_user(&self, subject: &Subject) -> Option<Vec<String>> {
+        let Subject::User(app, user) = subject else {
+            return None;
+        };
+        let key = ChannelKey {
+            app: app.clone(),
+            channel: ChannelName::of_user(user).ok()?,
+        };
+        let asked = tokio::time::timeout(QUICK, answer(&self.admin, Question::Channel { key }));
+        let Ok(Answer::Channel(info)) = asked.await else {
+            return None;
+        };
+        Some(
+            info.state?
+                .followers
+                .iter()
+                .map(|(gateway, _)| gateway.id.to_string())
+                .collect(),
+        )
+    }
+
+    async fn survey(&self, processes: BTreeSet<Peer>, inquiry: Inquiry) -> Survey {
+        let (replies, missing) =
+            errands::ask_all(&self.admin, processes, Errand::Inquiry(inquiry), QUICK).await;
+        let mut survey = Survey::default();
+        for (peer, evidence) in replies {
+            survey.add(peer.name, evidence, self.may_read);
+        }
+        survey
+            .unanswered
+            .extend(missing.into_iter().map(|missing| Unanswered {
+                name: missing.peer.name,
+                why: missing.why,
+            }));
+        survey
+    }
+}

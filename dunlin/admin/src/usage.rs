@@ -1,0 +1,78 @@
+//! `/admin/apps/usage`: asks all gateways for their apps, and adds up their figures.
+
+use admin_core::api::usage::{APPS_PER_PAGE, AppRange, AppUsage, Usage};
+use admin_core::errand::Errand;
+use apps_core::edit::Refusal;
+use axum::extract::{RawQuery, State};
+use axum::response::Json;
+use dunlin_apps::Listing;
+use proto::inspection::Question;
+use serde_json::json;
+
+use super::errands::{self, GatewayHandles, QUICK};
+use super::parameters::Parameters;
+use super::{Admin, ErrorResponse, Role, apps};
+
+pub(super) async fn show(
+    State(admin): State<Admin>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Usage>, ErrorResponse> {
+    let given = Parameters::of_query(query.as_deref(), &["prefix", "after"])?;
+    let range = AppRange {
+        prefix: given.optional("prefix")?.unwrap_or_default(),
+        after: given.optional("after")?.unwrap_or_default(),
+    };
+    Ok(Json(of_cluster(&admin, range).await?))
+}
+
+pub(super) async fn of_cluster(admin: &Admin, range: AppRange) -> Result<Usage, Refusal> {
+    let gateways = errands::peers(admin, Question::Gateways).await?;
+    // Stored apps are listed even if no gateway replies.
+    let stored = (admin.role == Role::Node)
+        .then(|| apps::listing(admin))
+        .flatten();
+    let stored = page(&stored.unwrap_or_default(), &range);
+    let (reported, unanswered) =
+        errands::ask_all::<Vec<AppUsage>>(admin, gateways, Errand::Usage(range), QUICK).await;
+    Ok(Usage::sum(
+        reported.into_values().flatten().chain(stored),
+        unanswered,
+    ))
+}
+
+pub(super) fn at_gateway(
+    admin: &Admin,
+    gateway: &GatewayHandles,
+    range: &AppRange,
+) -> Vec<AppUsage> {
+    let mut apps: Vec<_> = admin
+        .apps
+        .iter()
+        .flat_map(|listing| page(&listing.borrow(), range))
+        .collect();
+    for app in &mut apps {
+        let id = app.id.clone();
+        let connections = gateway.admission.connections_of(&id);
+        app.measure(
+            connections.into(),
+            admin.errands.outcomes().last_minute(&id),
+        );
+    }
+    apps
+}
+
+/// The first apps of a range, without figures.
+fn page(listing: &Listing, range: &AppRange) -> Vec<AppUsage> {
+    let served = listing
+        .apps
+        .iter()
+        .filter(|listed| listed.overridden_by.is_none());
+    let mut chosen: Vec<_> = served
+        .filter(|listed| range.contains(&listed.app.id))
+        .collect();
+    chosen.sort_by_key(|listed| &listed.app.id);
+    let first = chosen.into_iter().take(APPS_PER_PAGE + 1);
+    first
+        .map(|listed| AppUsage::unused(listed.app.id.clone(), &json!(listed)))
+        .collect()
+}

@@ -1,0 +1,125 @@
+//! `dunlin inspect user`, `connection`, `lagging` and `errors`.
+
+use admin_core::api::console::{Clients, Errors};
+use clap::Args;
+use dunlin_config::exit::Failure;
+use dunlin_config::values;
+use proto::id::{AppId, ConnectionId};
+
+use super::text::{self, note_unanswered, time, word};
+use super::{AdminTarget, Route, show};
+use crate::cli::inspect::yes_or_no;
+use crate::cli::table::Table;
+use crate::terminal::note;
+
+#[derive(Debug, Args)]
+pub(crate) struct AppFilter {
+    /// Show only this app.
+    #[arg(long, value_name = "ID", value_parser = values::text::<AppId>())]
+    app: Option<AppId>,
+    #[command(flatten)]
+    at: AdminTarget,
+}
+
+pub(super) fn user(at: &AdminTarget, app: &AppId, id: &str) -> Result<(), Failure> {
+    let route = Route::new("inspect/user").with("app", app).with("id", id);
+    let none = format!("no open connection of this user was found in app {app}\n");
+    find(at, &route, &none)
+}
+
+pub(super) fn connection(at: &AdminTarget, id: ConnectionId) -> Result<(), Failure> {
+    let route = Route::new("inspect/connection").with("id", &id);
+    find(at, &route, "no open connection with this id was found\n")
+}
+
+fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
+    let found: Clients = route.get(at)?;
+    show(at, &found, |found| {
+        let heading = if found.connections.is_empty() {
+            none
+        } else {
+            ""
+        };
+        heading.to_owned() + &text::evidence(&found.connections, &found.events)
+    })?;
+    note_left_out(found.left_out);
+    note_unanswered(&found.unanswered);
+    Ok(())
+}
+
+pub(super) fn lagging(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> {
+    let found: Clients = Route::new("inspect/lagging")
+        .with_optional("app", app.as_ref())
+        .get(at)?;
+    let mut table = Table::new(&[
+        "connection",
+        "app",
+        "user",
+        "gateway",
+        "address",
+        "queued bytes",
+        "limit",
+        "resumes",
+    ]);
+    for client in &found.connections {
+        table.row([
+            &client.id,
+            &client.app,
+            &word(&client.users),
+            &client.gateway,
+            &word(&client.address),
+            &client.queued_bytes,
+            &client.queue_bytes_max,
+            &yes_or_no(client.can_resume),
+        ]);
+    }
+    show(at, &found, |_| table.or("no lagging client was found"))?;
+    note_left_out(found.left_out);
+    note_unanswered(&found.unanswered);
+    Ok(())
+}
+
+pub(super) fn errors(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> {
+    let found: Errors = Route::new("inspect/errors")
+        .with_optional("app", app.as_ref())
+        .get(at)?;
+    let mut table = Table::new(&[
+        "app",
+        "kind",
+        "operation",
+        "reason",
+        "count",
+        "first",
+        "last",
+    ]);
+    let mut examples = String::new();
+    for group in &found.groups {
+        table.row([
+            &word(&group.app),
+            &word(&group.kind),
+            &word(&group.operation),
+            &word(&group.reason),
+            &group.count,
+            &time(group.first_at),
+            &time(group.last_at),
+        ]);
+        examples += if examples.is_empty() {
+            "\nExamples:\n"
+        } else {
+            "\n"
+        };
+        examples.extend(group.examples.iter().map(|event| text::event(event) + "\n"));
+    }
+    show(at, &found, |_| {
+        table.or("no recent error was found") + &examples
+    })?;
+    note_left_out(found.left_out);
+    note_unanswered(&found.unanswered);
+    Ok(())
+}
+
+fn note_left_out(count: u64) {
+    if count > 0 {
+        note(format_args!("the server has left out {count} more"));
+    }
+}

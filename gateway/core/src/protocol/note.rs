@@ -1,0 +1,46 @@
+//! What only a session knows, for the record and the traces that operators read.
+
+use proto::channel::ChannelName;
+use proto::console::{Event, Operation};
+
+use super::{Action, Context};
+
+/// It changes nothing for the client.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Note {
+    /// The client has proved to be this user. Not needed if it subscribes to the user's channel, or
+    /// becomes a member.
+    User(String),
+    /// The name and the version of its library.
+    Library(String),
+    /// The client gets an error. The worker adds who the client is.
+    Refusal(Box<Event>),
+    /// The next unsubscribe of this channel is the server's decision, for this reason.
+    Revocation(ChannelName, &'static str),
+}
+
+impl Context<'_> {
+    /// Passes a note to the worker.
+    pub fn note(&mut self, note: Note) {
+        self.act(Action::Note(note));
+    }
+
+    /// Notes what the client says about itself.
+    pub fn note_library(&mut self, name: &str, version: &str) {
+        self.note(Note::Library(format!("{name} {version}")));
+    }
+
+    /// Notes an error for the client. `channel`: the name as the client wrote it.
+    pub fn note_refusal(
+        &mut self,
+        operation: Operation,
+        channel: Option<&str>,
+        reason: &'static str,
+        message: &str,
+    ) {
+        self.note(Note::Refusal(Box::new(Event {
+            channel: channel.map(Into::into),
+            ..Event::refusal(operation, reason, message)
+        })));
+    }
+}

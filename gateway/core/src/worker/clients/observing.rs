@@ -1,0 +1,276 @@
+//! Who each client is, and the events about it that operators read.
+//!
+//! Identities are in a table of their own, which a delivery without a trace never reads. An event is
+//! made only if the record keeps its kind, or while something is traced.
+
+use core::net::IpAddr;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use proto::channel::{ChannelKey, ChannelName};
+use proto::console::{Event, Kind, Operation, Subject};
+
+use super::Clients;
+use crate::protocol::centrifuge::is_session_channel;
+use crate::protocol::{Action, Note, Notice};
+use crate::worker::Effect;
+use crate::workers::ConnectionIndex;
+
+/// Most users of one connection. It can be another user in each presence channel.
+const USERS_MAX: usize = 16;
+/// Most names of libraries that clients share, and the most bytes of each.
+const LIBRARIES_MAX: (usize, usize) = (1_024, 120);
+
+/// What the request of a client shows about it.
+#[derive(Debug, Clone, Default)]
+pub struct Remote {
+    /// Behind the trusted proxies.
+    pub address: Option<IpAddr>,
+    /// Empty if it is not known.
+    pub library: String,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Identity {
+    pub(in crate::worker) address: Option<IpAddr>,
+    pub(in crate::worker) library: Option<Arc<str>>,
+    pub(in crate::worker) users: Box<[Arc<str>]>,
+    pub(in crate::worker) is_traced: bool,
+}
+
+// Each idle connection pays for this.
+const _: () = assert!(size_of::<Identity>() <= 56);
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Observer {
+    /// By [`ConnectionIndex`], for at least each open client.
+    identities: Vec<Identity>,
+    libraries: BTreeSet<Arc<str>>,
+    pub(in crate::worker) subjects: Vec<Subject>,
+    /// Traced deliveries since the last flush, which decides whether they are written.
+    pub(in crate::worker) deliveries: Vec<(ConnectionIndex, Event)>,
+    /// While input of a client is handled: the frames that had waited before. The answer to a close
+    /// or an unsubscribe is no message.
+    pub(in crate::worker) before_input: Option<(ConnectionIndex, u64)>,
+    /// The reasons of unsubscribes that wait among the tasks.
+    pub(in crate::worker) revocations: Vec<(ConnectionIndex, ChannelName, &'static str)>,
+}
+
+/// The close of a client, before its subscriptions are added.
+#[derive(Debug)]
+pub(in crate::worker) struct Ending {
+    pub(in crate::worker) event: Event,
+    /// At most so many of its messages were not written. `None`: any number.
+    pub(in crate::worker) frames: Option<u64>,
+}
+
+impl Observer {
+    pub(in crate::worker) fn is_tracing(&self) -> bool {
+        !self.subjects.is_empty()
+    }
+
+    pub(in crate::worker) fn identity(&self, index: ConnectionIndex) -> &Identity {
+        &self.identities[index.0 as usize]
+    }
+
+    /// No open client has this index or a higher one.
+    pub(in crate::worker) fn places(&self) -> usize {
+        self.identities.len()
+    }
+
+    pub(super) fn shrink_to(&mut self, places: usize) {
+        self.identities.truncate(places);
+        self.identities.shrink_to_fit();
+    }
+
+    fn set_library(&mut self, index: ConnectionIndex, name: &str) {
+        let name = name[..name.floor_char_boundary(LIBRARIES_MAX.1)].trim();
+        if name.is_empty() {
+            return;
+        }
+        if !self.libraries.contains(name) {
+            if self.libraries.len() == LIBRARIES_MAX.0 {
+                self.libraries.clear();
+            }
+            self.libraries.insert(name.into());
+        }
+        self.identities[index.0 as usize].library = self.libraries.get(name).cloned();
+    }
+}
+
+impl<S: io::Write> Clients<S> {
+    pub(in crate::worker) fn set_traces(&mut self, subjects: Vec<Subject>) {
+        if self.observer.subjects != subjects {
+            self.observer.subjects = subjects;
+            (0..self.observer.places())
+                .for_each(|at| self.check_traced(ConnectionIndex(at as u32)));
+        }
+    }
+
+    /// Adds to an event who the client is. `None`: its session has ended.
+    pub(in crate::worker) fn attribute(
+        &self,
+        index: ConnectionIndex,
+        event: Event,
+    ) -> Option<Event> {
+        let (connection, identity) = (self.connection(index)?, self.observer.identity(index));
+        Some(Event {
+            app: Some(connection.app().id.clone()),
+            connection: Some(connection.id()),
+            opened_at: Some(connection.opened_at().0),
+            users: identity.users.to_vec(),
+            address: identity.address,
+            ..event
+        })
+    }
+
+    /// Reports an event of a client.
+    pub(in crate::worker) fn observe(&mut self, index: ConnectionIndex, event: Event) {
+        if let Some(event) = self.attribute(index, event) {
+            self.emit(event);
+        }
+    }
+
+    pub(in crate::worker) fn emit(&mut self, event: Event) {
+        if !event.channel.as_deref().is_some_and(is_session_channel) {
+            self.effects.push(Effect::Observed(Box::new(event)));
+        }
+    }
+
+    /// At most so many messages wait for a client. `None`: a frame, or the session, may hold several.
+    pub(in crate::worker) fn waiting_frames(&self, index: ConnectionIndex) -> Option<u64> {
+        if let Some((_, frames)) = self.observer.before_input.filter(|(of, _)| *of == index) {
+            return Some(frames);
+        }
+        let client = self.get(index)?;
+        let outbox = &client.output.outbox;
+        (!outbox.owes() && !client.open()?.session.is_waiting()).then(|| outbox.frames() as u64)
+    }
+
+    /// Reports the traced deliveries that wait, of one client or of all.
+    pub(in crate::worker) fn emit_deliveries(&mut self, only: Option<ConnectionIndex>) {
+        let deliveries = &mut self.observer.deliveries;
+        let due = deliveries.extract_if(.., |(index, _)| only.is_none_or(|only| only == *index));
+        for (index, event) in due.collect::<Vec<_>>() {
+            let is_written = self.waiting_frames(index) == Some(0);
+            self.emit(event.because(if is_written { "written" } else { "queued" }, ""));
+        }
+    }
+
+    pub(super) fn observe_open(&mut self, index: ConnectionIndex, remote: &Remote) {
+        let (identities, at) = (&mut self.observer.identities, index.0 as usize);
+        identities.resize_with(identities.len().max(at + 1), Identity::default);
+        identities[at].address = remote.address;
+        self.observer.set_library(index, &remote.library);
+        self.introduce(index, Kind::Connect);
+    }
+
+    /// Call it while the session is open.
+    pub(super) fn observe_end(
+        &mut self,
+        index: ConnectionIndex,
+        label: &'static str,
+        message: &str,
+    ) -> Option<Box<Ending>> {
+        let close = Event {
+            kind: Kind::Close,
+            ..Event::default()
+        };
+        let event = self.attribute(index, close.because(label, message))?;
+        if std::mem::take(&mut self.observer.identities[index.0 as usize]).is_traced {
+            self.emit_deliveries(Some(index));
+        }
+        self.observer.revocations.retain(|(of, ..)| *of != index);
+        let frames = self.waiting_frames(index);
+        Some(Box::new(Ending { event, frames }))
+    }
+
+    /// A session asks for a membership, or for the channel of a user, only with a proof.
+    pub(super) fn observe_action(&mut self, index: ConnectionIndex, action: &Action) {
+        match action {
+            Action::Join(_, user) | Action::Enter(_, user) => {
+                self.identify(index, Arc::clone(&user.id))
+            }
+            Action::Subscribe(subscription)
+                if !is_session_channel(subscription.channel.as_str()) =>
+            {
+                if let Some(user) = subscription.channel.user() {
+                    self.identify(index, user.into());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn observe_note(&mut self, index: ConnectionIndex, note: Note) {
+        match note {
+            Note::User(user) => self.identify(index, user.into()),
+            Note::Library(name) => self.observer.set_library(index, &name),
+            Note::Refusal(event) => self.observe(index, *event),
+            Note::Revocation(channel, reason) => {
+                self.observer.revocations.push((index, channel, reason))
+            }
+        }
+    }
+
+    pub(super) fn observe_notice(&mut self, index: ConnectionIndex, notice: &Notice<'_>) {
+        let refusal = match notice {
+            Notice::NotPublished { code, .. } => {
+                Event::refusal(Operation::Publish, code.as_str(), &code.to_string())
+            }
+            Notice::RateLimited(message) => {
+                Event::refusal(Operation::Request, "rate_limited", message)
+            }
+            _ => return,
+        };
+        self.observe(index, refusal);
+    }
+
+    /// Whether the session of a client may withhold messages of a channel.
+    pub(in crate::worker) fn withholds(&self, index: ConnectionIndex, key: &ChannelKey) -> bool {
+        let open = self.get(index).and_then(|client| client.open());
+        open.is_some_and(|open| open.session.withholds(&key.channel))
+    }
+
+    fn identify(&mut self, index: ConnectionIndex, user: Arc<str>) {
+        if user.is_empty() || self.connection(index).is_none() {
+            return;
+        }
+        let users = &mut self.observer.identities[index.0 as usize].users;
+        if !users.contains(&user) && users.len() < USERS_MAX {
+            *users = users.iter().cloned().chain([user]).collect();
+            self.introduce(index, Kind::Identify);
+        }
+    }
+
+    fn introduce(&mut self, index: ConnectionIndex, kind: Kind) {
+        if self.observer.is_tracing() {
+            self.check_traced(index);
+            let message = self.observer.identity(index).library.clone();
+            self.observe(
+                index,
+                Event {
+                    kind,
+                    message,
+                    ..Event::default()
+                },
+            );
+        }
+    }
+
+    fn check_traced(&mut self, index: ConnectionIndex) {
+        let subjects = &self.observer.subjects;
+        let is_traced = subjects
+            .iter()
+            .any(|subject| self.belongs_to(index, subject));
+        self.observer.identities[index.0 as usize].is_traced = is_traced;
+    }
+
+    pub(in crate::worker) fn belongs_to(&self, index: ConnectionIndex, subject: &Subject) -> bool {
+        self.connection(index).is_some_and(|connection| {
+            let users = &self.observer.identity(index).users;
+            subject.has_client(&connection.app().id, Some(connection.id()), users)
+        })
+    }
+}

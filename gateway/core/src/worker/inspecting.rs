@@ -1,0 +1,190 @@
+//! What a worker shows to operators: its open connections, and the beginning and the end of each
+//! subscription.
+
+use std::io;
+use std::ops::Range;
+
+use proto::channel::{ChannelKey, ChannelKind};
+use proto::console::{Connection, Event, Kind, Operation, Subject, Subscription};
+use proto::error::ErrorCode;
+use proto::id::AppId;
+use proto::position::Position;
+
+use super::channels::Channels;
+use super::clients::{Clients, Ending};
+use super::{Transport, Worker};
+use crate::hub::Start;
+use crate::protocol::centrifuge::is_session_channel;
+use crate::workers::ConnectionIndex;
+
+/// Most subscriptions that are listed in a close, and in a list of connections.
+const CHANNELS_MAX: usize = 64;
+/// Most subscriptions that are listed if a single connection is asked for.
+const CHANNELS_OF_ONE_MAX: usize = 10_000;
+
+/// The connections that an operator asks for.
+#[derive(Debug, Clone)]
+pub enum Selection {
+    /// Those of a subject, with all their subscriptions or only with this one.
+    Of(Subject, Option<ChannelKey>),
+    /// Those that lag, in one app or in all.
+    Lagging(Option<AppId>),
+}
+
+impl<S: io::Write> Worker<S> {
+    /// Sets what is traced.
+    pub fn set_traces(&mut self, subjects: Vec<Subject>) {
+        self.clients.set_traces(subjects);
+    }
+
+    /// The selected connections at some places of the table, without `opened_at`. `None`: the table
+    /// ends before them.
+    pub fn inspect(&self, selection: &Selection, places: Range<u32>) -> Option<Vec<Connection>> {
+        let exists = (places.start as usize) < self.clients.observer.places();
+        let selected = places.filter_map(|at| self.describe(ConnectionIndex(at), selection));
+        exists.then(|| selected.collect())
+    }
+
+    fn describe(&self, index: ConnectionIndex, selection: &Selection) -> Option<Connection> {
+        let Self {
+            clients, channels, ..
+        } = self;
+        let client = clients.get(index)?;
+        let open = client.open()?;
+        let app = &open.connection.app().id;
+        let is_lagging = client.output.is_blocked || open.is_behind;
+        let (only, most) = match selection {
+            Selection::Of(subject, _) if !clients.belongs_to(index, subject) => return None,
+            Selection::Of(Subject::Connection(_), only) => (only.as_ref(), CHANNELS_OF_ONE_MAX),
+            Selection::Of(_, only) => (only.as_ref(), CHANNELS_MAX),
+            Selection::Lagging(of) if is_lagging && of.iter().all(|of| of == app) => {
+                (None, CHANNELS_MAX)
+            }
+            Selection::Lagging(_) => return None,
+        };
+        let mut selected = channels.progress(index, clients.waiting_frames(index), only);
+        // No client resumes the channel of its user.
+        let mut others = (channels.progress(index, None, None))
+            .filter(|other| ChannelKind::of(&other.name) != ChannelKind::User)
+            .peekable();
+        let identity = clients.observer.identity(index);
+        Some(Connection {
+            id: open.connection.id().to_string(),
+            gateway: clients.config.gateway.id.to_string(),
+            app: app.to_string(),
+            protocol: open.session.protocol().into(),
+            transport: match client.transport() {
+                Transport::WebSocket => "websocket".into(),
+                Transport::Stream => "stream".into(),
+            },
+            library: identity.library.clone(),
+            address: identity.address,
+            users: identity.users.to_vec(),
+            opened_at: 0,
+            age_ms: clients.now.since(open.connection.opened_at()).as_millis() as u64,
+            queued_bytes: client.output.outbox.bytes() as u64,
+            queue_bytes_max: clients.config.outbox_bytes_max as u64,
+            is_lagging,
+            can_resume: others.peek().is_some() && others.all(|other| other.can_resume),
+            channels: selected.by_ref().take(most).collect(),
+            channels_left_out: selected.count() as u64,
+        })
+    }
+}
+
+impl Channels {
+    /// A subscription begins after this position, or after that of its channel.
+    pub(super) fn observe_start<S: io::Write>(
+        &mut self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        position: Option<Position>,
+    ) {
+        // An acknowledgement can bring messages.
+        clients.observer.before_input = None;
+        let withholds = clients.withholds(index, key);
+        let position = self.hub.start(
+            index,
+            key,
+            Start {
+                position,
+                withholds,
+            },
+        );
+        if position.is_some() && clients.observer.is_tracing() {
+            clients.observe(
+                index,
+                Event {
+                    position,
+                    ..Event::in_channel(Kind::Subscribe, key)
+                },
+            );
+        }
+    }
+
+    /// A subscription is about to end, and its connection stays. `refusal`: the error of the owner.
+    pub(super) fn observe_stop<S: io::Write>(
+        &self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        key: &ChannelKey,
+        refusal: Option<ErrorCode>,
+    ) {
+        let mut event = Event::in_channel(Kind::Unsubscribe, key);
+        let revoked = (clients.observer.revocations).extract_if(.., |(of, channel, _)| {
+            *of == index && *channel == key.channel
+        });
+        if let Some(reason) = revoked
+            .last()
+            .map(|(.., reason)| reason)
+            .or(refusal.map(ErrorCode::as_str))
+        {
+            event = event.because("revoked", reason);
+        }
+        let ended = self
+            .progress(index, clients.waiting_frames(index), Some(key))
+            .next();
+        if let Some(ended) = ended.filter(|ended| ended.from.is_some()) {
+            event.channels = vec![ended];
+            clients.observe(index, event);
+        } else if let Some(code) = refusal {
+            let refusal = Event::refusal(Operation::Subscribe, code.as_str(), &code.to_string());
+            clients.observe(
+                index,
+                Event {
+                    channel: event.channel,
+                    ..refusal
+                },
+            );
+        }
+    }
+
+    /// All subscriptions of a client are about to end.
+    pub(super) fn observe_close<S: io::Write>(
+        &self,
+        clients: &mut Clients<S>,
+        index: ConnectionIndex,
+        ending: Ending,
+    ) {
+        let Ending { mut event, frames } = ending;
+        let mut ended = self.progress(index, frames, None);
+        event
+            .channels
+            .reserve_exact(self.hub.subscriptions_of(index).min(CHANNELS_MAX));
+        event.channels.extend(ended.by_ref().take(CHANNELS_MAX));
+        event.channels_left_out = ended.count() as u64;
+        clients.emit(event);
+    }
+
+    pub(super) fn progress(
+        &self,
+        index: ConnectionIndex,
+        frames: Option<u64>,
+        only: Option<&ChannelKey>,
+    ) -> impl Iterator<Item = Subscription> {
+        self.hub.progress(index, &self.fanout, frames, move |key| {
+            only.is_none_or(|only| only == key) && !is_session_channel(key.channel.as_str())
+        })
+    }
+}

@@ -1,0 +1,162 @@
+//! Shell: the [record](proto::console::record) and the live traces of a gateway, and the way to the
+//! connections of its workers. The record is locked once for a refusal or a close, and never for a
+//! delivery.
+
+use std::cmp::Reverse;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use axum::http::request::Parts;
+use proto::app::App;
+use proto::console::record::Record;
+use proto::console::traces::{Batch, Poll};
+use proto::console::{Connection, Event, Kind, Operation};
+use proto::time::{Timestamp, UnixTime};
+use proto_bus::traces::SharedTraces;
+
+use crate::context::Context;
+use crate::core::broadcast::ORDER;
+use crate::core::uplink::{Action, Order};
+use crate::core::worker::Selection;
+use crate::problem::Problem;
+use crate::worker::Access;
+
+/// Connections that are searched before their worker goes on with its clients.
+const SLICE: u32 = 1_024;
+
+/// What a gateway knows about single clients.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    record: Mutex<Record>,
+    pub(crate) traces: SharedTraces,
+    /// With the time of their start.
+    workers: OnceLock<(UnixTime, Vec<Access>)>,
+}
+
+impl Recorder {
+    /// Workers wait while this is held.
+    pub fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Since when it has recorded.
+    pub fn started_at(&self) -> UnixTime {
+        self.workers.get().map_or_else(UnixTime::now, |(at, _)| *at)
+    }
+
+    /// The `most` selected connections with the longest queues, and the number of further ones.
+    /// `None`: a worker has ended.
+    pub async fn connections(
+        &self,
+        selection: &Selection,
+        most: usize,
+    ) -> Option<(Vec<Connection>, usize)> {
+        let (mut all, mut left_out) = (Vec::new(), 0);
+        for worker in self.workers() {
+            for first in (0..).step_by(SLICE as usize) {
+                let Some(found) = worker
+                    .inspect(selection.clone(), first..first + SLICE)
+                    .await?
+                else {
+                    break;
+                };
+                all.extend(found);
+                all.sort_by_key(|connection| Reverse(connection.queued_bytes));
+                left_out += all.len().saturating_sub(most);
+                all.truncate(most);
+            }
+        }
+        Some((all, left_out))
+    }
+
+    /// Starts or renews a trace. All workers know it when this returns. `None`: there are too many.
+    pub async fn poll(&self, poll: &Poll) -> Option<Batch> {
+        let batch = self.traces.poll(poll)?;
+        for worker in self.workers().filter(|_| batch.is_first) {
+            worker.update_traces().await;
+        }
+        Some(batch)
+    }
+
+    pub(crate) fn start(&self, workers: Vec<Access>) {
+        self.workers.get_or_init(|| (UnixTime::now(), workers));
+    }
+
+    /// Takes an event that has just happened. Its `opened_at` is a [`Timestamp`].
+    pub(crate) fn observe(&self, mut event: Box<Event>) {
+        if let Some(opened_at) = &mut event.opened_at {
+            let age = Timestamp::now().since(Timestamp(*opened_at));
+            *opened_at = UnixTime::now()
+                .millis()
+                .saturating_sub(age.as_millis() as u64);
+        }
+        self.traces.offer(&mut event);
+        if Record::keeps(event.kind) {
+            self.record().insert(event);
+        }
+    }
+
+    /// The event for a publish, without its result. `None`: nothing is traced, or the order is no
+    /// message for clients.
+    pub(crate) fn publication(&self, order: &Order) -> Option<Event> {
+        let content = match &order.action {
+            Action::Publish(content) if self.traces.is_active() && &*content.event != ORDER => {
+                content
+            }
+            _ => return None,
+        };
+        let addressee = order.key.channel.user().map(Into::into);
+        Some(Event {
+            connection: content
+                .publisher()
+                .and_then(|publisher| publisher.connection),
+            users: addressee
+                .into_iter()
+                .chain(content.user().cloned())
+                .collect(),
+            ..Event::in_channel(Kind::Publication, &order.key).with_content(content)
+        })
+    }
+
+    fn workers(&self) -> impl Iterator<Item = &Access> {
+        self.workers
+            .get()
+            .map_or(&[][..], |(_, workers)| workers)
+            .iter()
+    }
+}
+
+impl Context {
+    /// Records the error for a client without an app.
+    pub(crate) fn record_connect(&self, request: &Parts, problem: &Problem) {
+        self.record_problem(Operation::Connect, None, Some(request), problem);
+    }
+
+    /// Records the error for a publish.
+    pub(crate) fn record_publish(
+        &self,
+        app: Option<&App>,
+        request: Option<&Parts>,
+        problem: &Problem,
+    ) {
+        self.record_problem(Operation::Publish, app, request, problem);
+    }
+
+    /// Records the error for any other request of a backend.
+    pub(crate) fn record_request(&self, app: &App, request: Option<&Parts>, problem: &Problem) {
+        self.record_problem(Operation::Request, Some(app), request, problem);
+    }
+
+    fn record_problem(
+        &self,
+        operation: Operation,
+        app: Option<&App>,
+        request: Option<&Parts>,
+        problem: &Problem,
+    ) {
+        self.metrics.recorder.observe(Box::new(Event {
+            app: app.map(|app| app.id.clone()),
+            address: request.and_then(|request| self.address(request)),
+            ..Event::refusal(operation, problem.code.as_str(), &problem.message)
+        }));
+    }
+}
