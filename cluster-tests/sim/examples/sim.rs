@@ -73,7 +73,7 @@ fn seeds(first: u64, count: u64, options: &Options) -> ExitCode {
     for (_, report) in &swept.failures {
         println!("{report}\n");
     }
-    for case in Case::ALL {
+    for case in Case::BASIC.into_iter().chain(Case::EXTENDED) {
         println!("{case:?}: {}", swept.coverage.count(case));
     }
     println!(

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::instance::Timeline;
-use crate::trace::{Answer, Fact, MastodonFact, Protocol, Trace};
+use crate::invariants::nothing_after_expiry::DELAY_MAX;
+use crate::trace::{Answer, Fact, HistoryFact, MastodonFact, Protocol, SessionFact, Trace};
 use proto::error::ErrorCode;
 
 /// Something that the simulation must exercise.
@@ -27,11 +28,31 @@ pub enum Case {
     BytesOrTagsAfterFailover,
     /// A gateway has refused bytes or tags, because the cluster has format 1.
     UpgradePending,
+    /// A page with messages that is followed by another.
+    NextPage,
+    /// A page forwards that announces a gap.
+    PageWithGap,
+    /// The shard has had a new owner since the history was cleared.
+    PageAfterClearAndFailover,
+    /// A client that rewinds has received a message from before its subscription.
+    RewoundDelivery,
+    /// A client has shown a cursor for a history that is closed to it.
+    ForbiddenResume,
+    /// A delivery that the connection's first token no longer allows.
+    RefreshedDelivery,
+    CentrifugeDelivery,
+    /// A Centrifuge client has recovered a message from before its subscription.
+    RecoveredCentrifugeDelivery,
+    CentrifugeGap,
+    /// A Centrifuge client has received the code 2500.
+    CentrifugeResubscription,
+    CentrifugePong,
+    CentrifugeLeave,
 }
 
 impl Case {
-    /// All cases.
-    pub const ALL: [Self; 12] = [
+    /// The cases that any seed can have.
+    pub const BASIC: [Self; 12] = [
         Self::PusherDelivery,
         Self::EventStreamDelivery,
         Self::ResumedEventStreamDelivery,
@@ -44,6 +65,22 @@ impl Case {
         Self::BytesOrTags,
         Self::BytesOrTagsAfterFailover,
         Self::UpgradePending,
+    ];
+
+    /// The cases of [extended](crate::features::FIRST_EXTENDED) seeds.
+    pub const EXTENDED: [Self; 12] = [
+        Self::NextPage,
+        Self::PageWithGap,
+        Self::PageAfterClearAndFailover,
+        Self::RewoundDelivery,
+        Self::ForbiddenResume,
+        Self::RefreshedDelivery,
+        Self::CentrifugeDelivery,
+        Self::RecoveredCentrifugeDelivery,
+        Self::CentrifugeGap,
+        Self::CentrifugeResubscription,
+        Self::CentrifugePong,
+        Self::CentrifugeLeave,
     ];
 }
 
@@ -61,6 +98,7 @@ impl Coverage {
         let (mut published, mut owned) = (HashMap::new(), HashMap::new());
         for (entry, fact) in trace.facts() {
             let is_stream = |connection| open.get(&connection) == Some(&Protocol::EventStream);
+            let is_centrifuge = |connection| open.get(&connection) == Some(&Protocol::Centrifuge);
             match *fact {
                 Fact::Connected {
                     connection,
@@ -84,6 +122,7 @@ impl Coverage {
                     channel,
                     ..
                 } => count(match is_stream(connection) {
+                    false if is_centrifuge(connection) => Case::CentrifugeDelivery,
                     false => Case::PusherDelivery,
                     true if resumed.contains(&(connection, channel)) => {
                         Case::ResumedEventStreamDelivery
@@ -92,6 +131,9 @@ impl Coverage {
                 }),
                 Fact::Gap { connection, .. } if is_stream(connection) => {
                     count(Case::EventStreamGap)
+                }
+                Fact::Gap { connection, .. } if is_centrifuge(connection) => {
+                    count(Case::CentrifugeGap)
                 }
                 Fact::Arrived { channel, order, .. } => {
                     let shard = trace.shards[usize::from(channel)];
@@ -120,6 +162,8 @@ impl Coverage {
                 _ => {}
             }
         }
+        count_histories(trace, &mut count);
+        count_sessions(trace, &mut count);
         coverage
     }
 
@@ -133,5 +177,91 @@ impl Coverage {
     /// How often a case has happened.
     pub fn count(&self, case: Case) -> u64 {
         self.0.get(&case).copied().unwrap_or_default()
+    }
+}
+
+fn count_histories(trace: &Trace, count: &mut impl FnMut(Case)) {
+    let centrifuge = trace.connections_of(Protocol::Centrifuge);
+    // Each has the entry at which it happened last.
+    let (mut published, mut owned, mut cleared) = (HashMap::new(), HashMap::new(), HashMap::new());
+    // The subscriptions that ask for earlier messages: since when, and the case of such a message.
+    let mut asking = HashMap::new();
+    let mut closed = None;
+    for (entry, fact) in trace.facts() {
+        match *fact {
+            Fact::Published { order, .. } => drop(published.insert(order, entry)),
+            Fact::Serves {
+                shard,
+                begins: true,
+                ..
+            } => drop(owned.insert(shard, entry)),
+            Fact::History(channel, HistoryFact::ClosedToClients) => closed = Some(channel),
+            Fact::History(channel, HistoryFact::ClearAnswered(_)) => {
+                cleared.insert(channel, entry);
+            }
+            Fact::History(channel, HistoryFact::Rewinds(connection)) => {
+                asking.insert((connection, channel), (entry, Case::RewoundDelivery));
+            }
+            Fact::Subscribed {
+                connection,
+                channel,
+                cursor: Some(_),
+            } => {
+                if centrifuge.contains(&connection) {
+                    asking.insert(
+                        (connection, channel),
+                        (entry, Case::RecoveredCentrifugeDelivery),
+                    );
+                } else if closed == Some(channel) {
+                    count(Case::ForbiddenResume);
+                }
+            }
+            Fact::Delivered {
+                connection,
+                channel,
+                order,
+                ..
+            } => {
+                if let Some((since, case)) = asking.get(&(connection, channel))
+                    && published.get(&order) < Some(since)
+                {
+                    count(*case);
+                }
+            }
+            Fact::History(channel, HistoryFact::Page(page)) => {
+                if page.next.is_some() {
+                    count(Case::NextPage);
+                }
+                if page.is_forward && page.is_partial {
+                    count(Case::PageWithGap);
+                }
+                let owned_at = owned.get(&trace.shards[usize::from(channel)]);
+                if cleared.get(&channel).is_some_and(|at| Some(at) < owned_at) {
+                    count(Case::PageAfterClearAndFailover);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn count_sessions(trace: &Trace, count: &mut impl FnMut(Case)) {
+    let mut first_ends = HashMap::new();
+    for (_, fact) in trace.facts() {
+        let Fact::Session(connection, fact) = *fact else {
+            continue;
+        };
+        match fact {
+            SessionFact::Token { until, .. } => {
+                first_ends.entry(connection).or_insert(until + DELAY_MAX);
+            }
+            SessionFact::Received { at, .. } if at > first_ends[&connection] => {
+                count(Case::RefreshedDelivery)
+            }
+            SessionFact::InsufficientState(_) => count(Case::CentrifugeResubscription),
+            SessionFact::Pong => count(Case::CentrifugePong),
+            SessionFact::Left(..) => count(Case::CentrifugeLeave),
+            _ => {}
+        }
     }
 }

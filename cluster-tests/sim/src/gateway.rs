@@ -3,6 +3,7 @@
 
 mod database;
 mod filter;
+mod queries;
 mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,22 +14,24 @@ use gateway_core::discovery::{self, Discovery};
 use gateway_core::edge::{Edge, Effect, Input};
 use gateway_core::requests::batches;
 use gateway_core::step::Step;
-use gateway_core::uplink::{self, Ticket};
+use gateway_core::uplink;
 use gateway_core::workers::Workers;
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::format::Format;
 use proto::id::{GatewayRef, NodeId};
-use proto::message::{Message, Request, Requests};
+use proto::message::{Message, Read, Request, Requests};
 use proto::subject::Address;
 use proto::time::Timestamp;
 
 use super::client::{Command, Handshake};
+use super::features::Features;
 use super::mistakes::{self, Mistake};
 use super::network::Subject;
 use super::trace::{Answer, Connection, Fact, Order, Trace};
 use super::worker::Worker;
 use super::workload::Place;
+pub use queries::Query;
 use serving::Serving;
 
 /// Workers of each gateway.
@@ -40,8 +43,7 @@ pub struct Gateway {
     /// Its number.
     pub number: u8,
     mistake: Option<Mistake>,
-    /// Whether clients receive the numbers of subscribers.
-    counts: bool,
+    features: Features,
     stage: Stage,
     buffer: Vec<Effect>,
     /// Effects that wait because the process was paused after its decision.
@@ -100,6 +102,10 @@ pub enum ClientInput {
     Client(Place, Action),
     /// A publisher publishes.
     Publish(PublishRequest, uplink::Order),
+    /// A backend reads this page and the following ones.
+    Read(Read),
+    /// A backend clears a history.
+    Clear(ChannelKey),
 }
 
 /// What a client does with its connection.
@@ -118,13 +124,13 @@ impl Gateway {
         number: u8,
         me: GatewayRef,
         now: Timestamp,
-        counts: bool,
+        features: Features,
         mistake: Option<Mistake>,
     ) -> Self {
         Self {
             number,
             mistake,
-            counts,
+            features,
             stage: Stage::Seeking {
                 discovery: Discovery::new(me, now),
                 unread: Vec::new(),
@@ -200,6 +206,7 @@ impl Gateway {
                 }
                 serving.tick_queries(now, trace, out);
                 self.handle(now, Input::Tick, out);
+                self.send_queries(now, trace, out);
             }
         }
     }
@@ -215,14 +222,8 @@ impl Gateway {
         let Stage::Serving(serving) = &mut self.stage else {
             return;
         };
-        match input {
-            ClientInput::Client(place, action) => serving.act(now, place, action, trace, out),
-            ClientInput::Publish(request, order) => {
-                serving.tickets += 1;
-                let ticket = Ticket(serving.tickets);
-                serving.orders.insert(ticket, request);
-                self.handle(now, Input::Publish { ticket, order }, out);
-            }
+        if let Some(input) = serving.submit(now, input, trace, out) {
+            self.handle(now, input, out);
         }
     }
 
@@ -242,6 +243,7 @@ impl Gateway {
         let worker = &mut serving.workers[at];
         let more = worker.run(now, slices, trace);
         out.ended.extend(worker.take_ended(trace));
+        serving.queries.planned.append(&mut worker.queries);
         while let Stage::Serving(serving) = &mut self.stage {
             let Some(mut input) = serving.workers[at].next_for_edge() else {
                 break;
@@ -251,7 +253,16 @@ impl Gateway {
             }
             self.handle(now, input, out);
         }
+        self.send_queries(now, trace, out);
         more
+    }
+
+    fn send_queries(&mut self, now: Timestamp, trace: &Trace, out: &mut Outgoing) {
+        while let Stage::Serving(serving) = &mut self.stage
+            && let Some(input) = serving.queries.next_for_edge(now, trace)
+        {
+            self.handle(now, input, out);
+        }
     }
 
     /// Stops performing effects, or performs them again.
@@ -341,7 +352,7 @@ impl Gateway {
             _ => format,
         };
         let edge = Edge::new(me.clone(), &map, namespaces).with_format(format);
-        let serving = Serving::new(now, me, edge, self.counts, self.mistake);
+        let serving = Serving::new(now, self.number, me, edge, self.features, self.mistake);
         let before = mem::replace(&mut self.stage, Stage::Serving(Box::new(serving)));
         out.found = true;
         if let Stage::Seeking { unread, .. } = before {
@@ -417,15 +428,8 @@ impl Gateway {
                         requests.entry(node).or_default().push(request);
                     }
                 }
-                Effect::PublishReply((ticket, result)) => {
-                    if let Some(request) = serving.orders.remove(&ticket) {
-                        let answer = match result {
-                            Ok(accepted) => Answer::Accepted(accepted.position),
-                            Err(code) => Answer::Failed(code),
-                        };
-                        out.answers.push((request, answer));
-                    }
-                }
+                Effect::PublishReply(answer) => serving.published(answer, out),
+                Effect::QueryReply { ticket, result } => serving.queried(now, ticket, result, out),
                 Effect::Beat(mut beat) => {
                     mistakes::beat(self.mistake, &mut beat);
                     out.send(
@@ -447,8 +451,7 @@ impl Gateway {
                 | Effect::Silence { .. }
                 | Effect::Probed(_)
                 | Effect::Probes(_)
-                | Effect::InspectReply { .. }
-                | Effect::QueryReply { .. } => {}
+                | Effect::InspectReply { .. } => {}
                 // There is only one cluster on this bus, with one version.
                 Effect::Stranger { .. } | Effect::Malformed => {
                     panic!("g{} was sent what makes no sense", self.number)

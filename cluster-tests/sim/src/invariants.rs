@@ -4,6 +4,8 @@
 pub mod acked_is_recoverable;
 pub mod acked_survives_one_crash;
 pub mod bounded_queues;
+pub mod cleared_stays_cleared;
+pub mod connections_converge;
 pub mod contiguous_offsets;
 pub mod counts_converge;
 pub mod exactly_once;
@@ -18,16 +20,20 @@ pub mod no_duplicate_delivery;
 pub mod no_false_webhook;
 pub mod no_ghost;
 pub mod no_ghost_interest;
+pub mod no_history_for_clients;
 pub mod no_needless_death;
 pub mod no_silent_gap;
 pub mod no_stale_answer;
+pub mod nothing_after_expiry;
 pub mod one_leave_per_lost_member;
 pub mod one_owner;
+pub mod pages_are_the_sequence;
 pub mod retained_is_latest;
 mod rooms;
 pub mod rosters_converge;
 pub mod same_order_everywhere;
 pub mod split_heals;
+mod subscriptions;
 pub mod survives_a_zone;
 pub mod webhooks_arrive;
 
@@ -82,6 +88,11 @@ pub const ALL: &[(&str, Check)] = &[
     ("webhooks_arrive", webhooks_arrive::check),
     ("no_false_webhook", no_false_webhook::check),
     ("messages_are_intact", messages_are_intact::check),
+    ("pages_are_the_sequence", pages_are_the_sequence::check),
+    ("cleared_stays_cleared", cleared_stays_cleared::check),
+    ("no_history_for_clients", no_history_for_clients::check),
+    ("nothing_after_expiry", nothing_after_expiry::check),
+    ("connections_converge", connections_converge::check),
     ("events_in_order", mastodon::events_in_order),
     ("no_event_twice", mastodon::no_event_twice),
     ("no_forbidden_event", mastodon::no_forbidden_event),
@@ -104,7 +115,7 @@ mod testing {
     use proto::position::{Epoch, Gap, GapReason, Offset, Position};
 
     use super::Verdict;
-    use crate::trace::{Answer, Connection, Fact, Order, Trace, User, Users};
+    use crate::trace::{Answer, Connection, Fact, Order, Page, Trace, User, Users};
 
     /// The index of the fact that breaks the promise.
     pub(super) fn broken_at(
@@ -219,6 +230,18 @@ mod testing {
             channel: 0,
             position: at(epoch, offset),
             order,
+        }
+    }
+
+    /// The newest page of epoch 1, which is also the last one.
+    pub(super) fn page(requested_at: usize, head: u64) -> Page {
+        Page {
+            requested_at,
+            is_forward: false,
+            start: None,
+            next: None,
+            head: at(1, head),
+            is_partial: false,
         }
     }
 

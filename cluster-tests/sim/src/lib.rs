@@ -12,7 +12,7 @@
 //! The [`world`] has a queue of events. All random choices come from the seed: faults
 //! ([`faults`]), message delays ([`network`]), clock errors ([`clock`]) and the actions of
 //! clients ([`workload`]). [`node`] and [`gateway`] drive the cores as the shells do, with
-//! encoded messages. A [`client`] speaks the Pusher protocol, reads an event stream, or reads
+//! encoded messages. A [`client`] speaks Pusher or Centrifuge, reads an event stream, or reads
 //! the Mastodon [`instance`], whose events come from a model of Redis.
 //! Everything that happens is recorded as facts ([`trace`]), which [`crate::invariants`]
 //! check after the run.

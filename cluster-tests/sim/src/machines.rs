@@ -51,7 +51,9 @@ impl Theme {
         ];
         match options.mistake {
             Some(Mistake::FormatAssumed | Mistake::FormatAssumedByGateway) => Some(Self::Upgrade),
-            Some(Mistake::TagsNotReplicated) => Some(Self::Nothing),
+            Some(Mistake::TagsNotReplicated | Mistake::ConnectionExitLost) => Some(Self::Nothing),
+            Some(Mistake::ClearNotWritten) => Some(Self::Disks),
+            Some(mistake) if mistake.concerns_history() => Some(Self::Nothing),
             Some(
                 Mistake::StandbyNotClaimed | Mistake::LostEndIgnored | Mistake::ConfirmedUnsynced,
             ) => Some(Self::Disks),

@@ -3,6 +3,7 @@
 //! Each one changes the inputs or effects of a core, or a message on its way. The product
 //! has no switch for any of them.
 
+mod clearing;
 mod owning;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -170,6 +171,18 @@ pub enum Mistake {
     FedTwice,
     /// A node does not announce that it may have lost messages of Redis.
     FeedGapDropped,
+    /// The `next` of a page is one offset too high.
+    NextOffByOne,
+    /// A standby keeps a history that its owner has cleared.
+    ClearNotReplicated,
+    /// A history is cleared in memory, but not in the logs on disk.
+    ClearNotWritten,
+    /// A worker passes cursors on, although clients may not read the history.
+    ClientHistoryIgnored,
+    /// The leeway for `nbf` also extends `exp`.
+    ExpiryWithLeeway,
+    /// The exit of a Centrifuge client is lost, in a channel that lists connections.
+    ConnectionExitLost,
 }
 
 impl Mistake {
@@ -239,6 +252,12 @@ impl Mistake {
         Self::DeleteOvertakes,
         Self::FedTwice,
         Self::FeedGapDropped,
+        Self::NextOffByOne,
+        Self::ClearNotReplicated,
+        Self::ClearNotWritten,
+        Self::ClientHistoryIgnored,
+        Self::ExpiryWithLeeway,
+        Self::ConnectionExitLost,
     ];
 }
 
@@ -252,6 +271,17 @@ impl Mistake {
                 | Self::DeleteOvertakes
                 | Self::FedTwice
                 | Self::FeedGapDropped
+        )
+    }
+
+    /// Whether only a world that reads and clears histories can reveal the mistake.
+    pub fn concerns_history(self) -> bool {
+        matches!(
+            self,
+            Self::NextOffByOne
+                | Self::ClearNotReplicated
+                | Self::ClearNotWritten
+                | Self::ClientHistoryIgnored
         )
     }
 
@@ -449,6 +479,9 @@ impl NodeMistake {
         if self.is(Mistake::AloneGoesOn) {
             self.note_mentioned(batch);
         }
+        for part in &mut batch.parts {
+            self.lose_clears(Mistake::ClearNotReplicated, &mut part.records);
+        }
         if self.is(Mistake::TagsNotReplicated) {
             remove_tags(batch);
         }
@@ -571,6 +604,11 @@ impl Statements {
     pub fn ask(&mut self, mistake: Option<Mistake>, request: &mut Request) {
         let changed = match (mistake, &*request) {
             (Some(Mistake::ExitLost), Request::Exit(exit)) => Request::Skip(exit.place),
+            (Some(Mistake::ConnectionExitLost), Request::Exit(exit))
+                if exit.key.channel.kind().lists_connections() =>
+            {
+                Request::Skip(exit.place)
+            }
             (Some(Mistake::StatedInPart), Request::Enter(enter)) => {
                 let name = (enter.key.clone(), enter.member.connection);
                 let known = self.members.insert(name, enter.clone());

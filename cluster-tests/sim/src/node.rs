@@ -586,9 +586,11 @@ impl Node {
                             round.push(effect);
                         }
                         Effect::Replicator(effect) => self.replicate(now, effect, trace, out),
-                        Effect::Worker(ToWorker::Write(entry, receipt)) => {
+                        Effect::Worker(ToWorker::Write(mut entry, receipt)) => {
                             let log = self.log.as_mut().expect("only a node with a log writes");
                             inheriting::note_records(&entry.records, trace);
+                            self.mistake
+                                .lose_clears(Mistake::ClearNotWritten, &mut entry.records);
                             log.next.entries.push(entry);
                             log.next.receipts.push(receipt);
                         }
@@ -629,10 +631,16 @@ impl Node {
                     epoch: entry.epoch,
                     offset: entry.publication.offset,
                 };
-                let is_message = entry.publication.change().is_none();
                 if let Some(from) = entry.publication.branch() {
                     trace.branch(Some(from), position, entry.fence.0);
-                } else if is_message && !trace.is_inherited(&position) {
+                } else if entry.publication.content().is_none() {
+                    trace.skip(
+                        channel_of(&entry.key),
+                        position,
+                        &entry.publication,
+                        entry.fence.0,
+                    );
+                } else if !trace.is_inherited(&position) {
                     trace.add(Fact::Published {
                         node,
                         fence: entry.fence.0,

@@ -3,8 +3,10 @@
 
 mod display;
 mod fact;
+mod history;
 mod lineage;
 mod mastodon;
+mod session;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -15,8 +17,11 @@ use proto::position::{Epoch, Offset, Position};
 use proto::publication::Publication;
 
 use super::clock::Moment;
+use super::workload::CHANNELS;
 pub use fact::{Fact, MemorySample};
+pub use history::{HistoryFact, Page};
 pub use mastodon::MastodonFact;
+pub use session::SessionFact;
 
 /// A process of the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +58,7 @@ pub enum Protocol {
     Pusher,
     EventStream,
     Mastodon,
+    Centrifuge,
 }
 
 /// The event of a webhook.
@@ -209,6 +215,32 @@ impl Trace {
     pub fn branch(&mut self, from: Option<Epoch>, at: Position, fence: u64) {
         self.lineage.insert(from, at);
         self.heads.entry(at.epoch).or_insert((at.offset, fence));
+    }
+
+    /// An owner has released or inherited an entry that is no message. Positions in presence channels
+    /// are not judged.
+    pub fn skip(&mut self, channel: Channel, at: Position, entry: &Publication, fence: u64) {
+        if channel >= CHANNELS || at.offset <= self.head(at.epoch).0 {
+            return;
+        }
+        self.lineage.skip(at);
+        self.heads.insert(at.epoch, (at.offset, fence));
+        if entry.is_clear() {
+            self.add(HistoryFact::Cleared(at).of(channel));
+        }
+    }
+
+    /// All connections that have spoken a protocol.
+    pub fn connections_of(&self, wanted: Protocol) -> HashSet<Connection> {
+        let connections = self.facts().filter_map(|(_, fact)| match *fact {
+            Fact::Connected {
+                connection,
+                protocol,
+                ..
+            } if protocol == wanted => Some(connection),
+            _ => None,
+        });
+        connections.collect()
     }
 
     /// All facts with their indices.

@@ -1,5 +1,7 @@
 //! A worker of a gateway: the real one, with clients in memory.
 
+mod verifying;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway_core::connection::Limits;
 use gateway_core::edge;
+use gateway_core::protocol::centrifuge::{self, Form, questions};
 use gateway_core::protocol::mastodon::request::Parameters;
 use gateway_core::protocol::mastodon::session::{self, Change};
 use gateway_core::protocol::mastodon::stream::{Answer, Question};
@@ -19,7 +22,9 @@ use proto::id::GatewayRef;
 use proto::position::{Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 
-use super::client::{self, Client, Command, Handshake, Peer, Socket};
+use super::client::{self, Client, Command, Handshake, Peer, Socket, Tokens};
+use super::features::Features;
+use super::gateway::Query;
 use super::mistakes::Mistake;
 use super::trace::{Connection, Fact, Trace};
 use super::{instance, workload};
@@ -28,6 +33,8 @@ use super::{instance, workload};
 pub const MAILBOX: usize = 4_096;
 /// Inputs taken in one round at most, as in the shell.
 const ROUND: usize = 64;
+/// Most commands and answers that follow each other at one moment.
+const EXCHANGES_MAX: usize = 1_000;
 /// How often the worker looks after its clients, as in the shell.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -49,8 +56,12 @@ pub struct Worker {
     pub lookups: Vec<PendingLookup>,
     /// Streams of Mastodon that have begun or ended, until the filter takes them.
     pub stream_changes: Vec<Change>,
+    /// Queries for owners, with their times, until the gateway takes them.
+    pub queries: Vec<(Timestamp, Query)>,
     core: worker::Worker<Socket>,
     app: Arc<App>,
+    protected_app: Arc<App>,
+    mistake: Option<Mistake>,
     clients: Vec<Client>,
     inputs: VecDeque<Input>,
     effects: Vec<Effect>,
@@ -59,7 +70,13 @@ pub struct Worker {
 
 impl Worker {
     /// A worker without connections.
-    pub fn new(number: u8, gateway: GatewayRef, now: Timestamp, counts: bool) -> Self {
+    pub fn new(
+        number: u8,
+        gateway: GatewayRef,
+        now: Timestamp,
+        features: Features,
+        mistake: Option<Mistake>,
+    ) -> Self {
         let id = WorkerId(number);
         let config = worker::Config {
             gateway,
@@ -68,12 +85,19 @@ impl Worker {
             outbox_bytes_max: 4 * 1_024,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes: 64 * 1_024,
-            namespaces: workload::namespaces(),
+            namespaces: if features.has_history && mistake != Some(Mistake::ClientHistoryIgnored) {
+                workload::closed_namespaces()
+            } else {
+                workload::namespaces()
+            },
         };
         Self {
             id,
             core: worker::Worker::new(id, config, now),
-            app: Arc::new(client::app(counts)),
+            app: Arc::new(client::app(features.has_counts)),
+            protected_app: Arc::new(client::protected_app(features.has_counts)),
+            mistake,
+            queries: Vec::new(),
             clients: Vec::new(),
             lookups: Vec::new(),
             stream_changes: Vec::new(),
@@ -86,6 +110,11 @@ impl Worker {
     /// Adds an input.
     pub fn push(&mut self, input: Input) {
         self.inputs.push_back(input);
+    }
+
+    /// Adds the answer to a query. It overtakes the mailbox, as in the shell.
+    pub fn push_answer(&mut self, input: Input) {
+        self.inputs.push_front(input);
     }
 
     /// The number of inputs that wait.
@@ -104,14 +133,20 @@ impl Worker {
         now: Timestamp,
         connection: Connection,
         handshake: &Handshake,
-        mistake: Option<Mistake>,
         trace: &mut Trace,
     ) {
-        let app = Arc::clone(&self.app);
+        let app = Arc::clone(match handshake.bearer() {
+            Some(_) => &self.protected_app,
+            None => &self.app,
+        });
         let client = match handshake {
-            Handshake::Pusher => NewClient::Admitted(app, pusher::session()),
-            Handshake::EventStream(subscriptions) => {
-                let error = u64::from(mistake == Some(Mistake::CursorMisread));
+            Handshake::Centrifuge(_) => {
+                let opening = centrifuge::Opening::default();
+                NewClient::Admitted(app, centrifuge::session(Form::WebSocket, opening))
+            }
+            Handshake::Pusher(_) => NewClient::Admitted(app, pusher::session()),
+            Handshake::EventStream(subscriptions, rewind, bearer) => {
+                let error = u64::from(self.mistake == Some(Mistake::CursorMisread));
                 let read = |cursor: Position| Position {
                     offset: Offset(cursor.offset.0.saturating_sub(error)),
                     ..cursor
@@ -124,10 +159,11 @@ impl Worker {
                     channels,
                     cursor,
                     envelope: subscriptions.len() > 1,
-                    rewind: None,
+                    rewind: *rewind,
                     forbidden: Vec::new(),
                     user: None,
-                    valid_for: None,
+                    valid_for: bearer
+                        .map(|bearer| Tokens::new(connection, bearer).of_stream(now, trace)),
                     restores_retry: false,
                 };
                 NewClient::Admitted(app, sse::session(request))
@@ -141,8 +177,8 @@ impl Worker {
         };
         // The worker holds an event stream back with its head. The client reads this one as a comment.
         let head = match handshake {
-            Handshake::EventStream(_) => Bytes::from_static(b": head\n\n"),
-            Handshake::Pusher | Handshake::Mastodon(_) => Bytes::new(),
+            Handshake::EventStream(..) => Bytes::from_static(b": head\n\n"),
+            _ => Bytes::new(),
         };
         let (socket, peer) = Peer::pair();
         let index = self.core.open(
@@ -156,7 +192,7 @@ impl Worker {
             &mut self.effects,
         );
         self.clients
-            .push(Client::new(connection, index, peer, handshake, trace));
+            .push(Client::new(now, connection, index, peer, handshake, trace));
         self.flush(now, trace);
     }
 
@@ -179,16 +215,19 @@ impl Worker {
         let Some(at) = self.find(connection) else {
             return;
         };
-        let client = &self.clients[at];
-        let bytes = client.send(command, trace);
-        self.core
-            .receive(now, client.index, &bytes, &mut self.effects);
-        for effect in self
-            .effects
-            .extract_if(.., |effect| matches!(effect, Effect::Lookup(_)))
-        {
+        let client = &mut self.clients[at];
+        let bytes = client.send(now, command, trace);
+        if !bytes.is_empty() {
+            self.core
+                .receive(now, client.index, &bytes, &mut self.effects);
+        }
+        let is_of_mastodon = |effect: &mut Effect| match effect {
+            Effect::Lookup(lookup) => lookup.question.get::<Question>().is_some(),
+            _ => false,
+        };
+        for effect in self.effects.extract_if(.., is_of_mastodon) {
             if let Effect::Lookup(lookup) = effect {
-                let question = *lookup.question.get().expect("only Mastodon has lookups");
+                let question = *lookup.question.get().expect("the type is checked");
                 self.lookups.push(PendingLookup {
                     worker: self.id,
                     connection,
@@ -257,29 +296,69 @@ impl Worker {
 
     /// Writes to all clients, which read and answer.
     fn flush(&mut self, now: Timestamp, trace: &mut Trace) {
-        self.core.flush(&mut self.effects);
-        for client in &mut self.clients {
-            let answer = client.read(trace);
-            if !answer.is_empty() {
-                self.core
-                    .receive(now, client.index, &answer, &mut self.effects);
+        for _ in 0..EXCHANGES_MAX {
+            self.core.flush(&mut self.effects);
+            let mut has_input = false;
+            for at in 0..self.clients.len() {
+                has_input |= self.read(now, at, trace);
+            }
+            has_input |= self.perform(now);
+            if !has_input {
+                return;
             }
         }
-        for effect in self.effects.drain(..) {
+        panic!("a client and its session answer each other without end");
+    }
+
+    /// A client reads. Returns whether it has answered.
+    fn read(&mut self, now: Timestamp, at: usize, trace: &mut Trace) -> bool {
+        let client = &mut self.clients[at];
+        let answer = client.read(now, trace);
+        if !answer.is_empty() {
+            self.core
+                .receive(now, client.index, &answer, &mut self.effects);
+        }
+        !answer.is_empty()
+    }
+
+    /// Performs the effects. Returns whether the core has received an answer.
+    fn perform(&mut self, now: Timestamp) -> bool {
+        let mut has_answered = false;
+        for effect in std::mem::take(&mut self.effects) {
             match effect {
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
-                Effect::TooSlow(..) => {}
+                Effect::TooSlow(..) | Effect::Observed(_) => {}
                 Effect::Report(report) => {
                     if let Some(Report::Stream(_, change)) = report.get() {
                         self.stream_changes.push(change.clone());
                     }
                 }
-                Effect::Lookup(_) => unreachable!("only a command begins a lookup"),
-                Effect::Rewind(_) => unreachable!("no client rewinds here"),
+                Effect::Lookup(lookup) => has_answered |= self.look_up(now, lookup),
+                Effect::Rewind(rewinder) => {
+                    self.queries.push((now, Query::Rewind(self.id, rewinder)))
+                }
                 Effect::Publish(..) => unreachable!("backends publish here, not clients"),
             }
         }
+        has_answered
+    }
+
+    /// Returns whether the lookup is answered at once.
+    fn look_up(&mut self, now: Timestamp, lookup: Lookup) -> bool {
+        if let Some(answer) = verifying::answer(now, &lookup.question, self.mistake) {
+            self.core
+                .handle(now, Input::Answer(lookup, answer), &mut self.effects);
+            return true;
+        }
+        let question = lookup.question.get::<questions::Question>();
+        let Some(questions::Ask::Presence(key)) = question.map(|question| &question.ask) else {
+            unreachable!("no client causes {lookup:?}");
+        };
+        let key = key.clone();
+        self.queries
+            .push((now, Query::Presence(self.id, lookup, key)));
+        false
     }
 
     /// Removes the clients whose connection the gateway has ended.
@@ -314,8 +393,9 @@ impl Worker {
         let client = &mut self.clients[at];
         client.peer.set_stalls(stalls);
         if !stalls {
-            client.read(trace);
-            self.core.writable(client.index, &mut self.effects);
+            let index = client.index;
+            self.read(now, at, trace);
+            self.core.writable(index, &mut self.effects);
             self.flush(now, trace);
         }
     }

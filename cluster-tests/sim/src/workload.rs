@@ -9,7 +9,7 @@ use gateway_core::uplink::Action;
 use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::message::{Digest, Idempotency};
-use proto::namespace::{HistoryLimits, Namespace, Namespaces, Slow, Standby};
+use proto::namespace::{ClientHistory, HistoryLimits, Namespace, Namespaces, Slow, Standby};
 use proto::position::Position;
 use proto::publication::Publication;
 use proto::time::UnixTime;
@@ -28,6 +28,8 @@ const BARE: Channel = 10;
 const ALONE: [Channel; 2] = [3, 7];
 /// A cache channel.
 pub const CACHE: Channel = 2;
+/// A busy channel whose history is closed to clients, in worlds that use histories.
+pub const CLOSED: Channel = 1;
 /// How long the next owner of such a channel has its history: as long as the repair log
 /// keeps it.
 const TAKEN_ALONG: Duration = Duration::from_secs(10);
@@ -68,10 +70,10 @@ pub fn channel_number(name: &str) -> Channel {
     number.parse().expect("our channels end in a number")
 }
 
-/// Whether the trace has the publications of a channel: those of the flood and of Mastodon are
-/// left out.
+/// Whether the trace has the publications of a channel: those of the flood, of Mastodon and of
+/// users are left out.
 pub fn is_traced(key: &ChannelKey) -> bool {
-    key.app.as_str() == "app"
+    key.app.as_str() == "app" && key.channel.user().is_none()
 }
 
 /// The publish request of a publication.
@@ -114,10 +116,22 @@ pub fn is_keyed(order: Order) -> bool {
 
 /// The namespaces of the world.
 pub fn namespaces() -> Namespaces {
-    namespaces_with(false)
+    Namespaces::new(namespaces_with(false))
 }
 
-fn namespaces_with(is_durable: bool) -> Namespaces {
+/// The namespaces of a worker that closes the history of [`CLOSED`] to clients.
+pub fn closed_namespaces() -> Namespaces {
+    let mut all = namespaces_with(false);
+    let closed = Namespace {
+        pattern: format!("room-{CLOSED}").as_str().into(),
+        client_history: ClientHistory::None,
+        ..all.last().expect("the last one has the rooms").clone()
+    };
+    all.insert(0, closed);
+    Namespaces::new(all)
+}
+
+fn namespaces_with(is_durable: bool) -> Vec<Namespace> {
     let namespace = |pattern: &str, channel| Namespace {
         slow: Default::default(),
         presence: Default::default(),
@@ -132,7 +146,7 @@ fn namespaces_with(is_durable: bool) -> Namespaces {
             Standby::Prefer
         },
     };
-    Namespaces::new(vec![
+    vec![
         namespace("brief-*", BRIEF),
         namespace("bare-*", BARE),
         namespace("alone-*", ALONE[0]),
@@ -140,12 +154,12 @@ fn namespaces_with(is_durable: bool) -> Namespaces {
             slow: Slow::Gap,
             ..namespace("room-*", 0)
         },
-    ])
+    ]
 }
 
 /// The namespaces of the world, with all replicated channels of the clients' app on disk.
 pub fn durable_namespaces() -> Namespaces {
-    namespaces_with(true).durable_by_default(true)
+    Namespaces::new(namespaces_with(true)).durable_by_default(true)
 }
 
 /// The order for a publish request.

@@ -5,6 +5,7 @@
 mod agreeing;
 mod clients;
 mod faults;
+mod history;
 mod judging;
 mod leases;
 mod machines;
@@ -118,6 +119,8 @@ enum Event {
     Read(usize, Connection),
     Publish,
     Again(Order),
+    /// A backend reads or clears a history.
+    History,
     Mastodon(mastodon::Event),
     Begin(usize),
     End(usize),
@@ -334,6 +337,12 @@ impl World {
             split::draw(seed, options, &mut plan.windows);
         }
         let machines = Machines::draw(seed, options, &mut plan, is_zone_alone);
+        let features = Features::of(seed, options, machines.format);
+        if features.has_history {
+            // Pages show the rest of such a log in an epoch that the trace cannot relate to any other.
+            plan.windows
+                .retain(|window| !matches!(window.fault, Fault::LostEnd(_)));
+        }
         if options.mistake == Some(Mistake::SharedAssumed) {
             // Only a gateway that cannot read shared links reveals it. The fault outlasts the run.
             plan.windows.push(Window {
@@ -399,6 +408,7 @@ impl World {
             } else {
                 workload::namespaces()
             }),
+            features,
             machines,
             rows_before_flood: None,
             founding: Founding {
@@ -427,7 +437,6 @@ impl World {
             clients,
             slots,
             of_rooms: Random::new(!seed),
-            features: Features::of(seed, options),
             mastodon: mastodon::Population::new(seed),
             of_readers: Random::new(seed.rotate_left(32) ^ 0x5eed),
             random,
@@ -506,6 +515,7 @@ impl World {
             self.schedule(window.to, Event::End(number));
         }
         self.begin_mastodon();
+        self.begin_history();
         self.schedule(Moment(0), Event::Election);
         self.schedule(Moment::ms(1_000), Event::Publish);
         self.schedule(Moment::ms(1_000), Event::Sample);
@@ -579,6 +589,7 @@ impl World {
             Event::Member(client) => self.member(client),
             Event::Stall(client) => self.stop_reading(client),
             Event::Read(client, connection) => self.read_again(client, connection),
+            Event::History => self.use_history(),
             Event::Publish => self.publish(),
             Event::Mastodon(event) => self.handle_mastodon(event),
             Event::Again(first) => self.publish_again(first),

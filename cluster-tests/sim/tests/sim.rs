@@ -8,12 +8,15 @@
 
 use simulation::Options;
 use simulation::coverage::Case;
+use simulation::features::FIRST_EXTENDED;
 use simulation::mistakes::Mistake;
 use simulation::sweep::sweep;
 use simulation::world::World;
 
 /// Default number of seeds, without `SEEDS`.
 const SEEDS: u64 = 500;
+/// Number of seeds with histories, tokens and Centrifuge clients.
+const EXTENDED_SEEDS: u64 = 30;
 /// Number of seeds within which each kind of client must receive something.
 const COVERING_SEEDS: u64 = 50;
 /// Number of seeds within which each planted mistake must be found.
@@ -71,15 +74,26 @@ fn no_seed_breaks_a_promise() {
         panic!("{report}");
     }
     if seeds >= COVERING_SEEDS && !options.plain {
-        for case in Case::ALL {
+        for case in Case::BASIC {
             assert!(swept.coverage.count(case) > 0, "no seed has {case:?}");
         }
     }
 }
 
 #[test]
+fn histories_tokens_and_centrifuge_clients_keep_the_promises() {
+    let swept = sweep(FIRST_EXTENDED, EXTENDED_SEEDS, &Options::default(), false);
+    if let Some((_, report)) = swept.failures.first() {
+        panic!("{report}");
+    }
+    for case in Case::EXTENDED {
+        assert!(swept.coverage.count(case) > 0, "no seed has {case:?}");
+    }
+}
+
+#[test]
 fn a_seed_is_the_same_world_again() {
-    for seed in 0..6 {
+    for seed in (0..6).chain([FIRST_EXTENDED + 2]) {
         let lived = || {
             let mut world = World::new(seed, &Options::default());
             world.run(u64::MAX);
@@ -531,4 +545,34 @@ fn a_message_of_redis_that_is_published_twice_is_found() {
 #[test]
 fn an_unannounced_loss_at_redis_is_found() {
     breaks(Mistake::FeedGapDropped, &["loss_ends_connection"]);
+}
+
+#[test]
+fn a_page_with_a_wrong_next_is_found() {
+    breaks(Mistake::NextOffByOne, &["pages_are_the_sequence"]);
+}
+
+#[test]
+fn a_standby_that_keeps_a_cleared_history_is_found() {
+    breaks(Mistake::ClearNotReplicated, &["cleared_stays_cleared"]);
+}
+
+#[test]
+fn a_log_that_keeps_a_cleared_history_is_found() {
+    breaks(Mistake::ClearNotWritten, &["cleared_stays_cleared"]);
+}
+
+#[test]
+fn a_worker_that_resumes_in_a_closed_history_is_found() {
+    breaks(Mistake::ClientHistoryIgnored, &["no_history_for_clients"]);
+}
+
+#[test]
+fn a_token_that_outlasts_its_expiry_is_found() {
+    breaks(Mistake::ExpiryWithLeeway, &["nothing_after_expiry"]);
+}
+
+#[test]
+fn a_lost_exit_of_a_centrifuge_client_is_found() {
+    breaks(Mistake::ConnectionExitLost, &["connections_converge"]);
 }

@@ -2,7 +2,7 @@
 //!
 //! A stream acknowledges no subscription: the client learns its positions from the `id` of each
 //! block. A position that changes without a publication or a gap is recorded as a new attachment,
-//! which the invariants reject unless the channel has only branched.
+//! which the invariants reject unless it has passed no message.
 
 use proto::channel::ChannelKey;
 use proto::position::{Offset, Position};
@@ -23,6 +23,8 @@ struct Subscription {
     /// Its part of the last `id`.
     position: Option<Position>,
     is_attached: bool,
+    /// A rewind replaces the retained publication.
+    rewinds: bool,
 }
 
 /// The length of the first block, if it is whole.
@@ -31,12 +33,17 @@ pub(super) fn block_length(bytes: &[u8]) -> Option<usize> {
 }
 
 impl EventStream {
-    pub(super) fn new(connection: Connection, channels: &[(ChannelKey, Option<Position>)]) -> Self {
+    pub(super) fn new(
+        connection: Connection,
+        channels: &[(ChannelKey, Option<Position>)],
+        rewinds: bool,
+    ) -> Self {
         let subscription = |(key, cursor): &(ChannelKey, Option<Position>)| Subscription {
             connection,
             channel: channel_of(key),
             position: *cursor,
             is_attached: false,
+            rewinds,
         };
         Self(channels.iter().map(subscription).collect())
     }
@@ -56,7 +63,7 @@ impl EventStream {
         } else {
             let mut known = self.0.iter().zip(&cursor);
             are_attached = known.all(|(subscription, position)| {
-                position.is_some() && subscription.position.or(*position) == *position
+                position.is_some_and(|new| subscription.position.unwrap_or(new).epoch == new.epoch)
             });
         }
         for (subscription, position) in self.0.iter_mut().zip(cursor) {
@@ -112,7 +119,9 @@ impl Subscription {
     fn receive(&mut self, position: Position, order: Order, trace: &mut Trace) {
         let (connection, channel) = (self.connection, self.channel);
         // The retained publication does not move the position.
-        let is_retained = channel == CACHE && self.position.is_none_or(|known| known == position);
+        let is_retained = channel == CACHE
+            && !self.rewinds
+            && self.position.is_none_or(|known| known == position);
         if !self.is_attached {
             let offset = Offset(position.offset.0 - u64::from(!is_retained));
             self.attach(

@@ -1,15 +1,18 @@
 //! A client of the Pusher protocol.
 
+use gateway_core::history::Rewind;
 use gateway_core::protocol::pusher::auth::channel_signature;
 use proto::app::Secret;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::ConnectionId;
 use proto::position::{Offset, Position};
+use proto::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::socket::{TEXT, encode_frame};
+use super::tokens::Tokens;
 use super::{KEY, SECRET, parse_gap, received_order};
-use crate::trace::{Connection, Fact, Trace, User, Users};
+use crate::trace::{Connection, Fact, SessionFact, Trace, User, Users};
 use crate::workload::channel_number;
 
 #[derive(Debug, Default)]
@@ -18,13 +21,53 @@ pub(super) struct Pusher {
     id: Option<ConnectionId>,
     /// Channels that were acknowledged with a gap. The gap itself follows.
     with_gap: Vec<ChannelName>,
+    /// The channels whose latest subscription rewinds.
+    rewinding: Vec<ChannelName>,
+    /// `None`: it uses signatures.
+    tokens: Option<Tokens>,
+    /// The gateway has not accepted its first token yet.
+    pub(super) is_authenticating: bool,
     /// The client gives up this connection.
     pub(super) is_refused: bool,
 }
 
 impl Pusher {
+    pub(super) fn new(tokens: Option<Tokens>) -> Self {
+        Self {
+            is_authenticating: tokens.is_some(),
+            tokens,
+            ..Self::default()
+        }
+    }
+
+    /// The token for a subscription, if the client has tokens.
+    pub(super) fn token(&mut self, now: Timestamp, trace: &mut Trace) -> Option<String> {
+        Some(self.tokens.as_mut()?.current(now, trace))
+    }
+
+    /// The bytes that subscribe to a channel, and ask for earlier messages.
+    pub(super) fn rewind(
+        &mut self,
+        key: &ChannelKey,
+        rewind: Rewind,
+        token: Option<&str>,
+    ) -> Vec<u8> {
+        self.rewinding.push(key.channel.clone());
+        let (channel, rewind) = (key.channel.as_str(), rewind.to_string());
+        command(
+            "pusher:subscribe",
+            &json!({ "channel": channel, "rewind": rewind, "auth": token }),
+        )
+    }
+
     /// The bytes that subscribe to a channel.
-    pub(super) fn subscribe(&self, channel: &ChannelKey, cursor: Option<Position>) -> Vec<u8> {
+    pub(super) fn subscribe(
+        &mut self,
+        channel: &ChannelKey,
+        cursor: Option<Position>,
+        token: Option<&str>,
+    ) -> Vec<u8> {
+        self.rewinding.retain(|name| *name != channel.channel);
         let recover = match cursor {
             None => json!(true),
             Some(cursor) => json!({
@@ -35,19 +78,19 @@ impl Pusher {
         let channel = channel.channel.as_str();
         command(
             "pusher:subscribe",
-            &json!({ "channel": channel, "recover": recover }),
+            &json!({ "channel": channel, "recover": recover, "auth": token }),
         )
     }
 
     /// The bytes that enter a presence channel.
-    pub(super) fn enter(&self, channel: &ChannelKey, user: User) -> Vec<u8> {
+    pub(super) fn enter(&self, channel: &ChannelKey, user: User, token: Option<String>) -> Vec<u8> {
         let id = self.id.expect("a gateway greets its clients first");
         let data = json!({ "user_id": user.to_string() }).to_string();
         let secret = Secret::new(SECRET);
         let signature = channel_signature(&secret, id, &channel.channel, Some(&data));
         let data = json!({
             "channel": channel.channel.as_str(),
-            "auth": format!("{KEY}:{signature}"),
+            "auth": token.unwrap_or_else(|| format!("{KEY}:{signature}")),
             "channel_data": data,
         });
         command("pusher:subscribe", &data)
@@ -62,6 +105,7 @@ impl Pusher {
     /// Records a text frame. Returns the bytes that the client answers.
     pub(super) fn receive(
         &mut self,
+        now: Timestamp,
         connection: Connection,
         frame: &Value,
         trace: &mut Trace,
@@ -70,7 +114,17 @@ impl Pusher {
             return command("pusher:pong", &json!({}));
         }
         self.record(connection, frame, trace);
-        Vec::new()
+        let token = match (&mut self.tokens, frame["event"].as_str()) {
+            (Some(tokens), Some("pusher:connection_established")) => {
+                trace.add(SessionFact::Authenticates.of(connection));
+                tokens.current(now, trace)
+            }
+            (Some(tokens), Some("dunlin:token_expiring")) if tokens.refreshes() => {
+                tokens.refreshed(now, trace)
+            }
+            _ => return Vec::new(),
+        };
+        command("dunlin:token", &json!({ "token": token }))
     }
 
     fn record(&mut self, connection: Connection, frame: &Value, trace: &mut Trace) {
@@ -151,6 +205,13 @@ impl Pusher {
             {
                 self.is_refused = true
             }
+            "dunlin:token_accepted" if self.is_authenticating => {
+                self.is_authenticating = false;
+                trace.add(SessionFact::Authenticated.of(connection));
+            }
+            // The token has expired while the gateway waited for the channel of its user.
+            "pusher:error" if self.is_authenticating => self.is_refused = true,
+            "dunlin:token_accepted" | "dunlin:token_expiring" => {}
             // It moves no subscription: a client may resume from an older position.
             "dunlin:position" | "pusher:error" => {}
             _ => panic!("connection {connection} does not expect {frame}"),
@@ -165,15 +226,19 @@ impl Pusher {
         }
         let channel = channel_number(name);
         let gap = parse_gap(data);
-        trace.add(Fact::Gap {
-            connection,
-            channel,
-            gap,
-        });
         let acknowledged = self
             .with_gap
             .iter()
             .position(|waiting| waiting.as_str() == name);
+        // A client without a position has missed nothing that it was promised.
+        let rewinds = self.rewinding.iter().any(|other| other.as_str() == name);
+        if acknowledged.is_none() || !rewinds {
+            trace.add(Fact::Gap {
+                connection,
+                channel,
+                gap,
+            });
+        }
         if let Some(at) = acknowledged {
             self.with_gap.swap_remove(at);
             trace.add(Fact::Attached {

@@ -4,36 +4,44 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway_core::edge::{Edge, Effect};
+use gateway_core::edge::{Edge, Effect, Input};
 use gateway_core::step::{Resumption, Step};
-use gateway_core::uplink::Ticket;
+use gateway_core::uplink::{self, Ticket};
 use gateway_core::worker;
 use gateway_core::workers::Workers;
 use proto::channel::ChannelKey;
 use proto::codec;
+use proto::error::ErrorCode;
 use proto::id::{GatewayRef, NodeId};
 use proto::link::Receiver;
-use proto::message::Batch;
+use proto::message::{Batch, CommandKind, QueryAnswer};
+use proto::position::Position;
 use proto::time::Timestamp;
 
 use super::database::Database;
 use super::filter::{Filter, Item};
-use super::{Action, Outgoing, PublishRequest, WORKERS};
+use super::queries::{Queries, Query};
+use super::{Action, ClientInput, Outgoing, PublishRequest, WORKERS};
+use crate::features::Features;
 use crate::mistakes::{FirstJoins, Mistake, Statements, UnansweredPublishes, Windows};
 use crate::payloads;
-use crate::trace::{Fact, Trace};
+use crate::trace::{Answer, Channel, Fact, HistoryFact, Trace};
 use crate::worker::Worker;
 use crate::workload::{Place, channel_of};
 
 #[derive(Debug)]
 pub(super) struct Serving {
+    number: u8,
     mistake: Option<Mistake>,
     database: Database,
     filter: Filter,
     pub(super) me: GatewayRef,
     pub(super) edge: Edge,
     pub(super) workers: Vec<Worker>,
-    pub(super) tickets: u64,
+    pub(super) queries: Queries,
+    tickets: u64,
+    /// The unanswered requests to clear a history.
+    clears: HashMap<Ticket, Channel>,
     pub(super) orders: HashMap<Ticket, PublishRequest>,
     /// For [`Mistake::LinkOrder`].
     links: BTreeMap<NodeId, Receiver>,
@@ -50,9 +58,10 @@ pub(super) struct Serving {
 impl Serving {
     pub(super) fn new(
         now: Timestamp,
+        number: u8,
         me: GatewayRef,
         edge: Edge,
-        counts: bool,
+        features: Features,
         mistake: Option<Mistake>,
     ) -> Self {
         Self {
@@ -61,10 +70,13 @@ impl Serving {
             filter: Filter::default(),
             edge,
             workers: (0..WORKERS as u8)
-                .map(|number| Worker::new(number, me.clone(), now, counts))
+                .map(|number| Worker::new(number, me.clone(), now, features, mistake))
                 .collect(),
             me,
+            number,
+            queries: Queries::default(),
             tickets: 0,
+            clears: HashMap::new(),
             orders: HashMap::new(),
             links: BTreeMap::new(),
             windows: Windows::default(),
@@ -74,8 +86,72 @@ impl Serving {
         }
     }
 
-    /// A client acts.
-    pub(super) fn act(
+    /// A client or a backend acts. Returns the input for the edge.
+    pub(super) fn submit(
+        &mut self,
+        now: Timestamp,
+        input: ClientInput,
+        trace: &mut Trace,
+        out: &mut Outgoing,
+    ) -> Option<Input> {
+        let ticket = Ticket(self.tickets + 1);
+        let order = match input {
+            ClientInput::Client(place, action) => {
+                self.act(now, place, action, trace, out);
+                return None;
+            }
+            ClientInput::Read(read) => {
+                self.queries.planned.push((now, Query::Pages(read)));
+                return None;
+            }
+            ClientInput::Publish(request, order) => {
+                self.orders.insert(ticket, request);
+                order
+            }
+            ClientInput::Clear(key) => {
+                self.clears.insert(ticket, channel_of(&key));
+                uplink::Order::command(key, CommandKind::ClearHistory)
+            }
+        };
+        self.tickets += 1;
+        Some(Input::Publish { ticket, order })
+    }
+
+    /// The edge answers the order of a backend.
+    pub(super) fn published(&mut self, (ticket, result): uplink::Answer, out: &mut Outgoing) {
+        let result = result.map(|accepted| accepted.position);
+        if let Some(request) = self.orders.remove(&ticket) {
+            out.answers.push((
+                request,
+                result.map_or_else(Answer::Failed, Answer::Accepted),
+            ));
+        } else if let (Some(channel), Ok(position)) = (self.clears.remove(&ticket), result) {
+            out.facts
+                .push(HistoryFact::ClearAnswered(position).of(channel));
+        }
+    }
+
+    /// The edge answers a query.
+    pub(super) fn queried(
+        &mut self,
+        now: Timestamp,
+        ticket: Ticket,
+        result: Result<QueryAnswer, ErrorCode>,
+        out: &mut Outgoing,
+    ) {
+        self.queries
+            .receive(now, ticket, result, self.mistake, &mut out.facts);
+        self.return_answers(now, out);
+    }
+
+    fn return_answers(&mut self, now: Timestamp, out: &mut Outgoing) {
+        for (_, worker, input) in self.queries.answers.extract_if(.., |(at, ..)| *at <= now) {
+            self.workers[usize::from(worker.0)].push_answer(input);
+            out.woken.insert(worker);
+        }
+    }
+
+    fn act(
         &mut self,
         now: Timestamp,
         place: Place,
@@ -96,7 +172,7 @@ impl Serving {
                     gateway,
                     protocol: handshake.protocol(),
                 });
-                worker.accept(now, connection, &handshake, self.mistake, trace);
+                worker.accept(now, connection, &handshake, trace);
             }
             Action::Close => {
                 trace.add(Fact::Closed { connection });
@@ -111,8 +187,9 @@ impl Serving {
         out.woken.insert(worker.id);
     }
 
-    /// Time has passed for the queries of Mastodon's clients.
+    /// Time has passed for the queries of clients.
     pub(super) fn tick_queries(&mut self, now: Timestamp, trace: &mut Trace, out: &mut Outgoing) {
+        self.return_answers(now, out);
         self.database
             .tick(now, &mut self.workers, &mut out.woken, trace);
         for worker in &mut self.workers {
@@ -129,6 +206,15 @@ impl Serving {
     /// Passes a step of the edge to its workers, or to the filter.
     pub(super) fn step(&mut self, now: Timestamp, key: ChannelKey, step: Step, out: &mut Outgoing) {
         record_arrivals(&key, &step, out);
+        if let Step::Deliver {
+            epoch, publication, ..
+        } = &step
+            && publication.is_clear()
+        {
+            let (epoch, offset) = (*epoch, publication.offset);
+            let fact = HistoryFact::ClearDelivered(self.number, Position { epoch, offset });
+            out.facts.push(fact.of(channel_of(&key)));
+        }
         let workers = step.workers();
         let shared = match &step {
             Step::Deliver { publication, .. } if proto::mastodon::is_shared(&key.channel) => {
@@ -200,7 +286,7 @@ impl Serving {
     }
 }
 
-/// Compares messages with what was published. No protocol of the simulation shows tags to clients.
+/// Compares messages with what was published. Most protocols show no tags to clients.
 fn record_arrivals(key: &ChannelKey, step: &Step, out: &mut Outgoing) {
     let publications = match step {
         Step::Deliver { publication, .. } => std::slice::from_ref(publication),

@@ -3,7 +3,8 @@
 //! it. Otherwise the loss of the last publication of a channel would never be noticed.
 //!
 //! A gap may be announced only for what has left the history. Otherwise an implementation
-//! that announces a gap for every loss would pass.
+//! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
+//! whose cursors stay behind joins and leaves.
 
 use std::collections::HashMap;
 
@@ -11,7 +12,7 @@ use proto::position::{Gap, GapReason, Position};
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
-use crate::trace::{Answer, Channel, Connection, Fact, Order, Trace};
+use crate::trace::{Answer, Channel, Connection, Fact, HistoryFact, Order, Protocol, Trace};
 use crate::workload::kept_by_all;
 
 /// How much faster than real time the clock of an owner may be, in percent.
@@ -26,6 +27,8 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut acknowledged: HashMap<(Channel, Position), (Order, usize)> = HashMap::new();
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
+    let mut cleared = HashMap::new();
+    let centrifuge = trace.connections_of(Protocol::Centrifuge);
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Published {
@@ -52,6 +55,16 @@ pub fn check(trace: &Trace) -> Verdict {
                     acknowledged.insert((*channel, *position), (*order, *at));
                 }
             }
+            Fact::History(_, HistoryFact::Cleared(through)) => {
+                cleared.insert(through.epoch, through.offset);
+            }
+            Fact::Subscribed {
+                connection,
+                channel,
+                cursor: Some(cursor),
+            } if centrifuge.contains(connection) => {
+                positions.insert((*connection, *channel), (*cursor, entry));
+            }
             Fact::Settled => return settled(entry, &acknowledged, &positions),
             Fact::Gap {
                 connection,
@@ -65,7 +78,8 @@ pub fn check(trace: &Trace) -> Verdict {
                         epoch: at.epoch,
                         offset: at.offset.next(),
                     };
-                    is_kept(*channel, *at, gap, placed_at.get(&missed), now)
+                    cleared.get(&at.epoch) < Some(&at.offset)
+                        && is_kept(*channel, *at, gap, placed_at.get(&missed), now)
                 });
                 if needless {
                     return broken(

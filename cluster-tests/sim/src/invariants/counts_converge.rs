@@ -1,5 +1,5 @@
 //! When everything has healed, all subscribers of a channel know how many there are, if the
-//! app counts them. Event streams are counted, but receive no numbers.
+//! app counts them. All clients are counted, but only Pusher clients receive the numbers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -12,7 +12,7 @@ pub fn check(trace: &Trace) -> Verdict {
     // By subscription: the last number that the client has received.
     let mut known: BTreeMap<(Channel, Connection), Option<u32>> = BTreeMap::new();
     let mut counts = false;
-    let mut streams = HashSet::new();
+    let mut uninformed = HashSet::new();
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Connected {
@@ -20,8 +20,8 @@ pub fn check(trace: &Trace) -> Verdict {
                 gateway,
                 protocol,
             } => {
-                if *protocol == Protocol::EventStream {
-                    streams.insert(*connection);
+                if *protocol != Protocol::Pusher {
+                    uninformed.insert(*connection);
                 }
                 gateways.insert(*connection, *gateway);
             }
@@ -56,7 +56,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 for ((channel, connection), count) in &known {
                     let of = known.range((*channel, 0)..=(*channel, Connection::MAX));
                     let right = of.count() as u32;
-                    if *count != Some(right) && !streams.contains(connection) {
+                    if *count != Some(right) && !uninformed.contains(connection) {
                         let what = format!(
                             "channel {channel} has {right} subscribers, and connection {connection} knows {count:?}"
                         );

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Verdict, broken};
-use crate::trace::{Answer, Channel, Connection, Fact, Order, Process, Trace};
+use crate::trace::{Answer, Channel, Connection, Fact, Order, Process, SessionFact, Trace};
 
 #[derive(Default)]
 struct Checker {
@@ -16,6 +16,8 @@ struct Checker {
     open: HashMap<Order, u8>,
     /// Probes that have not arrived yet.
     awaited: BTreeSet<(Connection, Channel, Order)>,
+    /// Clients that wait for the answer to their first token.
+    authenticating: BTreeSet<Connection>,
     whole: bool,
     settled: bool,
     ended: bool,
@@ -56,7 +58,14 @@ impl Checker {
             } => {
                 self.subscriptions.remove(&(*connection, *channel));
             }
+            Fact::Session(connection, SessionFact::Authenticates) => {
+                self.authenticating.insert(*connection);
+            }
+            Fact::Session(connection, SessionFact::Authenticated) => {
+                self.authenticating.remove(connection);
+            }
             Fact::Closed { connection } => {
+                self.authenticating.remove(connection);
                 self.subscriptions.retain(|(of, _), _| of != connection);
             }
             Fact::Ended {
@@ -110,6 +119,12 @@ impl Checker {
     }
 
     fn has_settled(&self, entry: usize) -> Verdict {
+        if let Some(connection) = self.authenticating.first() {
+            return broken(
+                entry,
+                format!("the token of connection {connection} has no answer"),
+            );
+        }
         let is_waiting = |(_, is_waiting): &(_, &bool)| !**is_waiting;
         if let Some(((connection, channel), _)) = self.subscriptions.iter().find(is_waiting) {
             return broken(

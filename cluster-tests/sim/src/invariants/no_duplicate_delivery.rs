@@ -1,15 +1,19 @@
-//! A connection receives each publication at most once, and in the order of offsets.
+//! A connection receives each publication at most once, and in the order of offsets. Only a rewind
+//! repeats what an earlier subscription has received.
 
 use std::collections::HashMap;
 
 use proto::position::{Epoch, Offset};
 
 use super::{Verdict, broken};
-use crate::trace::{Channel, Connection, Fact, Trace};
+use crate::trace::{Channel, Connection, Fact, HistoryFact, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut latest: HashMap<(Connection, Channel, Epoch), Offset> = HashMap::new();
     for (entry, fact) in trace.facts() {
+        if let Fact::History(channel, HistoryFact::Rewinds(connection)) = *fact {
+            latest.retain(|key, _| (key.0, key.1) != (connection, channel));
+        }
         let Fact::Delivered {
             connection,
             channel,

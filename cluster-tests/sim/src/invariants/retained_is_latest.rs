@@ -1,18 +1,19 @@
 //! A client that subscribes to a cache channel receives the latest publication before the
 //! position from which it is attached. After a new epoch has begun, it may be an earlier one,
-//! or none.
+//! or none. It may be none after the history was cleared.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use proto::position::{Epoch, Offset, Position};
 
 use super::{Verdict, broken};
-use crate::trace::{Channel, Connection, Fact, Order, Trace};
+use crate::trace::{Channel, Connection, Fact, HistoryFact, Order, Trace};
 
 /// Judges a trace.
 pub fn check(trace: &Trace) -> Verdict {
     let mut published: HashMap<Epoch, BTreeMap<Offset, Order>> = HashMap::new();
     let mut attached: HashMap<(Connection, Channel), Position> = HashMap::new();
+    let mut cleared = HashSet::new();
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Published {
@@ -28,6 +29,9 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 attached.insert((*connection, *channel), *position);
             }
+            Fact::History(_, HistoryFact::Cleared(through)) => {
+                cleared.insert(*through);
+            }
             Fact::Retained {
                 connection,
                 channel,
@@ -40,6 +44,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 let latest = of_epoch.and_then(|all| all.range(..=position.offset).next_back());
                 if let Some((_, latest)) = latest
                     && order != &Some(*latest)
+                    && (order.is_some() || !cleared.contains(position))
                 {
                     let what = format!("order {latest} is the latest one at {position}");
                     return broken(entry, what);

@@ -1,17 +1,18 @@
 //! When the cluster has healed, every client that wants to be a member is one, and sees
-//! all users who are present.
+//! all users who are present. Centrifuge clients are among these users, but receive no list.
 
 use super::rooms::Rooms;
 use super::{Verdict, broken};
-use crate::trace::{Fact, Trace};
+use crate::trace::{Fact, Protocol, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut rooms = Rooms::default();
+    let without_list = trace.connections_of(Protocol::Centrifuge);
     for (entry, fact) in trace.facts() {
         if *fact == Fact::Settled {
             for ((channel, connection), member) in &rooms.members {
                 let missing = rooms.users(*channel) & !member.view.unwrap_or_default();
-                if missing != 0 {
+                if missing != 0 && !without_list.contains(connection) {
                     let what = format!(
                         "connection {connection} does not see users {missing:#b} in channel {channel}"
                     );

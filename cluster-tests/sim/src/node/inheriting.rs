@@ -83,7 +83,9 @@ impl Inheritance {
             let (head, fence) = trace.head(position.epoch);
             if let Some(from) = publication.branch() {
                 trace.branch(Some(from), position, trace.head(from).1);
-            } else if position.offset > head && publication.change().is_none() {
+            } else if publication.content().is_none() {
+                trace.skip(channel, position, &publication, fence);
+            } else if position.offset > head {
                 let order = order_of(&publication);
                 trace.inherit(Fact::Published {
                     node,

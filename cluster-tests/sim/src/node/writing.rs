@@ -30,7 +30,9 @@ impl Node {
     /// Writes the new records of replicas.
     pub(super) fn write_replicas(&mut self) {
         let Some(log) = &mut self.log else { return };
-        for entry in self.replicas.take_unwritten() {
+        for mut entry in self.replicas.take_unwritten() {
+            self.mistake
+                .lose_clears(Mistake::ClearNotWritten, &mut entry.records);
             log.next.confirmation = Some(log.confirmations.write(entry.shard));
             log.next.entries.push(entry);
         }

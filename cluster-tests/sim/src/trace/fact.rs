@@ -3,7 +3,8 @@
 use proto::position::{Gap, Position};
 
 use super::{
-    Answer, Channel, Connection, Hook, MastodonFact, Order, Process, Protocol, User, Users,
+    Answer, Channel, Connection, HistoryFact, Hook, MastodonFact, Order, Process, Protocol,
+    SessionFact, User, Users,
 };
 use crate::clock::Moment;
 use crate::faults::Fault;
@@ -336,6 +337,10 @@ pub enum Fact {
     },
     /// Something has happened in the Mastodon instance.
     Mastodon(MastodonFact),
+    /// Something has happened to the history of a channel.
+    History(Channel, HistoryFact),
+    /// Something has happened to a client with a token.
+    Session(Connection, SessionFact),
     /// A fault begins.
     Begins(Fault),
     /// A fault ends.

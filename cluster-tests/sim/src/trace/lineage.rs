@@ -1,5 +1,6 @@
-//! Branches, which give a channel a new epoch and take an offset. The invariants see positions as if
-//! there were none, so a branch that loses or repeats anything breaks the ordinary promises.
+//! Entries that take an offset and are no message: branches, which give a channel a new epoch, joins,
+//! leaves and clearings. The invariants see positions as if there were none, so such an entry that
+//! loses or repeats anything breaks the ordinary promises.
 
 use std::collections::HashMap;
 
@@ -7,18 +8,31 @@ use proto::position::{Epoch, Offset, Position};
 
 use super::{Answer, Fact};
 
-/// For each epoch that began with a branch: the epoch that it continues, and the offset of the branch.
 #[derive(Debug, Default)]
-pub(super) struct Lineage(HashMap<Epoch, (Option<Epoch>, Offset)>);
+pub(super) struct Lineage {
+    /// For each epoch that began with a branch: the epoch that it continues, and the offset of the branch.
+    branches: HashMap<Epoch, (Option<Epoch>, Offset)>,
+    /// The offsets of the other entries, in ascending order.
+    skipped: HashMap<Epoch, Vec<Offset>>,
+}
 
 impl Lineage {
     /// Records a branch. `from` is `None` if every client gets a gap.
     pub(super) fn insert(&mut self, from: Option<Epoch>, at: Position) {
-        self.0.entry(at.epoch).or_insert((from, at.offset));
+        self.branches.entry(at.epoch).or_insert((from, at.offset));
     }
 
-    fn plain(&self, position: Position) -> Position {
-        let Some(&(from, branch)) = self.0.get(&position.epoch) else {
+    /// Records the latest entry of an epoch, which is neither a message nor a branch.
+    pub(super) fn skip(&mut self, at: Position) {
+        self.skipped.entry(at.epoch).or_default().push(at.offset);
+    }
+
+    fn plain(&self, mut position: Position) -> Position {
+        if let Some(skipped) = self.skipped.get(&position.epoch) {
+            position.offset.0 -=
+                skipped.partition_point(|offset| *offset <= position.offset) as u64;
+        }
+        let Some(&(from, branch)) = self.branches.get(&position.epoch) else {
             return position;
         };
         let after = position.offset.0.saturating_sub(branch.0);
@@ -36,9 +50,9 @@ impl Lineage {
         }
     }
 
-    /// The fact without branches.
+    /// The fact with positions that count only messages.
     pub(super) fn apply(&self, mut fact: Fact) -> Fact {
-        if self.0.is_empty() {
+        if self.branches.is_empty() && self.skipped.is_empty() {
             return fact;
         }
         match &mut fact {
@@ -55,6 +69,7 @@ impl Lineage {
                 ..
             } => *position = self.plain(*position),
             Fact::Gap { gap, .. } => gap.latest = self.plain(gap.latest),
+            Fact::History(_, fact) => fact.map_positions(|position| self.plain(position)),
             _ => {}
         }
         fact

@@ -3,8 +3,11 @@
 use std::collections::btree_map;
 use std::time::Duration;
 
+use proto::channel::ChannelKey;
+use proto::position::Position;
+
 use super::{Event, Program, World};
-use crate::client::{Command, Handshake};
+use crate::client::{Bearer, Command, Handshake};
 use crate::clock::Moment;
 use crate::gateway::{self, Action, ClientInput, PublishRequest};
 use crate::trace::{Answer, Channel, Connection, Fact, Order};
@@ -50,6 +53,34 @@ impl World {
         self.features.has_event_streams && client % 3 == 2
     }
 
+    fn speaks_centrifuge(&self, client: usize) -> bool {
+        self.features.has_centrifuge && matches!(client % 6, 1 | 3 | 4)
+    }
+
+    fn has_expiring_tokens(&self, client: usize) -> bool {
+        self.features.has_tokens && client % 4 != 3
+    }
+
+    /// The command with which a client subscribes. `None`: a Centrifuge client would get no offsets
+    /// there, so its deliveries could not be judged.
+    fn subscription(
+        &mut self,
+        client: usize,
+        key: ChannelKey,
+        cursor: Option<Position>,
+    ) -> Option<Command> {
+        let channel = workload::channel_of(&key);
+        let is_open = !self.is_closed(channel);
+        if self.speaks_centrifuge(client) {
+            let has_offsets = is_open && workload::kept(channel).publications > 0;
+            return has_offsets.then_some(Command::Subscribe(key, cursor));
+        }
+        Some(match self.draw_rewind() {
+            Some(rewind) if is_open && cursor.is_none() => Command::Rewind(key, rewind),
+            _ => Command::Subscribe(key, cursor),
+        })
+    }
+
     /// A random gateway that accepts clients.
     pub(super) fn open_gateway(&mut self) -> Option<usize> {
         let serves = |at: &usize| match &self.slots[*at].program {
@@ -84,7 +115,8 @@ impl World {
             Move::Subscribe(channel) => match wants.entry(channel) {
                 btree_map::Entry::Vacant(new) => {
                     new.insert(None);
-                    (Some(Command::Subscribe(key(channel), None)), None)
+                    let key = key(channel);
+                    (self.subscription(number, key, None), None)
                 }
                 btree_map::Entry::Occupied(_) => (None, None),
             },
@@ -131,8 +163,14 @@ impl World {
     }
 
     /// A client stops reading for a while. Members of presence channels do not: when they
-    /// learn of a change late, the promises about these channels cannot be judged.
+    /// learn of a change late, the promises about these channels cannot be judged. Nor can
+    /// the end of a token, or the webhooks about a Centrifuge client, which is a member everywhere.
     pub(super) fn stop_reading(&mut self, number: usize) {
+        if self.has_expiring_tokens(number)
+            || self.features.has_webhooks && self.speaks_centrifuge(number)
+        {
+            return;
+        }
         let next = Moment(self.now.0 + self.of_readers.between(4_000_000, 30_000_000));
         self.schedule(next, Event::Stall(number));
         let lasts = self.of_readers.between(50_000, 4_000_000);
@@ -209,16 +247,31 @@ impl World {
             (key, cursor.filter(|_| client.resumes))
         });
         let mut subscriptions: Vec<_> = subscriptions.collect();
+        for (key, cursor) in &mut subscriptions {
+            *cursor = cursor.map(|cursor| self.draw_cursor(workload::channel_of(key), cursor));
+        }
+        let bearer = Bearer {
+            user: workload::user_of(number),
+            expires: self.has_expiring_tokens(number),
+        };
+        let optional_bearer = bearer.expires.then_some(bearer);
         if self.reads_event_stream(number) {
             subscriptions.sort_by(|(left, _), (right, _)| left.cmp(right));
-            self.act(
-                place,
-                Action::Connect(Handshake::EventStream(subscriptions)),
-            );
+            let mut channels = self.clients[number].wants.keys();
+            let may_rewind = !channels.any(|channel| self.is_closed(*channel));
+            let rewind = self.draw_rewind().filter(|_| may_rewind);
+            let handshake = Handshake::EventStream(subscriptions, rewind, optional_bearer);
+            self.act(place, Action::Connect(handshake));
         } else {
-            self.act(place, Action::Connect(Handshake::Pusher));
+            let handshake = match self.speaks_centrifuge(number) {
+                true => Handshake::Centrifuge(bearer),
+                false => Handshake::Pusher(optional_bearer),
+            };
+            self.act(place, Action::Connect(handshake));
             for (key, cursor) in subscriptions {
-                self.act(place, Action::Send(Command::Subscribe(key, cursor)));
+                if let Some(command) = self.subscription(number, key, cursor) {
+                    self.act(place, Action::Send(command));
+                }
             }
         }
         for room in self.clients[number].rooms.clone() {

@@ -41,13 +41,7 @@ impl World {
                     id: slot.process.to_string().parse().expect("a valid id"),
                     incarnation: Incarnation(slot.clock.wall(self.now).0),
                 };
-                let gateway = Gateway::new(
-                    number,
-                    me,
-                    now,
-                    self.features.has_counts,
-                    self.options.mistake,
-                );
+                let gateway = Gateway::new(number, me, now, self.features, self.options.mistake);
                 slot.program = Program::Gateway(Box::new(gateway));
                 self.schedule(self.now, Event::Tick(at, life, Ticker::Mesh));
             }

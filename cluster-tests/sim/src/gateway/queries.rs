@@ -1,0 +1,168 @@
+//! The queries of a gateway's shell to owners: pages for backends and for rewinds, and the presence
+//! for Centrifuge clients. Equal reads do not share a query here.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gateway_core::edge;
+use gateway_core::history::Rewound;
+use gateway_core::protocol::Opaque;
+use gateway_core::protocol::centrifuge::convert;
+use gateway_core::protocol::centrifuge::messages::{Error, PresenceResult, Reply};
+use gateway_core::protocol::centrifuge::questions::{Answer, Found};
+use gateway_core::uplink::Ticket;
+use gateway_core::worker::{Input, Lookup, Rewinder};
+use gateway_core::workers::WorkerId;
+use proto::channel::ChannelKey;
+use proto::error::ErrorCode;
+use proto::message::{HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
+use proto::position::{Offset, Position};
+use proto::time::{Timestamp, UnixTime};
+
+use crate::mistakes::Mistake;
+use crate::trace::{Fact, HistoryFact, Page, Trace};
+use crate::workload::{self, channel_of, order_of};
+
+/// The pause of a backend between two pages, and that before a worker learns of a failed rewind.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// A query, with the receiver of its answer.
+#[derive(Debug)]
+pub enum Query {
+    /// A backend reads this page, and follows `next` to the end.
+    Pages(Read),
+    Rewind(WorkerId, Rewinder),
+    Presence(WorkerId, Lookup, ChannelKey),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queries {
+    last_ticket: u64,
+    /// Each with the length of the trace when it was sent.
+    unanswered: HashMap<Ticket, (Query, usize)>,
+    /// Each with the time at which it is sent.
+    pub(super) planned: Vec<(Timestamp, Query)>,
+    /// Each with the time at which its worker receives it.
+    pub(super) answers: Vec<(Timestamp, WorkerId, Input)>,
+}
+
+impl Queries {
+    /// The next query that is due.
+    pub(super) fn next_for_edge(&mut self, now: Timestamp, trace: &Trace) -> Option<edge::Input> {
+        let (_, query) = self.planned.extract_if(.., |(at, _)| *at <= now).next()?;
+        let what = match &query {
+            Query::Pages(read) | Query::Rewind(_, Rewinder { read, .. }) => {
+                QueryKind::Read(read.clone())
+            }
+            Query::Presence(.., key) => QueryKind::Members {
+                key: key.clone(),
+                after: None,
+            },
+        };
+        self.last_ticket += 1;
+        let (ticket, shard) = (Ticket(self.last_ticket), None);
+        self.unanswered.insert(ticket, (query, trace.entries.len()));
+        Some(edge::Input::Query {
+            ticket,
+            shard,
+            what,
+        })
+    }
+
+    /// Takes the answer of the edge.
+    pub(super) fn receive(
+        &mut self,
+        now: Timestamp,
+        ticket: Ticket,
+        result: Result<QueryAnswer, ErrorCode>,
+        mistake: Option<Mistake>,
+        facts: &mut Vec<Fact>,
+    ) {
+        let (query, requested_at) = self
+            .unanswered
+            .remove(&ticket)
+            .expect("a query has one answer");
+        match (query, result) {
+            (Query::Pages(read), Ok(QueryAnswer::History(mut page))) => {
+                if let (Some(next), Some(Mistake::NextOffByOne)) = (&mut page.next, mistake) {
+                    next.offset = next.offset.next();
+                }
+                record(&read, &page, requested_at, facts);
+                let from = match read.from {
+                    ReadFrom::Oldest | ReadFrom::After(_) => page.next.map(ReadFrom::After),
+                    _ => page.next.map(ReadFrom::Before),
+                };
+                let next = from.map(|from| (now + PAUSE, Query::Pages(Read { from, ..read })));
+                self.planned.extend(next);
+            }
+            (query @ Query::Pages(_), Err(_)) => self.planned.push((now + PAUSE, query)),
+            (Query::Rewind(worker, rewinder), Ok(QueryAnswer::History(page))) => {
+                record(&rewinder.read, &page, requested_at, facts);
+                let key = &rewinder.read.key;
+                let page = Arc::new(Rewound::new(key, &page, &workload::namespaces().rules(key)));
+                self.answers
+                    .push((now, worker, Input::Rewound(rewinder, Ok(page))));
+            }
+            (Query::Rewind(worker, rewinder), Err(code)) => {
+                self.answers
+                    .push((now + PAUSE, worker, Input::Rewound(rewinder, Err(code))));
+            }
+            (Query::Presence(worker, lookup, key), result) => {
+                let result = result.map(|answer| presence(&key, answer));
+                let answer = Opaque::new(Answer {
+                    now: UnixTime(now.0 * 1_000),
+                    result: result.map_err(|code| Error::from(code).into()),
+                });
+                self.answers
+                    .push((now, worker, Input::Answer(lookup, answer)));
+            }
+            (query, Ok(answer)) => panic!("{answer:?} does not answer {query:?}"),
+        }
+    }
+}
+
+fn record(read: &Read, page: &HistoryPage, requested_at: usize, facts: &mut Vec<Fact>) {
+    let channel = channel_of(&read.key);
+    for (position, message) in page.iter() {
+        facts.push(HistoryFact::Message(position, order_of(message)).of(channel));
+    }
+    let before = |position: Position| Position {
+        offset: Offset(position.offset.0.saturating_sub(1)),
+        ..position
+    };
+    let (is_forward, start) = match read.from {
+        ReadFrom::Oldest => (true, None),
+        ReadFrom::After(position) => (true, Some(position)),
+        ReadFrom::Newest | ReadFrom::Younger(_) => (false, None),
+        ReadFrom::Before(position) => (false, Some(before(position))),
+    };
+    let page = Page {
+        requested_at,
+        is_forward,
+        start,
+        next: if is_forward {
+            page.next
+        } else {
+            page.next.map(before)
+        },
+        head: page.position,
+        is_partial: page.gap.is_some() || matches!(read.from, ReadFrom::Younger(_)),
+    };
+    facts.push(HistoryFact::Page(page).of(channel));
+}
+
+fn presence(key: &ChannelKey, answer: QueryAnswer) -> Found {
+    let QueryAnswer::Members(page) = answer else {
+        panic!("{answer:?} has no members");
+    };
+    let infos = page.members.iter().map(|member| {
+        let (id, info) = (&member.user.id, member.user.info.as_deref());
+        convert::client_info(&key.channel, Some(member.connection), id, info)
+    });
+    let presence = infos.map(|info| (info.client.clone(), info)).collect();
+    Found::Reply(Box::new(Reply {
+        presence: Some(PresenceResult { presence }),
+        ..Reply::default()
+    }))
+}
