@@ -43,6 +43,19 @@ impl fmt::Display for Offset {
 pub struct Epoch(pub u64);
 
 impl Epoch {
+    /// One minted epoch in 2^32 has these bits by chance. That can only cause a needless gap, or a shorter rewind.
+    const TRUNCATED: u64 = 0xffff_ffff << 32;
+
+    /// An epoch for publications whose successors are known to be lost.
+    pub fn truncated(self) -> Self {
+        Self(self.0 | Self::TRUNCATED)
+    }
+
+    /// Whether publications may be missing between this epoch and the branch that names it.
+    pub fn is_truncated(self) -> bool {
+        self == self.truncated()
+    }
+
     /// The epoch of the `created`-th channel state that a shard creates under this fence.
     /// Owners have different fences, so two states never share an epoch, unless their
     /// 64-bit hashes collide.

@@ -8,7 +8,7 @@ use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{HistoryPage, PAGE_MESSAGES_MAX, Read, ReadFrom};
 use proto::namespace::ClientHistory;
-use proto::position::{Offset, Position};
+use proto::position::{Epoch, Offset, Position};
 use proto::rules::ChannelRules;
 
 use crate::broadcast::Broadcast;
@@ -86,13 +86,19 @@ impl fmt::Display for Rewind {
 }
 
 impl Rewound {
-    /// The messages of a page, for subscribers.
+    /// The messages of a page, for subscribers. A rewind has no gap, so it begins after the last loss.
     pub fn new(key: &ChannelKey, page: &HistoryPage, rules: &ChannelRules<'_>) -> Self {
-        let start = page.iter().next().map_or(page.position, |(first, _)| {
+        let is_truncated = |(epoch, _): &(Epoch, _)| epoch.is_truncated();
+        let first = page
+            .messages
+            .iter()
+            .rposition(is_truncated)
+            .map_or(0, |last| last + 1);
+        let start = page.iter().nth(first).map_or(page.position, |(first, _)| {
             let offset = Offset(first.offset.0.saturating_sub(1));
             Position { offset, ..first }
         });
-        let broadcasts = page.iter().map(|(position, publication)| {
+        let broadcasts = page.iter().skip(first).map(|(position, publication)| {
             let broadcast =
                 Broadcast::publication(key.clone(), position.epoch, Arc::clone(publication));
             Arc::new(broadcast.under(rules))

@@ -43,7 +43,7 @@ impl Shard {
         self.hooks.distrust_reported();
         self.channels.tombstones = Tombstones::default();
         for key in self.channels.keys(|_, _| true) {
-            let unknown = self.channels.epochs.mint(&self.tenure);
+            let unknown = self.channels.epochs.mint(&self.tenure).truncated();
             self.channels.replace_epoch(&key, &self.tenure);
             // Clients continue here after their gap, and do not receive the history again. The
             // channel exists, so it is not refused.

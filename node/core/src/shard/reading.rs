@@ -122,6 +122,9 @@ impl<'a> Reader<'a> {
                 page.next = last;
                 return;
             }
+            if publication.branch().is_some_and(Epoch::is_truncated) {
+                page.gap.get_or_insert(GapReason::Expired);
+            }
             let position = self.position_of(publication.offset);
             if is_message {
                 page.messages

@@ -55,6 +55,21 @@ fn offsets(page: &HistoryPage) -> Vec<u64> {
 }
 
 #[test]
+fn the_page_that_crosses_the_lost_end_of_a_log_has_a_gap() {
+    for (epoch, gap) in [
+        (Epoch(9), None),
+        (Epoch(9).truncated(), Some(GapReason::Expired)),
+    ] {
+        let channel = channel(5, [message(1), Body::Branch(epoch), message(1)]);
+        for from in [ReadFrom::Oldest, ReadFrom::Newest] {
+            assert_eq!(page(&channel, from, 1).gap, None);
+            let whole = page(&channel, from, 2);
+            assert_eq!((offsets(&whole), whole.gap), (vec![1, 3], gap));
+        }
+    }
+}
+
+#[test]
 fn each_gap_is_announced() {
     use GapReason::{Ahead, Expired, NewEpoch};
     use ReadFrom::{After, Before, Newest, Oldest, Younger};
