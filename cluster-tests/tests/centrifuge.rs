@@ -53,6 +53,18 @@ async fn sdks_miss_nothing_while_gateway_owner_and_bus_are_killed() -> Result<()
     outcome.with_context(|| cluster.gateway("c2").log())
 }
 
+#[tokio::test]
+async fn the_configuration_in_the_manual_is_accepted() -> Result<()> {
+    let page =
+        std::fs::read_to_string(cluster_tests::repository().join("docs/protocol/centrifuge.md"))?;
+    let config = page
+        .split("```")
+        .find_map(|block| block.strip_prefix("toml"));
+    Dev::start_configured(config.context("a configuration")?, &[])
+        .await
+        .map(drop)
+}
+
 async fn against_either(file: &str) -> Result<()> {
     let Some(program) = std::env::var_os("CENTRIFUGO") else {
         return against_dunlin(file).await;
@@ -63,7 +75,7 @@ async fn against_either(file: &str) -> Result<()> {
     let _server = Command::new(program)
         .args(["--http_server.port", port, "--config"])
         .arg(config)
-        .stdout(Stdio::null())
+        .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()?;
     let is_open = async || TcpStream::connect(&address).await.ok();

@@ -241,7 +241,7 @@ describe("the SDK", { concurrency: 4 }, () => {
 
   test("the token and the personal channel subscribe a client, which recovers them", async (t) => {
     const [one, two] = [unique("$chat:"), unique("room:")];
-    const client = new Client(t, { claims: { channels: [one], subs: { [two]: { data: { hello: 1 } } } } });
+    const client = new Client(t, { claims: { channels: ["chat:replaced"], subs: { [one]: {}, [two]: { data: { hello: 1 } } } } });
     await client.nth("subscribed", 3);
     const personal = `user:#${client.user}`;
     assert.deepEqual(client.all("subscribed").map(({ channel }) => channel).sort(), [one, two, personal]);

@@ -79,6 +79,10 @@ pub(super) fn verify(
             "needs the claim channel exactly if it is for a subscription",
         ));
     }
+    // As in Centrifugo, `subs` replaces the whole list.
+    if !terms.subs.is_empty() {
+        terms.channels.clear();
+    }
     let exp = claims.date("exp")?;
     if exp.is_some_and(|exp| exp <= now.secs())
         || claims.date("nbf")? > Some(now.secs() + SKEW_SECS)
