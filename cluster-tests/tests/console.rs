@@ -1,5 +1,9 @@
 //! What the admin address knows about single clients. Clusters run with the permissions of
 //! docs/operating/bus.md.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "shell: asks about the present time"
+)]
 
 mod protocols;
 
@@ -463,7 +467,7 @@ async fn a_flood_of_refusals_is_counted_and_displaces_no_other_error() -> Result
 #[tokio::test]
 async fn gateways_of_an_older_release_are_named_and_go_on_serving() -> Result<()> {
     if older_binary().is_none() {
-        skipped("OLDER_BINARY is not set");
+        skipped("OLDER_BINARY names no earlier version");
         return Ok(());
     }
     let mut cluster = Cluster::start_older().await?;

@@ -235,7 +235,8 @@ async fn every_command_of_the_manual_exists_with_its_flags() -> Result<()> {
                 }
                 let (help, flag) = (&helps[&command], word.split('=').next().unwrap_or_default());
                 let is_command = help.contains("\nCommands:")
-                    && word.chars().all(char::is_lowercase)
+                    && !word.starts_with('-')
+                    && word.chars().all(|c| c.is_lowercase() || c == '-')
                     && words[command.len()] == *word;
                 if is_command && help.contains(&format!("\n  {word} ")) {
                     command.push((*word).into());

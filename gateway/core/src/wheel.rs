@@ -13,13 +13,13 @@ use proto::time::Timestamp;
 /// Slots of the wheel, one per second. Connections with later timeouts are also checked in between.
 const SLOTS: u64 = 256;
 
-/// A number of seconds since the same moment as [`Timestamp`].
+/// A number of seconds since the same moment as [`Timestamp`]. It lasts for 36 years of uptime.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Second(u64);
+pub struct Second(u32);
 
 impl Second {
     /// The connection has no entry.
-    pub const NEVER: Self = Self(u64::MAX);
+    pub const NEVER: Self = Self(u32::MAX);
 }
 
 /// Connections by the second of their next check.
@@ -43,13 +43,13 @@ impl Wheel {
     /// has passed, unless that is longer than a turn of the wheel.
     pub fn put(&mut self, now: Timestamp, after: Duration, connection: u32) -> Second {
         let second = self.second(now, after);
-        self.slots[(second.0 % SLOTS) as usize].push(connection);
+        self.slots[(u64::from(second.0) % SLOTS) as usize].push(connection);
         second
     }
 
     fn second(&self, now: Timestamp, after: Duration) -> Second {
         let due = (now + after).0.div_ceil(1_000);
-        Second(due.clamp(self.at + 1, self.at + SLOTS - 1))
+        Second(due.clamp(self.at + 1, self.at + SLOTS - 1) as u32)
     }
 
     /// Whether a check after this time would be earlier than the planned one.
@@ -62,7 +62,7 @@ impl Wheel {
         loop {
             let slot = &mut self.slots[(self.at % SLOTS) as usize];
             if let Some(connection) = slot.pop() {
-                return Some((connection, Second(self.at)));
+                return Some((connection, Second(self.at as u32)));
             }
             if self.at >= now.0 / 1_000 {
                 return None;

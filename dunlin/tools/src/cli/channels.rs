@@ -38,7 +38,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             is_complete &= page["complete"] == true;
             for name in page["channels"].as_object().into_iter().flat_map(Map::keys) {
                 let line = match options.json {
-                    true => terminal::json(&json!({ "channel": name })),
+                    true => terminal::json(json!({ "channel": name })),
                     false => printable(name),
                 };
                 if !print(line)? {

@@ -90,7 +90,8 @@ fn version(text: &str) -> Result<Version, &'static str> {
     }
 }
 
-/// Gives the app a key and a secret that nobody knows yet, so that its other protocols stay closed.
+/// Gives the app a random key and secret, so that its other protocols stay closed.
+#[expect(clippy::disallowed_methods, reason = "shell: makes secrets")]
 fn add_credentials(import: &mut Import) -> Result<(), String> {
     for (field, length) in [("key", 10), ("secret", 24)] {
         let mut bytes = vec![0; length];

@@ -10,10 +10,12 @@ use serde_json::Value;
 
 use super::jwt::Members;
 
+/// A text, followed by one of some escaped values.
+type Choice = (Box<str>, Box<[String]>);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
-    /// Texts, each followed by one of some escaped values.
-    choices: Box<[(Box<str>, Box<[String]>)]>,
+    choices: Box<[Choice]>,
     /// The rest, in which `*` matches any characters.
     rest: Box<str>,
 }

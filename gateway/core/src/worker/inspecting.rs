@@ -85,7 +85,9 @@ impl<S: io::Write> Worker<S> {
             queued_bytes: client.output.outbox.bytes() as u64,
             queue_bytes_max: clients.config.outbox_bytes_max as u64,
             is_lagging,
-            can_resume: others.peek().is_some() && others.all(|other| other.can_resume),
+            can_resume: open.session.resumes()
+                && others.peek().is_some()
+                && others.all(|other| other.can_resume),
             channels: selected.by_ref().take(most).collect(),
             channels_left_out: selected.count() as u64,
         })

@@ -97,7 +97,7 @@ impl History {
                 "offsets are contiguous"
             );
         }
-        while publication.is_clear() && self.len() > 0 {
+        while publication.is_clear() && (self.retired as usize) < self.ring.len() {
             self.retire();
         }
         self.memory += memory(&publication);
@@ -356,7 +356,7 @@ impl History {
         self.ring.len() - self.retired as usize
     }
 
-    /// Whether the ring is empty, without retired publications.
+    /// Whether it has no publication, not even a retired one.
     pub fn is_empty(&self) -> bool {
         self.ring.is_empty()
     }
@@ -424,6 +424,31 @@ mod tests {
 
     fn since(history: &History, after: u64, head: u64, audience: Audience) -> Option<Vec<u64>> {
         offsets(&history.since(Offset(after), Offset(head), audience, usize::MAX))
+    }
+
+    #[test]
+    fn leaves_neither_push_messages_out_nor_cause_a_gap() {
+        let mut history = History::default();
+        history.set_kind(ChannelKind::Public);
+        let limits = HistoryLimits {
+            publications: 1,
+            ..HistoryLimits::default()
+        };
+        history.append(Timestamp(0), publication(1, 1), &limits);
+        for offset in 2..=3 {
+            let leave = proto::presence::Change::Went {
+                connection: "1.2".parse().unwrap(),
+                user: "42".into(),
+                is_last: true,
+                info: None,
+            };
+            let leave = Publication::of_owner(Offset(offset), Body::Member(leave));
+            history.append(Timestamp(0), Arc::new(leave), &limits);
+        }
+        assert_eq!(since(&history, 0, 3, Audience::Client), Some(vec![1, 2, 3]));
+        history.expire(Timestamp(0) + limits.age * 2, &limits);
+        assert_eq!(since(&history, 1, 3, Audience::Client), Some(vec![2, 3]));
+        assert_eq!(since(&history, 0, 3, Audience::Client), None);
     }
 
     #[test]

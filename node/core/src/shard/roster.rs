@@ -499,7 +499,7 @@ mod tests {
             prop_assert!(!more);
             prop_assert_eq!(page, users.iter().collect::<Vec<_>>());
             let piece = roster.piece();
-            let copy = piece.as_ref().map(Roster::of_piece).unwrap_or_default();
+            let copy = piece.as_ref().map(|piece| Roster::of_piece(piece, false)).unwrap_or_default();
             prop_assert_eq!(copy.page(None), roster.page(None));
             prop_assert_eq!(copy.members(), roster.members());
             prop_assert_eq!(copy.piece(), piece);

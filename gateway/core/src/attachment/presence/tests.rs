@@ -256,8 +256,9 @@ impl Here {
                     {
                         self.given.push(publication.offset);
                     }
-                    if let (Some(change), Some(told)) = (publication.change(), &mut self.told) {
-                        assert!(change.is_of_users());
+                    // Clients with a list of users receive no other change.
+                    let change = publication.change().filter(|change| change.is_of_users());
+                    if let (Some(change), Some(told)) = (change, &mut self.told) {
                         self.wrong += usize::from(!told.apply(change));
                     }
                 }

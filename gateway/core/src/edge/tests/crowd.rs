@@ -188,7 +188,7 @@ fn members_receive_a_new_number() {
 
 /// The owner has a member list if another gateway is older or has another configuration.
 #[test]
-fn changes_of_a_member_list_are_not_delivered() {
+fn changes_of_a_member_list_are_no_changes_of_users() {
     let mut bench = with_member(1);
     let mut entry = bench.entry(ROOM, FENCE, 5);
     let member = Member {
@@ -211,7 +211,11 @@ fn changes_of_a_member_list_are_not_delivered() {
     else {
         panic!("one delivery is expected, got {effects:?}");
     };
-    assert!(publication.is_blank());
+    assert!(
+        publication
+            .change()
+            .is_some_and(|change| !change.is_of_users())
+    );
 }
 
 #[test]

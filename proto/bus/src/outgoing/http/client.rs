@@ -54,7 +54,6 @@ impl Client {
     ///
     /// # Errors
     /// Why there is no answer.
-    #[expect(clippy::disallowed_methods, reason = "shell: requests have a deadline")]
     pub async fn send(
         &self,
         mut request: Request<Bytes>,
