@@ -96,7 +96,12 @@ where
 async fn user(call: Call) -> Result<Clients, Refusal> {
     let subject = call.user(call.parameters.required("id")?)?;
     call.check_app().await?;
-    Ok(call.clients(&subject, None).await?.into_clients())
+    let mut survey = call.clients(&subject, None).await?;
+    survey.add_dead(
+        call.admin.journal.borrow().entries(),
+        UnixTime::now().millis(),
+    );
+    Ok(survey.into_clients())
 }
 
 async fn connection(call: Call) -> Result<Clients, Refusal> {

@@ -22,6 +22,7 @@ use proto::id::AppId;
 use serde::{Deserialize, Serialize};
 
 use crate::api::console::{Clients, Connection, Errors, Event, Group, Trace, Unanswered};
+use crate::journal::{Entry, EventDetails, GatewayEvent};
 
 pub mod search;
 #[cfg(test)]
@@ -34,6 +35,8 @@ pub const ROWS_MAX: usize = 200;
 const TRACED_MAX: usize = 1_000;
 /// A trace ends this long after its start.
 const TRACE_MS_MAX: u64 = 15 * 60_000;
+/// For how long a lookup names a gateway that was declared dead.
+const DEAD_NAMED_MS: u64 = 5 * 60_000;
 
 /// What a process is asked.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -101,6 +104,32 @@ impl Survey {
             evidence.connections.iter_mut().for_each(Connection::redact);
         }
         self.replies.push((process, evidence));
+    }
+
+    /// Names the gateways that were not asked, because they were declared dead a moment ago. One that
+    /// has only lost the bus still has its clients.
+    pub fn add_dead(&mut self, journal: &[Entry], now: u64) {
+        for entry in journal
+            .iter()
+            .filter(|entry| entry.at.millis() + DEAD_NAMED_MS > now)
+        {
+            let is_death = matches!(
+                entry.what,
+                EventDetails::Gateway {
+                    event: GatewayEvent::Failed,
+                    ..
+                } | EventDetails::GatewayGone(_)
+            );
+            let name = entry.subject();
+            let is_listed = self.replies.iter().any(|(other, _)| other == name)
+                || self.unanswered.iter().any(|other| other.name == name);
+            if is_death && !is_listed {
+                self.unanswered.push(Unanswered {
+                    name: name.into(),
+                    why: "it fell silent and was declared dead".into(),
+                });
+            }
+        }
     }
 
     pub fn into_clients(self) -> Clients {
