@@ -14,17 +14,17 @@ use crate::mastodon::{Instance, STATUS, follow, passes};
 
 const USER: &str = "inspect/user?app=app-id&id=42";
 
-fn token(header: &Value) -> String {
+fn token(secret: &str, header: &Value) -> String {
     let claims =
         json!({ "sub": "42", "exp": UnixTime::now().secs() + 600, "subscribe": ["private-a"] });
-    sign(&Secret::new(SECRET), header, &claims)
+    sign(&Secret::new(secret), header, &claims)
 }
 
 #[tokio::test]
 async fn an_event_stream_is_found_by_its_token() -> Result<()> {
     let server = Dev::start().await?;
     let operator = Operator::at(&server.admin);
-    let token = token(&json!({ "alg": "HS256", "kid": KEY }));
+    let token = token(SECRET, &json!({ "alg": "HS256", "kid": KEY }));
     let mut trace = operator.trace("app=app-id&user=42").await?;
     let refused = get(
         &server.clients,
@@ -64,7 +64,7 @@ async fn a_client_of_centrifuge_is_found_by_its_token() -> Result<()> {
     let server = Dev::start().await?;
     let operator = Operator::at(&server.admin);
     let mut client = Pusher::open(&server, "/connection/websocket").await?;
-    let token = token(&json!({ "alg": "HS256" }));
+    let token = token("token-secret", &json!({ "alg": "HS256" }));
     for (command, is_refused) in [
         (
             json!({ "id": 1, "connect": { "token": token, "name": "js", "version": "5" } }),

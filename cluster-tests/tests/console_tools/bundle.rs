@@ -39,7 +39,7 @@ secret = 'PLANTED-secret'
 api_key = 'PLANTED-api-key'
 connect_proxy = 'backend'
 tokens = {{ secret = 'PLANTED-hmac', previous_secret = 'PLANTED-old-hmac' }}
-subscription_tokens = {{ secret = 'PLANTED-subscription', jwks_url = 'http://{host}/PLANTED-set?PLANTED' }}
+subscription_tokens = {{ jwks_url = 'http://{host}/PLANTED-set?PLANTED' }}
 proxies.backend = {{ url = 'http://{host}/PLANTED-proxy?PLANTED', static_headers = {{ authorization = 'PLANTED-static' }} }}
 "#
     )

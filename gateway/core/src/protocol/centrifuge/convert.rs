@@ -148,7 +148,7 @@ pub(super) fn member_info(
     Some(serde_json::json!(infos).to_string().into())
 }
 
-/// The reverse of [`member_info`].
+/// The reverse of `member_info`.
 pub fn client_info(
     channel: &ChannelName,
     connection: Option<ConnectionId>,
