@@ -30,6 +30,7 @@ fn flags_and_variables_are_read_without_what_stands_around_them() {
         ("metrics-sum-shards", "yes"),
         ("bus-tls-first", "1"),
         ("bus-password-encoded", "1"),
+        ("script", "{}"),
         ("rebalance", "all"),
         ("outbox-bytes-max", "64k"),
         ("memory-budget", "64MiB"),

@@ -21,7 +21,6 @@ use std::io::IsTerminal;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{ArgAction, Args};
 use dunlin_config::app_argument::AppArgument;
 use dunlin_config::exit::{Exit, Failure};
@@ -83,7 +82,7 @@ pub struct Options {
     centrifuge: u16,
     /// Secret with which the Centrifuge clients sign their connection and subscription tokens.
     /// Without it, they are anonymous.
-    #[arg(long, env = "DUNLIN_CENTRIFUGE_SECRET", hide_env_values = true, value_name = "SECRET", requires = "centrifuge", value_parser = StringValueParser::new().map(|text| Secret::new(&text)))]
+    #[arg(long, env = "DUNLIN_CENTRIFUGE_SECRET", hide_env_values = true, value_name = "SECRET", requires = "centrifuge", value_parser = dunlin_config::values::by(|text| Ok::<_, String>(Secret::new(text))))]
     centrifuge_secret: Option<Secret>,
     /// Average time after which a client disconnects and resumes at a random gateway; 0s disables it.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]

@@ -56,7 +56,7 @@ pub(crate) struct Options {
     compression: bool,
     #[arg(long, default_value = "pusher")]
     protocol: Dialect,
-    #[arg(long, env = "DUNLIN_BENCH_SCRIPT", default_value = "{}", value_parser = |json: &str| serde_json::from_str::<Script>(json))]
+    #[arg(long, env = "DUNLIN_BENCH_SCRIPT", default_value = "{}", value_parser = dunlin_config::values::by(|json| serde_json::from_str::<Script>(json)))]
     script: Script,
     #[command(flatten)]
     server: ServerArguments,

@@ -40,17 +40,23 @@ pub struct History {
     retired: u32,
     /// How many publications, at the back, are in the repair log.
     held: u32,
-    /// The [branches](Self::branches) that are not retired, the oldest first. The limit does not count them.
-    branches: Box<[(Offset, Epoch)]>,
-    /// Whether joins and leaves are [uncounted](Self::is_uncounted).
-    lists_connections: bool,
-    /// How many of the publications that are not retired are uncounted.
-    uncounted: u32,
-    /// How many of the last retired publications were uncounted. A client misses nothing with them.
-    skipped: u64,
+    exceptions: Option<Box<Exceptions>>,
     /// The [`memory`] of all publications, and of those in the repair log.
     memory: usize,
     held_memory: usize,
+}
+
+/// What few histories have. It is in a box, so that the other channels stay small.
+#[derive(Debug, Default)]
+struct Exceptions {
+    /// The [branches](History::branches) that are not retired, the oldest first. The limit does not count them.
+    branches: Box<[(Offset, Epoch)]>,
+    /// Whether the limits count joins and leaves.
+    counts_members: bool,
+    /// How many of the publications that are not retired are [uncounted](History::is_uncounted).
+    uncounted: u32,
+    /// How many of the last retired publications were uncounted. A client misses nothing with them.
+    skipped: u64,
 }
 
 /// The memory of a publication. The allocator rounds sizes up, by an eighth on average.
@@ -104,13 +110,14 @@ impl History {
         self.held_memory += memory(&publication);
         self.count(&publication);
         if let Some(branch) = branch_of(&publication) {
-            self.branches = self.branches.iter().copied().chain([branch]).collect();
+            self.add_branch(branch);
         }
         self.ring.push_back((now, publication));
         self.held += 1;
-        while self.len() - self.branches.len() - self.uncounted as usize
+        while self.len() - self.kept_branches().len() - self.uncounted() as usize
             > limits.publications as usize
-            || self.uncounted > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
+            || self.uncounted()
+                > UNCOUNTED_MAX.min(limits.publications.saturating_mul(UNCOUNTED_MAX))
             || self.bytes > limits.bytes as usize
         {
             self.retire();
@@ -141,7 +148,7 @@ impl History {
         let retired = retired.min(ring.len() as u32);
         let held = held.min(ring.len() as u32);
         let kept = ring.iter().skip(retired as usize);
-        let branches = kept
+        let branches: Box<[_]> = kept
             .clone()
             .filter_map(|(_, publication)| branch_of(publication))
             .collect();
@@ -154,19 +161,28 @@ impl History {
         };
         Self {
             memory: sizes().sum(),
-            branches,
+            exceptions: (!branches.is_empty()).then(|| {
+                Box::new(Exceptions {
+                    branches,
+                    ..Exceptions::default()
+                })
+            }),
             held_memory: sizes().take(held as usize).sum(),
             ring: ring.into_iter().map(|(age, p)| (at(age), p)).collect(),
             bytes,
             retired,
             held,
-            ..Self::default()
         }
     }
 
     /// Counts the publications for a channel of this kind.
     pub fn set_kind(&mut self, kind: ChannelKind) {
-        (self.lists_connections, self.bytes, self.uncounted) = (kind.lists_connections(), 0, 0);
+        let counts_members = !kind.lists_connections();
+        if counts_members || self.exceptions.is_some() {
+            let exceptions = self.exceptions.get_or_insert_default();
+            (exceptions.counts_members, exceptions.uncounted) = (counts_members, 0);
+        }
+        self.bytes = 0;
         for at in self.retired as usize..self.ring.len() {
             self.count(&Arc::clone(&self.ring[at].1));
         }
@@ -175,15 +191,27 @@ impl History {
     /// Whether no client that returns needs a publication.
     fn is_uncounted(&self, publication: &Publication) -> bool {
         match &publication.body {
-            Body::Member(_) => self.lists_connections,
+            Body::Member(_) => self
+                .exceptions
+                .as_ref()
+                .is_none_or(|known| !known.counts_members),
             Body::Message(content) => content.keeping().is_transient,
             _ => false,
         }
     }
 
+    fn uncounted(&self) -> u32 {
+        self.exceptions.as_ref().map_or(0, |known| known.uncounted)
+    }
+
+    fn add_branch(&mut self, branch: (Offset, Epoch)) {
+        let branches = &mut self.exceptions.get_or_insert_default().branches;
+        *branches = branches.iter().copied().chain([branch]).collect();
+    }
+
     fn count(&mut self, publication: &Publication) {
         if self.is_uncounted(publication) {
-            self.uncounted += 1;
+            self.exceptions.get_or_insert_default().uncounted += 1;
         } else {
             self.bytes += publication.bytes();
         }
@@ -191,7 +219,8 @@ impl History {
 
     /// Whether a client has missed something that is no longer kept. It has everything up to `after`.
     pub fn has_lost(&self, after: Offset, head: Offset) -> bool {
-        after.0.saturating_add(self.skipped) < self.earliest(head).0 - 1
+        let skipped = self.exceptions.as_ref().map_or(0, |known| known.skipped);
+        after.0.saturating_add(skipped) < self.earliest(head).0 - 1
     }
 
     /// Retires publications that are too old.
@@ -257,7 +286,9 @@ impl History {
 
     /// The [branches](Self::branches) that clients can get, the oldest first.
     pub fn kept_branches(&self) -> &[(Offset, Epoch)] {
-        &self.branches
+        self.exceptions
+            .as_ref()
+            .map_or(&[], |known| &known.branches)
     }
 
     /// The publications with these offsets that clients can get, and when they were added.
@@ -364,13 +395,16 @@ impl History {
     /// Retires the oldest publication.
     fn retire(&mut self) {
         if let Some((_, publication)) = self.ring.get(self.retired as usize) {
-            if self.is_uncounted(publication) {
-                (self.uncounted, self.skipped) = (self.uncounted - 1, self.skipped + 1);
-            } else {
-                (self.bytes, self.skipped) = (self.bytes - publication.bytes(), 0);
+            let is_uncounted = self.is_uncounted(publication);
+            if !is_uncounted {
+                self.bytes -= publication.bytes();
             }
-            if publication.branch().is_some() {
-                self.branches = self.branches[1..].into();
+            if let Some(known) = &mut self.exceptions {
+                known.uncounted -= u32::from(is_uncounted);
+                known.skipped = if is_uncounted { known.skipped + 1 } else { 0 };
+                if publication.branch().is_some() {
+                    known.branches = known.branches[1..].into();
+                }
             }
             self.retired += 1;
         }
