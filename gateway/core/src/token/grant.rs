@@ -24,7 +24,7 @@ pub struct Grant {
     pub exp: u64,
     /// How long it was still valid when it was verified.
     pub valid_for: Duration,
-    /// What a token for Centrifuge says besides.
+    /// The further claims of a Centrifuge token. `None` for other tokens.
     pub terms: Option<Box<Terms>>,
     subscribe: Vec<Pattern>,
     publish: Vec<Pattern>,

@@ -23,7 +23,7 @@ use crate::protocol::{
 };
 use crate::token::Grant;
 
-/// What the request of a client has brought, besides its form.
+/// What the session needs of the HTTP request that opens the connection.
 #[derive(Debug, Clone, Default)]
 pub struct Opening {
     /// Its connect command, unless that follows on a WebSocket.
