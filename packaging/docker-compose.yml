@@ -5,7 +5,7 @@
 name: dunlin
 
 x-dunlin: &dunlin
-  image: ${DUNLIN_IMAGE:-dunlin:0.1.0}
+  image: ${DUNLIN_IMAGE:-dunlin:0.2.0}
   read_only: true
   restart: unless-stopped
   stop_grace_period: 60s
