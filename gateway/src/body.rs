@@ -1,16 +1,17 @@
 //! Reads the body of a request, with a timeout and a size limit, and decompresses it.
 
-use std::io::Read;
+mod inflate;
+
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_ENCODING;
-use flate2::read::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use proto::error::ErrorCode;
 
+use self::inflate::InflateError;
 use crate::in_flight::Permit;
 use crate::problem::Problem;
 
@@ -105,34 +106,17 @@ impl Encoding {
         let (unpacked, name) = match self {
             // No JSON begins with these bytes: the body is gzip without a header for it.
             Self::Identity if !sent.starts_with(b"\x1f\x8b") => return Ok(sent.clone()),
-            Self::Identity | Self::Gzip => {
-                (within(MultiGzDecoder::new(&**sent), bytes_max), "gzip")
-            }
-            // Some clients leave out the header of the format.
-            Self::Deflate => (
-                within(ZlibDecoder::new(&**sent), bytes_max)
-                    .or_else(|_| within(DeflateDecoder::new(&**sent), bytes_max)),
-                "deflate",
-            ),
+            Self::Identity | Self::Gzip => (inflate::gzip(sent, bytes_max), "gzip"),
+            Self::Deflate => (inflate::deflate(sent, bytes_max), "deflate"),
         };
-        let unpacked = unpacked.map_err(|error| {
-            let message = format!("the body cannot be decompressed with {name}: {error}");
-            Problem::new(ErrorCode::BadRequest, message)
-        })?;
-        if unpacked.len() > bytes_max {
-            return Err(too_large(bytes_max));
-        }
-        Ok(unpacked.into())
+        unpacked.map(Bytes::from).map_err(|error| match error {
+            InflateError::TooLarge => too_large(bytes_max),
+            InflateError::Invalid(cause) => {
+                let message = format!("the body cannot be decompressed with {name}: {cause}");
+                Problem::new(ErrorCode::BadRequest, message)
+            }
+        })
     }
-}
-
-/// Decompresses at most one byte more than allowed.
-fn within(packed: impl Read, bytes_max: usize) -> std::io::Result<Vec<u8>> {
-    let mut unpacked = Vec::new();
-    packed
-        .take(bytes_max as u64 + 1)
-        .read_to_end(&mut unpacked)?;
-    Ok(unpacked)
 }
 
 async fn read(body: Body, bytes_max: usize, permit: &mut Permit) -> Result<Bytes, Problem> {
@@ -207,6 +191,8 @@ fn too_large(bytes_max: usize) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
     use super::*;
     use crate::in_flight::SharedInFlight;
     use axum::http::HeaderValue;
