@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::nats::free_address;
 use cluster_tests::process::{Dev, binary, run_command};
 use cluster_tests::{repository, skipped};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -203,8 +204,12 @@ async fn through_proxies() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_examples_of_the_readme() -> Result<()> {
-    node_test("readme.test.mjs").await
+async fn the_pages_for_new_users() -> Result<()> {
+    let places = [
+        ("DUNLIN_URL", format!("http://{}", free_address()?)),
+        ("ADMIN_ADDRESS", free_address()?),
+    ];
+    run_node_test("tutorial.test.mjs", &places, String::new).await
 }
 
 /// Starts a cluster with the files, arguments and environment that the Helm chart renders.

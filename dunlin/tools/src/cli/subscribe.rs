@@ -167,7 +167,9 @@ impl Output {
                 }
             }
             Report::Gap(gap) => {
-                note(format_args!("messages were missed: {gap}"));
+                let [channel, reason] = [&gap["channel"], &gap["data"]["reason"]]
+                    .map(|field| printable(field.as_str().unwrap_or_default()));
+                note(format_args!("messages were missed in {channel}: {reason}"));
                 Ok(())
             }
             Report::Note(text) => {
