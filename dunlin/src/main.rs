@@ -1,7 +1,7 @@
 //! The `dunlin` binary: the servers (`dev`, `server`, `mastodon`, `gateway`, `node`) and the tools.
 
-/// Returns memory to the system after a load peak, from a background thread
-/// (docs/adr/0024).
+/// Returns memory to the system after a load peak, from a background thread. `Cargo.toml` compares
+/// the allocators.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -1,7 +1,7 @@
-//! The stop of a gateway that has no other gateway beside other.
+//! The stop of a gateway that has no other gateway beside it.
 //!
 //! After the close code 4200, pusher-js reconnects at once, and waits 15 s if the port is closed.
-//! After 4100 other reconnects a second later, when the next process listens. `dunlin server` sends
+//! After 4100 it reconnects a second later, when the next process listens. `dunlin server` sends
 //! 4100. Other gateways send 4200, because a gateway that the nodes do not know yet may be
 //! ready; they keep their port open for a moment, and send 4100 to clients that return.
 

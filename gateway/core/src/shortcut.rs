@@ -4,6 +4,10 @@
 //! may be spread over many workers. But the edge's thread also serves all other channels, so it
 //! takes only a little of this work, and none while it is busy. Busy workers need no shortcut:
 //! they take many publications for each wake-up.
+//!
+//! A single worker would also save wake-ups, but leave a hot channel with one core. Holding
+//! publications back would cost the latency that quiet channels need most. Spinning helps only if
+//! the next message comes within microseconds.
 
 use proto::time::Timestamp;
 

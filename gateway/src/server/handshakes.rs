@@ -7,6 +7,8 @@
 //! New connections wait for a turn, in the order of their arrival. The turn ends when the
 //! handshake first waits for the client. So a silent client blocks no other, and a handshake that
 //! has begun does not wait behind thousands of new ones.
+//!
+//! Gateways share no session tickets, because a resumed handshake of TLS 1.3 still exchanges keys.
 
 use std::future::poll_fn;
 use std::io;

@@ -2,6 +2,11 @@
 //!
 //! Encrypted bytes cannot be taken back, and the limits for slow clients do not see them. So at
 //! most one record waits here, and everything else stays in the outbox.
+//!
+//! A socket pair and a task for encryption would cost 2.5 times the CPU of a plain delivery, and
+//! three files per client. A record layer of our own would save about 7% of the CPU and 6 KiB per
+//! client, but a mistake in its nonces or key updates would silently break secrecy. The unbuffered
+//! API of rustls would save 4 KiB, but rustls 0.24 removes it.
 
 use std::io::{self, IoSlice, Read, Write};
 

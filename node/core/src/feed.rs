@@ -12,6 +12,10 @@
 //!
 //! Every node answers a claim, and the source reports how many have received it. So no time is spent
 //! waiting for a dead owner. What no answer covers is a gap: see `gaps`.
+//!
+//! Comparing contents instead would confuse two equal messages. Only owners listen, so the load on
+//! the source does not grow with the gateways. A listening standby would avoid the gap at an
+//! owner's death, but double that load.
 
 mod claims;
 mod gaps;

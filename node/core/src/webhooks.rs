@@ -6,6 +6,12 @@
 //!     ▲                                 │ one queue per endpoint
 //!     └────────── Settlement ───────────┘
 //! ```
+//!
+//! A change and its job survive together or not at all. An external queue could not be written in
+//! the same step, and a queue in Raft would take every change through one leader.
+//!
+//! Inherited jobs wait for the lease and the timeout of the previous owner, so that its requests
+//! cannot arrive later.
 
 pub mod dispatcher;
 pub mod endpoints;

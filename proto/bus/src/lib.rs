@@ -2,7 +2,7 @@
 //!
 //! A bus may lose any message, and reports the loss only in its counters. It keeps the
 //! order of messages from one publisher to one subject. [`proto::link`] and the offsets of
-//! channels repair the loss. `docs/adr/0001` has the reasons, and `docs/adr/0008` explains
+//! channels repair the loss. `docs/adr/0001` has the reasons, and explains
 //! why there is no `request` here. [`NatsBus`] is for clusters, [`MemoryBus`] for a single
 //! process. A [`Switcher`] takes a process to another server when the bus is split.
 //!

@@ -8,6 +8,9 @@
 //! has traffic or waits for a deadline. Otherwise it is **quiet**, and its [`Ticker`]s slow down.
 //! The state belongs to the process, because its tasks share the threads that are woken. No safety
 //! rule may depend on it: a missing mark only makes a tick late.
+//!
+//! Slow ticks at all times would need no state, but leases would end after a shorter stall just on
+//! the loaded machines that stall. Even fewer beats would make each failover longer.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

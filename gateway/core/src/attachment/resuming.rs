@@ -1,6 +1,9 @@
 //! Clients that resume a channel with a cursor. Each worker asks for one cursor at a time, the
 //! lowest of its clients. The window answers it, or one join that reaches back to the lowest
 //! cursor of all workers.
+//!
+//! A gap into a new epoch counts for the gateway as well as for the client. Otherwise the gateway
+//! would stay in the old epoch, and repeat the same join forever.
 
 use std::sync::Arc;
 

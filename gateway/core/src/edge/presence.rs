@@ -7,6 +7,9 @@
 //!
 //! In a namespace that only counts members, owners receive the number of subscribers, and
 //! nothing about each member.
+//!
+//! Unlike interest, members need no digest in beats: each statement is repeated until it is
+//! answered, and its result is replicated.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -13,6 +13,11 @@
 //!   not serve. After some time its standbys take over. Shards that only this node has wait
 //!   for it. The same applies to a node whose beats do not reach the leader but reach
 //!   another voter: each voter's beats list the nodes that it [misses](Beats::missed).
+//!
+//! Without these lists, a node that only the leader misses would lose its unprotected shards while
+//! it still has them. Its former standby cannot take over, because the node may have continued
+//! alone. Gossip would delay every such shard by seconds, and asking the voters would be one more
+//! round that can fail.
 
 pub mod bus;
 pub mod judge;

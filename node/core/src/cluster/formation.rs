@@ -10,6 +10,9 @@
 //!
 //! This is safe if the `--join` lists of all nodes name the same nodes. A node that is in
 //! no other node's list can only join.
+//!
+//! Attempts are numbered, because the end of one may arrive after the beginning of the next. The
+//! founder stores its uuid and each step, and continues from there after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -27,6 +27,9 @@
 //!
 //! Between the decision that all leases have ended and its being applied, none of these
 //! nodes may get a new lease: [`Plan::withhold`].
+//!
+//! Such a decision is made in the Raft term in which it was planned, or never. A later leader must
+//! know everything that can still be decided before it grants a lease.
 
 mod absence;
 mod ballot;

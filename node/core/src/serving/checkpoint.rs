@@ -6,6 +6,10 @@
 //! shard map still has the same fence, the cluster gives the shard back, under a new
 //! fence and with its epochs. No fence is used twice, so an outdated checkpoint never
 //! matches the map. In format 2 a node also saves its replicas, and claims them as a standby.
+//!
+//! The registration itself decides the claims, so the leader cannot decide anything in between. The
+//! file is marked as used before any of it is served: after a crash before the mark the claim is
+//! repeated, and after a later one the file is useless. Ages continue by the wall clock.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -20,6 +20,10 @@
 //! and the next owner receives a [`Record::Release`]. No guarantee depends on it:
 //! a next owner that is not released waits until the leases have expired, and sends
 //! a standby the whole shard.
+//!
+//! The release takes the path of messages to gateways, so nothing of the old owner can follow it.
+//! The two standbys could compare logs instead, but each would have to keep one, while waiting for
+//! both costs the old owner one round trip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

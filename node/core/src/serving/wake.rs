@@ -8,6 +8,10 @@
 //! that was set ahead looks the same, and only costs the time until there are new
 //! leases. If both clocks stopped, the pause cannot be detected: see
 //! docs/operating/failures.md.
+//!
+//! Only the holder of a lease applies this rule, because a wall clock that is set ahead must not
+//! shorten the wait of a grantor. Asking the standby before each answer would cover every pause,
+//! but add a round trip to each subscription and query.
 
 use std::sync::Arc;
 use std::time::Duration;

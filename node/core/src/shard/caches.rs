@@ -4,6 +4,9 @@
 //!
 //! It is separate from the channels, because few of them are cache channels and their
 //! state should stay small.
+//!
+//! An external store could answer with an event that is older or newer than the position at which a
+//! subscriber begins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

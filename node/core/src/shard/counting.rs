@@ -5,6 +5,9 @@
 //! The sum is neither replicated nor a publication. It becomes right again after any
 //! loss: gateways report all numbers to a new owner, and each sum is repeated for half a
 //! minute.
+//!
+//! A new owner sends no sum until all gateways have had time to join. Otherwise the sum would fall
+//! and rise again at each failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

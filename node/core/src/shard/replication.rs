@@ -22,6 +22,8 @@
 //! be made the owner by either the old or the new agreement. So a standby counts
 //! from before the owner proposes that it is in sync, until the owner knows the
 //! agreement that it is not.
+//!
+//! Only the owner knows which standby it fills, which saves a Raft entry for each.
 
 mod describing;
 mod disk;

@@ -1,5 +1,9 @@
 //! Members that are only counted. Nodes do not know them, and no gateway has a list of them.
 //! A new member receives a sample of the members at its own gateway.
+//!
+//! The number of members is the last sum of the owner, and at least the size of the sample. The
+//! gateway must not add the new member to it: when a page is reloaded, the sum does not change, so
+//! the owner would send no correction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! What a resuming member has missed. The member receives it together with its membership.
 //! Both belong to the same position, so the missed publications contain no changes of the
 //! member list.
+//!
+//! They are sent at once, because later joins and leaves would not fit the list after only a part.
+//! The acknowledgement has the member's cursor, and the new position follows the last publication,
+//! so a connection that breaks in between skips nothing.
 
 use std::sync::Arc;
 

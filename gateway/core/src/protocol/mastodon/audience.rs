@@ -1,5 +1,8 @@
 //! The accounts that read shared channels at one gateway. A status is filtered for all of them at
 //! once, so the number of queries does not depend on theirs.
+//!
+//! Blocks and mutes are not cached, because Mastodon does not announce their changes. Custom
+//! filters are cached only while their user is connected: only then does `filters_changed` arrive.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};

@@ -4,6 +4,9 @@
 //! so that watchers can see whether the user is online. Through this channel the backend sends
 //! events to the user, and closes the user's connections. A client receives the acknowledgement of
 //! its sign-in only when it is a member, so that from then on the backend can reach it.
+//!
+//! For the same reason, a connection stays a member when it unsubscribes. It never resumes this
+//! channel, because the entry that ended the last connection would end the next one.
 
 use std::collections::HashSet;
 use std::sync::Arc;
