@@ -76,10 +76,12 @@ withHelm("the linter has no complaints", async () => {
 
 withHelm("the values in the manual are accepted", async () => {
   const page = readFileSync(join(chart, "../../docs/operating/kubernetes.md"), "utf8");
-  const blocks = [...page.matchAll(/^```yaml\n(.*?)^```$/gms)].map(([, text]) => parse(text)[0]).filter((values) => !values.prometheus);
+  const blocks = [...page.matchAll(/^```yaml\n(.*?)^```$/gms)].map(([, text]) => parse(text)[0]);
   assert.equal(blocks.length, 6);
   for (const values of blocks) await render({ values });
-  const values = blocks.find(({ admin }) => admin?.existingSecret);
+  const withKeda = blocks.find(({ gateway }) => gateway?.autoscaling?.connections === "keda");
+  const values = { ...blocks.find(({ admin }) => admin?.existingSecret), ...withKeda };
+  assert.equal(find(await objects({ values }), "Deployment", "gateway").spec.replicas, undefined);
   assert.equal(await render({ values }), await render({ values }), "the values for Argo CD generate nothing");
 });
 

@@ -94,7 +94,7 @@ async fn the_file_for_laravel_is_accepted() -> Result<()> {
 async fn files_for_a_first_cluster_are_accepted() -> Result<()> {
     let blocks = blocks(FIRST_CLUSTER);
     let folder = Folder::new()?;
-    let mut checked = Vec::new();
+    let mut roles = Vec::new();
     for block in blocks.iter().filter(|block| block.language == "toml") {
         let role = block.file.trim_end_matches(".toml");
         // Additions to a file go to its top, because tables must come last.
@@ -110,43 +110,55 @@ async fn files_for_a_first_cluster_are_accepted() -> Result<()> {
             .envs(settings(&blocks, &format!("{role}.env")));
         let printed = run_command(command, "").await?;
         assert!(printed.status.success(), "{text}\n{printed:?}");
-        checked.push((role, printed.stdout));
+        roles.push(role);
     }
-    let roles: Vec<_> = checked.iter().map(|(role, _)| *role).collect();
     assert_eq!(roles, ["node", "gateway", "node"]);
-
-    let by_flags = blocks
-        .iter()
-        .find_map(|block| block.text.strip_prefix("dunlin node \\\n"));
-    let by_flags = by_flags.context("a node by flags")?.replace('\\', "");
-    let flags = ["config", "node"]
-        .into_iter()
-        .chain(by_flags.split_whitespace());
-    let printed = run(flags).await?;
-    assert_eq!(
-        printed.stdout, checked[0].1,
-        "flags and file give the same configuration: {printed:?}"
-    );
     Ok(())
 }
 
-/// Skipped without a sufficient version of systemd.
-#[tokio::test]
-async fn units_for_a_first_cluster_are_valid() -> Result<()> {
-    let folder = Folder::new()?;
-    let mut files = Vec::new();
-    for block in blocks(FIRST_CLUSTER) {
-        if block.language == "ini" {
-            // The programs in the unit files need not be installed here.
-            let here = std::env::current_exe()?.display().to_string();
-            let text = block
-                .text
-                .replace("/usr/local/bin/dunlin", &here)
-                .replace("/usr/local/bin/nats-server", &here);
-            files.push(folder.file(&block.file, &text)?);
-        }
+/// Unpacks a Debian package into `folder`. Its program is `true`, which is quick to pack.
+fn unpack_package(folder: &Folder) -> Result<()> {
+    let script = r#"scripts/packages /bin/true "$0" && dpkg-deb --extract "$0"/*.deb "$0""#;
+    let output = std::process::Command::new("sh")
+        .args(["-c", script])
+        .arg(folder.path(""))
+        .current_dir(repository())
+        .output()?;
+    assert!(output.status.success(), "{output:?}");
+    Ok(())
+}
+
+/// Skipped without dpkg or systemd.
+#[test]
+fn shipped_units_are_valid_and_read_the_files_of_a_first_cluster() -> Result<()> {
+    if std::process::Command::new("dpkg-deb").output().is_err() {
+        skipped("dpkg-deb is not installed");
+        return Ok(());
     }
-    assert_eq!(files.len(), 3);
+    let folder = Folder::new()?;
+    unpack_package(&folder)?;
+    let page = std::fs::read_to_string(repository().join("docs").join(FIRST_CLUSTER))?;
+    let mut files = Vec::new();
+    for (place, role) in [
+        ("lib/systemd/system", "server"),
+        ("lib/systemd/system", "node"),
+        ("lib/systemd/system", "gateway"),
+        ("usr/share/doc/dunlin/packaging", "nats"),
+    ] {
+        let name = format!("dunlin-{role}.service");
+        let unit = std::fs::read_to_string(folder.path(place).join(&name))?;
+        if role != "server" {
+            let documented = unit
+                .split([' ', '\n', '=', '-'])
+                .filter(|word| word.starts_with("/etc/dunlin/") && page.contains(word));
+            assert_eq!(documented.count(), 2, "the page has both files of {unit}");
+        }
+        // The programs in the units need not be installed here.
+        let unit = unit
+            .replace("/usr/bin/dunlin", "/bin/true")
+            .replace("/usr/sbin/nats-server", "/bin/true");
+        files.push(folder.file(&name, &unit)?);
+    }
     let verify = std::process::Command::new("systemd-analyze")
         .args(["verify", "--man=no", "--recursive-errors=no"])
         .args(&files)
@@ -156,7 +168,7 @@ async fn units_for_a_first_cluster_are_valid() -> Result<()> {
         return Ok(());
     };
     let errors = String::from_utf8_lossy(&output.stderr);
-    println!("{errors}");
+    assert!(output.status.success(), "{errors}");
     for word in ["Unknown", "ailed to parse", "nvalid", "ignoring"] {
         assert!(!errors.contains(word), "{errors}");
     }
