@@ -26,6 +26,8 @@ mod disk;
 mod disk_probe;
 #[expect(clippy::disallowed_methods, reason = "shell: listens to Redis")]
 pub mod feed;
+#[cfg(test)]
+mod golden;
 #[expect(clippy::disallowed_methods, reason = "shell: owns the clock of gossip")]
 mod gossip;
 #[expect(

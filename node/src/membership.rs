@@ -8,6 +8,8 @@ mod conditions;
 mod config;
 mod drain;
 mod format;
+#[cfg(test)]
+mod golden;
 pub(crate) mod host;
 mod identity;
 mod join;

@@ -2,6 +2,8 @@
 //! proposes [`Command`]s and watches the resulting [`Cluster`].
 
 mod activity;
+#[cfg(test)]
+mod golden;
 mod log;
 mod network;
 pub(crate) mod recover;

@@ -136,3 +136,14 @@ fn unwritable_directory_is_reported_and_unchanged() {
     assert!(why.contains("could not write"), "{why}");
     assert_eq!(folder.read().unwrap().unwrap().shards, shards()[..1]);
 }
+
+#[test]
+fn frames_have_golden_bytes() {
+    crate::golden::check::<Frame>("checkpoint-frame");
+    // The first frame has the time, so the last one shows the length and the checksum.
+    let folder = Folder::new("golden");
+    write(&folder.0, me(), 1, Vec::new()).unwrap();
+    let bytes = std::fs::read(folder.0.join("checkpoint")).unwrap();
+    expect_test::expect!["0800000000000000eb57876f624a27060181a3456e649100"]
+        .assert_eq(&hex::encode(bytes.last_chunk::<24>().unwrap()));
+}

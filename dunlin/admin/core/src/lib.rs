@@ -20,6 +20,8 @@ mod delays;
 pub mod errand;
 pub mod escape;
 pub mod findings;
+#[cfg(test)]
+mod golden;
 pub mod incidents;
 pub mod journal;
 pub mod messages;
