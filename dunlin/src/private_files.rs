@@ -25,7 +25,7 @@ pub(crate) fn set_umask() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// Makes the files private that an earlier version has left open to all users. The directory
+/// Makes the files private that version 0.1.0 has left open to all users. The directory
 /// itself keeps its mode, because it may be a mount point or have other uses.
 pub(crate) fn restrict(data: &Path) {
     for path in OWN_NAMES.map(|name| data.join(name)) {

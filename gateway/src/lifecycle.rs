@@ -88,7 +88,7 @@ pub async fn start(
 }
 
 /// Waits until the apps of all sources are known, because a client with an unknown key never
-/// reconnects. A gateway that has apps does not wait long: nodes of the previous release send
+/// reconnects. A gateway that has apps does not wait long: nodes of the preview release send
 /// none. Then waits while the cluster stores their webhooks, because no endpoint would receive the
 /// events until then. `false`: the shutdown has begun.
 async fn await_apps(config: &Config, mut shutdown: watch::Receiver<bool>) -> bool {

@@ -171,7 +171,7 @@ async fn ask(admin: &Admin, question: Question) -> Response {
 }
 
 pub(super) async fn answer(admin: &Admin, question: Question) -> Answer {
-    // A node of an earlier release cannot decode such a name.
+    // A node of 0.1.0 cannot decode such a name.
     if let Question::Channel { key } | Question::Latest { key } = &question
         && key.channel.format() > admin.format()
     {

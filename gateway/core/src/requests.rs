@@ -21,7 +21,7 @@ pub fn batches(requests: impl IntoIterator<Item = Request>) -> Vec<Vec<Request>>
     let mut room = 0;
     for request in requests {
         let bytes = estimate(&request);
-        // A node of the previous release does not know this request, and rejects the whole message.
+        // A node of the preview release does not know this request, and rejects the whole message.
         let is_alone = matches!(
             request,
             Request::Inspect {

@@ -35,7 +35,7 @@ pub enum WatchMessage {
         notice: Notice,
     },
     Load(proto::load::Announcement),
-    /// From a gateway, after any text. Earlier releases would take an object for a `Watch`.
+    /// From a gateway, after any text. Version 0.1.0 would take an object for a `Watch`.
     Inquiry(String, crate::errand::Request),
     Watch(Watch),
 }

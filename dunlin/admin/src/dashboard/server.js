@@ -29,7 +29,7 @@ export const keepToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const hasToken = () => Boolean(sessionStorage.getItem(TOKEN));
 
 /**
- * `Authorization` is left to proxies. Only a process of an earlier release needs the token there.
+ * `Authorization` is left to proxies. Only a process of 0.1.0 needs the token there.
  * @param {string} path @param {RequestInit} options
  * @returns {Promise<Response>}
  */
@@ -48,7 +48,7 @@ export async function request(path, options, header = "x-dunlin-authorization") 
       throw new SignedOut("the proxy in front of Dunlin refuses the request. Load this page again to sign in there");
     throw new Error(`the proxy answers with the status ${status}`);
   }
-  // An earlier release names no cause.
+  // Version 0.1.0 names no cause.
   if (status === 401 && hasToken() && header !== "authorization") return request(path, options, "authorization");
   const cause = { 401: "token", 403: "scope" }[status];
   throw new Refused({ cause, ...body });

@@ -30,7 +30,7 @@ pub(super) fn missing_evidence(seen: &ClusterView<'_>, members: &Members) -> Opt
             list(&gateways)
         )));
     }
-    // A gateway of an earlier release has a share of the nodes, and does not probe it.
+    // A gateway of 0.1.0 has a share of the nodes, and does not probe it.
     let nodes = unprobed_owners(&reports, members);
     (!has_older && !nodes.is_empty()).then(|| {
         Answer::unknown(format!(

@@ -112,7 +112,7 @@ fn the_number_follows_although_the_app_does_not_count_subscribers() {
     assert_eq!(reported(&mut bench), [(room(), 1)]);
 }
 
-/// A gateway of the previous release, or one with another configuration, reports members.
+/// A gateway of the preview release, or one with another configuration, reports members.
 #[test]
 fn a_member_that_has_missed_changes_of_a_list_does_not_receive_them() {
     let (mut bench, client, socket) = with_member(Slow::Gap);
