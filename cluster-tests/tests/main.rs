@@ -39,6 +39,7 @@ mod dotenv;
 mod evidence;
 mod expired_history;
 mod frames;
+mod guarantees;
 mod history;
 mod history_clients;
 mod http2;

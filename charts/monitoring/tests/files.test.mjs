@@ -50,10 +50,9 @@ test("each alert has a section in docs/operating/alerts.md, and each section an 
   assert.deepEqual(sections.map((section) => section.split("\n")[0]).sort(), [...alerts].sort());
   for (const section of sections) {
     const name = section.split("\n")[0];
-    for (const step of ["First step", "Confirm", "Fix", "Verify"]) {
-      assert.match(section, new RegExp(`\\*\\*${step}`), `${name} has no step "${step}"`);
-    }
+    assert.match(section, /\.\s+Watch .+\.\n/, `${name} needs a step, and then what to watch`);
   }
+  for (const rule of rules.split("- alert: ").slice(1)) assert.match(rule, /First step: \S/);
   const links = [...rules.matchAll(/runbook_url: .*#(\w+)$/gm)].map(([, anchor]) => anchor);
   assert.deepEqual(new Set(links), new Set([...alerts].map((name) => name.toLowerCase())));
 });
