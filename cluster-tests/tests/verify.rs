@@ -1,7 +1,13 @@
 //! The exit codes and the output of `dunlin verify`.
 
+use std::time::Duration;
+
 use anyhow::Result;
+use cluster_tests::client::metric;
 use cluster_tests::process::{Dev, run};
+use cluster_tests::proxy::TcpProxy;
+use cluster_tests::verify::{Load, Verify};
+use cluster_tests::{eventually, lasts};
 use serde_json::Value;
 
 #[tokio::test]
@@ -37,6 +43,28 @@ async fn a_correct_server_passes() -> Result<()> {
         ended.stdout.contains("\nlost                       0\n"),
         "{ended:?}"
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn clients_that_are_disconnected_in_the_last_second_are_waited_for() -> Result<()> {
+    let server = Dev::start().await?;
+    let proxy = TcpProxy::start(&server.clients).await?;
+    let urls = [format!("http://{}", proxy.address())];
+    let verify = Verify::start_at(&urls, Load::of_this_run(), &["--reconnect-every=0s"]).await?;
+    eventually("verify publishes", async || {
+        let accepted = metric(&server, "dunlin_publishes_total", &["\"ok\"", "http"]).await;
+        (accepted.ok()? > 0.0).then_some(())
+    })
+    .await;
+    let (verdict, ()) = tokio::join!(verify.judge(), async {
+        // Everything has arrived by then, and verify waits a second for duplicates.
+        lasts(Duration::from_millis(600)).await;
+        proxy.refuse();
+        lasts(Duration::from_secs(1)).await;
+        proxy.heal();
+    });
+    verdict?.is_kept();
     Ok(())
 }
 

@@ -230,18 +230,10 @@ async fn verify(run: &Rc<Run>) -> Result<Report, Failure> {
 
     let bar = progress("settle", options.settle);
     let settling = Instant::now();
-    loop {
-        watch(run, &bar, LOOK_EVERY.min(options.settle)).await?;
-        while publishing.try_join_next().is_some() {}
-        bar.set_position(millis(settling.elapsed()));
-        // Publishers end by themselves, at the latest when their last attempt times out.
-        let complete = publishing.is_empty() && run.ledger.borrow().is_complete();
-        let waited = settling.elapsed() >= options.settle;
-        if complete || waited && publishing.is_empty() {
-            break;
-        }
-    }
+    settle(run, &bar, &mut publishing, settling).await?;
     watch(run, &bar, LINGER).await?;
+    // A gateway may have moved a client to another one meanwhile.
+    settle(run, &bar, &mut publishing, settling).await?;
     let settled_for = settling.elapsed();
     bar.finish_and_clear();
     following.shutdown().await;
@@ -263,6 +255,26 @@ async fn verify(run: &Rc<Run>) -> Result<Report, Failure> {
         delays,
         unreachable,
     })
+}
+
+/// Waits until all clients are connected and have all messages, or `--settle` has passed since
+/// `began`.
+async fn settle(
+    run: &Run,
+    bar: &ProgressBar,
+    publishing: &mut Tasks,
+    began: Instant,
+) -> Result<(), Failure> {
+    loop {
+        watch(run, bar, LOOK_EVERY.min(run.options.settle)).await?;
+        while publishing.try_join_next().is_some() {}
+        bar.set_position(millis(began.elapsed()));
+        let has_waited = began.elapsed() >= run.options.settle;
+        // Publishers end by themselves, at the latest when their last attempt times out.
+        if publishing.is_empty() && (has_waited || run.ledger.borrow().is_complete()) {
+            return Ok(());
+        }
+    }
 }
 
 /// Waits until every client has subscribed to its channels.
