@@ -29,7 +29,7 @@ async function subscriber(t, ...channels) {
   return raw;
 }
 
-test("[P51] trigger to one channel", async (t) => {
+test("[P51] an event is published to one channel", async (t) => {
   const name = channelName();
   const raw = await subscriber(t, name);
   const response = await publisher().trigger(name, "e", { a: [1, "two"] });
@@ -54,7 +54,7 @@ test("[P16 P51] the backend example works", async (t) => {
 });
 
 unless(missing && `${missing} is not installed`)("[P51 P55] the example of a manual signature works", async (t) => {
-  const [example, ...more] = documented("sh");
+  const [example, ...more] = documented("sh", "http");
   assert.equal(more.length, 0);
   const listener = await subscriber(t, "logs");
   const ran = spawnSync("sh", ["-euc", example], { encoding: "utf8", timeout: DEADLINE_MS });
@@ -73,7 +73,7 @@ unless(missing && `${missing} is not installed`)("[P51 P55] the example of a man
   assert.equal(signed.status, 200);
 });
 
-test("[P52] trigger to several channels", async (t) => {
+test("[P52] an event is published to several channels", async (t) => {
   const names = Array.from({ length: 100 }, () => channelName());
   const raw = await subscriber(t, ...names.slice(0, 3));
   await publisher().trigger(names, "e", "x");
@@ -109,7 +109,7 @@ test("[P53] names reserved for the server are refused", async () => {
   }
 });
 
-test("[P88] a signed request with a header of its own", async (t) => {
+test("[P88] a signed request can have an `Idempotency-Key`", async (t) => {
   // The SDK cannot set headers, so the test sends the request that it has signed.
   const name = channelName();
   const raw = await subscriber(t, name);

@@ -70,7 +70,7 @@ export function documented(language, name = "pusher") {
     "forceTLS: false": `forceTLS: ${isTls(server)}`,
     "wssPort: 443": `wssPort: ${port}`,
     "app-id": app.id,
-    'app_id="12"': `app_id="${app.id}"`,
+    'app_id="1"': `app_id="${app.id}"`,
     "app-key": app.key,
     "my-key": app.key,
     "app-secret": app.secret,
