@@ -82,11 +82,11 @@ test("[P80] the envelope names the channel of each event", async (t) => {
   for (const position of messages[1].lastEventId.split(",")) assert.match(position, POSITION);
 });
 
-for (const [what, url, status, code] of [
-  ["a private channel", streamUrl([channelName("private-")]), 403, "forbidden_channel"],
-  ["an unknown key", streamUrl([channelName()], { key: "no-such-key" }), 404, "unknown_app"],
+for (const [title, url, status, code] of [
+  ["[P83] a private channel is refused with 403, without a retry", streamUrl([channelName("private-")]), 403, "forbidden_channel"],
+  ["[P83] an unknown key is refused with 404, without a retry", streamUrl([channelName()], { key: "no-such-key" }), 404, "unknown_app"],
 ]) {
-  test(`[P83] ${what} is refused with ${status}, without a retry`, async (t) => {
+  test(title, async (t) => {
     const { source, inbox } = await stream(t, url);
     const error = await inbox.first("error", of("error"));
     assert.equal(error.code, status);

@@ -17,7 +17,7 @@ async function refusal(request) {
   return [error.status, error.body];
 }
 
-test("[P76] limits of publishes", async () => {
+test("[P76] a publish beyond the app's limits on names, channels or batches gets 400", async () => {
   const sdk = publisher();
   await sdk.trigger([long(40), "b"], long(20), "");
   for (const [request, words] of [
@@ -32,7 +32,7 @@ test("[P76] limits of publishes", async () => {
   }
 });
 
-test("[P76] limits of subscriptions", async (t) => {
+test("[P76] a subscription with a name beyond the app's limit gets 400", async (t) => {
   const raw = new RawClient(t);
   await raw.established();
   await raw.subscribe(long(40));
@@ -44,7 +44,7 @@ test("[P76] limits of subscriptions", async (t) => {
   assert.equal(stream.status, 400);
 });
 
-test("[P76 P77] limits of presence members, across gateways", async (t) => {
+test("[P76 P77] the app's limits on members and their data hold across gateways", async (t) => {
   const name = channelName("presence-");
   const members = [];
   const join = async (number, channelData) => {

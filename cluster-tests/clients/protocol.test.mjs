@@ -86,7 +86,7 @@ test("[P8] no event of a channel precedes its acknowledgement", async (t) => {
   }
 });
 
-test("[P15] valid and invalid channel names", async (t) => {
+test("[P15] an invalid channel name gets `InvalidChannel`, 400", async (t) => {
   const { raw } = await open(t);
   for (const name of [`A-z_0=@,.;${channelName()}`, channelName().padEnd(200, "x")]) await raw.subscribe(name);
   for (const name of ["", "a b", "a:b", "a/b", "#a", "ż", channelName().padEnd(201, "x")]) {
@@ -130,7 +130,7 @@ test("[P21] an event for an encrypted channel cannot go to others as well", asyn
   assert.equal(me.raw.frames.items.filter(({ event }) => event === "e").length, 2);
 });
 
-test("[P22 P32] channels in which clients may not publish", async (t) => {
+test("[P22 P32] client events are refused in public and encrypted channels, and without a subscription", async (t) => {
   const [me, other] = [await open(t), await openElsewhere(t)];
   const [plain, sealed, unknown, fine] = ["", "private-encrypted-", "private-", "private-"].map(channelName);
   for (const one of [me, other]) {
@@ -147,7 +147,7 @@ test("[P22 P32] channels in which clients may not publish", async (t) => {
   assert.equal(other.raw.frames.items.filter(({ event }) => event === "client-said").length, 1);
 });
 
-unless(withoutApp("strict"))("[P32] clients can publish in apps with client events", async (t) => {
+unless(withoutApp("strict"))("[P32] client events are refused unless the app allows them", async (t) => {
   const { raw, socket_id } = await open(t, { path: STRICT });
   const name = channelName("private-");
   raw.send("pusher:subscribe", { channel: name, auth: strictly(socket_id, name) });
@@ -242,7 +242,7 @@ test("[P55] the signature covers each part of a request, and expires", async () 
   assert.equal(await post(old), 401, "an old one");
 });
 
-test("[P56] unknown paths and methods", async () => {
+test("[P56] an unknown path gets 404, and another method 405", async () => {
   const ask = async (path, method) => (await fetch(new URL(path, server), { method })).status;
   for (const path of [`/apps/${app.id}/nothing`, "/apps", "/nothing"]) assert.equal(await ask(path), 404, path);
   for (const [path, method] of [["events", "GET"], ["channels", "POST"]]) assert.equal(await ask(`/apps/${app.id}/${path}`, method), 405, path);

@@ -6,25 +6,22 @@
 //
 // docs/TESTING.md lists the other settings.
 
-import { readFileSync, readdirSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { basename } from "node:path";
 import { run } from "node:test";
 import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
 import { server } from "./support.mjs";
+import { testFiles, testedPage, titlesOf } from "./titles.mjs";
 
 const here = fileURLToPath(new URL(".", import.meta.url));
-const page = readFileSync(`${here}../../docs/protocol/pusher-tested.md`, "utf8");
+const page = readFileSync(testedPage, "utf8");
 /** The rows of the page, with the results of their tests. */
 const rows = new Map([...page.matchAll(/^\| (P\d+) \|/gm)].map(([, row]) => [row, { passed: [], failed: [], skipped: [] }]));
 
-const all = readdirSync(here).filter((name) => name.endsWith(".test.mjs")).sort();
 /** The rows in the test titles of a file. */
-const named = new Map(all.map((name) => {
-  const titles = readFileSync(here + name, "utf8").matchAll(/["'`]\[(P\d+(?: P\d+)*)\] /g);
-  return [name, new Set([...titles].flatMap(([, list]) => list.split(" ")))];
-}));
-const files = process.argv.length > 2 ? process.argv.slice(2).map((path) => basename(path)) : all;
+const named = new Map(testFiles.map((file) => [file, new Set(titlesOf(file).flatMap((title) => title.rows))]));
+const files = process.argv.length > 2 ? process.argv.slice(2).map((path) => basename(path)) : testFiles;
 
 const wrong = [];
 [...rows.keys()].forEach((row, number) => row !== `P${number + 1}` && wrong.push(`found ${row} instead of P${number + 1}`));

@@ -62,13 +62,13 @@ test("[P73] a message far over the limit ends the connection with 1009 as well",
 });
 
 for (const [what, path, code] of [
-  ["[P68] an unknown path", "/nowhere", 4005],
-  ["[P68] the page of `dunlin dev`", "/", 4005],
-  ["[P65] an unknown key", "/app/no-such-key?protocol=7", 4001],
-  ["[P69] an unsupported version", `/app/${app.key}?protocol=99`, 4007],
-  ["[P69] a version that is not a number", `/app/${app.key}?protocol=abc`, 4006],
+  ["[P68] an unknown path is refused with 4005", "/nowhere", 4005],
+  ["[P68] a WebSocket at the page of `dunlin dev` is refused with 4005", "/", 4005],
+  ["[P65] an unknown key is refused with 4001", "/app/no-such-key?protocol=7", 4001],
+  ["[P69] an unsupported version is refused with 4007", `/app/${app.key}?protocol=99`, 4007],
+  ["[P69] a version that is not a number is refused with 4006", `/app/${app.key}?protocol=abc`, 4006],
 ]) {
-  test(`${what} is refused by an error frame and close code ${code}`, async (t) => {
+  test(`${what}, in an error frame and the close frame`, async (t) => {
     const raw = new RawClient(t, path);
     const closed = await raw.closed();
     assert.equal(closed.code, code);
