@@ -5,10 +5,8 @@
 
 import assert from "node:assert/strict";
 import { createHash, createHmac } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { Validator } from "@seriousme/openapi-schema-validator";
-import { Ajv2020 } from "ajv/dist/2020.js";
+import { checkDescription, description, faults, ofText, page } from "./openapi.mjs";
 import { DEADLINE_MS, RawClient, app, channelName, server, signature, unless, withoutApp } from "./support.mjs";
 
 /** What a single server without faults never returns, by reason: error codes, and responses without a code. */
@@ -47,38 +45,7 @@ const another = (id) => ({ id, key: `${id}-key`, secret: `${id}-secret` });
 const strict = { ...another("strict"), origins: ["https://example.com"] };
 const nobody = another("nobody");
 
-const page = (name) => readFileSync(new URL(`../../docs/reference/${name}`, import.meta.url), "utf8");
-const written = JSON.parse(page("openapi.json"));
-const behind = ({ $ref }) => $ref.split("/").slice(1).reduce((outer, part) => outer[part], written);
-/** Replaces references by what they refer to. */
-const api = (function whole(it) {
-  if (typeof it !== "object" || it === null) return it;
-  if (Array.isArray(it)) return it.map(whole);
-  const { $ref, ...rest } = it;
-  return { ...($ref && whole(behind(it))), ...Object.fromEntries(Object.entries(rest).map(([name, part]) => [name, whole(part)])) };
-})(written);
-
-const [ofJson, ofText] = [false, true].map((coerceTypes) => {
-  return new Ajv2020({ strict: true, strictTypes: false, strictRequired: false, coerceTypes });
-});
-/**
- * Returns the errors of a value against a schema; none if the value is valid. Parameters and
- * headers are text and are converted first.
- */
-const faults = (schema, value, by = ofJson) => (by.validate(schema, value) ? "" : by.errorsText());
-
-const operations = Object.entries(api.paths).flatMap(([path, { parameters: shared = [], ...methods }]) =>
-  Object.entries(methods).map(([method, { operationId: id, parameters = [], security, ...operation }]) => ({
-    ...operation,
-    id,
-    path,
-    method: method.toUpperCase(),
-    parameters: [...shared, ...parameters],
-    // The combinations of security schemes. An empty one means that no credentials are
-    // needed.
-    security: security.length ? security : [{}],
-  })),
-);
+const { written, behind, api, operations } = description("openapi.json");
 const { BadRequest, MethodNotAllowed, UnknownRoute } = api.components.responses;
 /** Responses to requests without a described operation. */
 const elsewhere = { id: "elsewhere", responses: { 400: BadRequest, 404: UnknownRoute, 405: MethodNotAllowed } };
@@ -235,18 +202,7 @@ function readersOf(operation, { origins, ...of }, origin, code) {
 const has = (it, ...names) => assert.deepEqual(Object.keys(it).sort(), names);
 
 test("[P92] the description is valid, its examples match, and its error codes are those of the reference page", async () => {
-  const { valid, errors } = await new Validator().validate(written);
-  assert.ok(valid, JSON.stringify(errors));
-  assert.equal(page("openapi.json"), `${JSON.stringify(written, null, 2)}\n`);
-  (function look(it) {
-    if (typeof it !== "object" || it === null) return;
-    // Lists are inside a schema, everything else next to it.
-    const isSchema = Array.isArray(it.examples);
-    for (const example of Object.values(it.examples ?? {})) {
-      assert.equal(faults(isSchema ? it : it.schema, isSchema ? example : example.value), "", JSON.stringify(example));
-    }
-    Object.values(it).forEach(look);
-  })(api);
+  await checkDescription("openapi.json");
   const rows = page("errors.md").matchAll(/^\| `(\w+)` \| (\d+) \|/gm);
   const statuses = Object.fromEntries([...rows].map(([, code, status]) => [code, status]));
   assert.deepEqual(api.components.schemas.ErrorCode.enum, Object.keys(statuses));

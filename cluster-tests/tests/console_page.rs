@@ -1,4 +1,4 @@
-//! The console in a browser, against a cluster with three gateways under load.
+//! The console in a browser, and the admin API behind it, against a cluster with three gateways.
 
 use anyhow::{Context, Result};
 use cluster_tests::cluster::Cluster;
@@ -18,6 +18,11 @@ async fn an_operator_works_with_channels_and_apps() -> Result<()> {
     in_a_cluster("console-tools.test.mjs").await
 }
 
+#[tokio::test]
+async fn the_admin_api_matches_its_description() -> Result<()> {
+    in_a_cluster("admin-openapi.test.mjs").await
+}
+
 async fn in_a_cluster(script: &str) -> Result<()> {
     let folder = Folder::new()?;
     let path = folder.path("tokens");
@@ -26,6 +31,7 @@ async fn in_a_cluster(script: &str) -> Result<()> {
     for (name, scope) in [
         ("support", "cluster:admin,content:read"),
         ("wall", "cluster:read"),
+        ("scraper", "metrics:read"),
     ] {
         let options = ["--name", name, "--scope", scope, "--file", file];
         let created = run(["token", "admin"].iter().chain(&options)).await?;
