@@ -1,4 +1,4 @@
-# Targets that check never change source files. Only `fix` does.
+# Targets that check never change source files. Only `fix`, `performance` and `screenshots` do.
 SHELL := /bin/sh
 export RUST_BACKTRACE ?= 0
 # The backtrace of an error would push its message out of a short log.
@@ -7,9 +7,9 @@ export PATH := $(CURDIR)/target/tools:$(PATH)
 MAKEFLAGS += --no-print-directory
 
 # The oldest version whose processes can share a cluster with processes of this version.
-OLDER ?= 631c208
+OLDER ?= 0.1.0
 
-.PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest
+.PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest docs performance
 .PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
@@ -20,18 +20,20 @@ help:
 	@echo 'make test    install what the tests need, then run all checks and tests'
 	@echo 'make verify  run all checks and tests; installs nothing and changes no source file'
 	@echo 'make lint    run only the linters'
+	@echo 'make docs    build the manual as a site in target/docs; check its links and its length'
 	@echo 'make audit   look for security advisories about the dependencies'
 	@echo 'make fix     format, apply lints, update the reference pages'
 	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
 	@echo 'make reproduce SEED=n   run the simulation with one seed and print all its events'
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
-	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults'
+	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults (MINUTES, CLIENTS, STEPS)'
 	@echo 'make fuzz    fuzz each parser for ten minutes'
 	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
 	@echo 'make bars-wss CENTRIFUGO=program   measure TLS and compression, beside Centrifugo'
 	@echo 'make bars-centrifuge CENTRIFUGO=program   measure the Centrifuge protocol, beside Centrifugo'
 	@echo 'make bars-history   measure tokens, rewinds and pages of a history'
-	@echo 'make compare SINCE=commit   compare the performance of an earlier version and this one'
+	@echo 'make performance CENTRIFUGO=program   measure, and write the figures and the chart of docs/performance.md'
+	@echo 'make compare SINCE=0.1.0   compare the performance of an earlier version and this one'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
 	@echo 'make release   make all files of a release, for both architectures, in target/packages'
 	@echo 'make packages-test   make a release, then install and start each package (as root)'
@@ -120,6 +122,11 @@ lint-other:
 	shellcheck --external-sources --check-sourced scripts/* packaging/deb/* .ci/run
 	ruff check --quiet --no-cache cluster-tests/clients/centrifuge
 	cd cluster-tests/clients && npm run --silent lint
+	scripts/docs
+
+docs:
+	scripts/prerequisites docs
+	scripts/docs
 
 # Not part of `make test`, because its result changes without a commit.
 audit:
@@ -129,7 +136,8 @@ fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 	cd cluster-tests/clients && npm run --silent fix
-	UPDATE_REFERENCE=1 $(MAKE) only TESTS='docs:: clients::the_helm_chart'
+	UPDATE_REFERENCE=1 node --test cluster-tests/clients/tested-page.test.mjs
+	UPDATE_REFERENCE=1 $(MAKE) only TESTS='docs:: guarantees:: clients::the_helm_chart'
 
 # Size of the simulated clusters, if NODES or GATEWAYS is set.
 world = $(if $(NODES),--nodes $(NODES)) $(if $(GATEWAYS),--gateways $(GATEWAYS))
@@ -144,7 +152,8 @@ soak:
 	ulimit -Sn "$$(ulimit -Hn)" && OLDER=$(OLDER) scripts/soak $(PARTS)
 
 day:
-	ulimit -Sn "$$(ulimit -Hn)" && older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example day -- $(MINUTES)
+	ulimit -Sn "$$(ulimit -Hn)" && older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example day -- \
+	  $(if $(MINUTES),--minutes $(MINUTES)) $(if $(CLIENTS),--clients $(CLIENTS)) $(STEPS)
 
 fuzz:
 	scripts/fuzz
@@ -162,7 +171,10 @@ bars:
 bars-wss bars-centrifuge bars-history:
 	ulimit -Sn "$$(ulimit -Hn)" && cargo run --release -p cluster-tests --example bars -- --$(@:bars-%=%) --runs $(or $(RUNS),5) $(duration) $(SCENARIOS)
 
-# Fails if a delivery figure is worse than at commit SINCE.
+performance:
+	ulimit -Sn "$$(ulimit -Hn)" && cargo run --release -p cluster-tests --example bars -- --performance --runs $(or $(RUNS),3) $(duration)
+
+# Fails if a delivery figure is worse than in the version or commit SINCE.
 compare:
 	older=$$(scripts/older $(SINCE)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example bars -- --pairs $(or $(PAIRS),5) $(duration) $(SCENARIOS)
 
