@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_tests::client::publish;
 use cluster_tests::eventually;
-use cluster_tests::process::Dev;
+use cluster_tests::process::{Dev, command, run_command};
 use cluster_tests::single::Single;
 use rustix::process::Signal;
 
@@ -44,6 +44,33 @@ async fn other_users_cannot_read_new_files_or_those_of_an_earlier_version() -> R
         names.map(|name| mode(&at(name))),
         [0o755, 0o700, 0o600, 0o644]
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_the_token_in_the_data_directory_shows_users_without_a_token_file() -> Result<()> {
+    let place = Single::new()?;
+    let file = place.data.join("content-token");
+    let look_up = async |server: &Dev, token: &str| {
+        let mut asking = command(["inspect", "user", "42", "--admin", &server.admin]);
+        asking.env("DUNLIN_ADMIN_TOKEN", token.trim());
+        run_command(asking, "").await
+    };
+    assert!(place.start("").await?.terminate().await?.success());
+    let earlier = fs::read_to_string(&file)?;
+    fs::set_permissions(&file, Permissions::from_mode(0o644))?;
+
+    let server = place.start("").await?;
+    assert_eq!(mode(&file), 0o600);
+    for token in ["", &earlier] {
+        let refused = look_up(&server, token).await?;
+        let names_the_file = refused.stderr.contains(&*file.to_string_lossy());
+        assert!(!refused.status.success() && names_the_file, "{refused:?}");
+    }
+    let second = run_command(place.command("")?, "").await?;
+    assert!(!second.status.success(), "the directory is locked");
+    let answered = look_up(&server, &fs::read_to_string(&file)?).await?;
+    assert!(answered.status.success(), "{answered:?}");
     Ok(())
 }
 

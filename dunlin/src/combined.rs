@@ -2,6 +2,7 @@
 //! `dunlin dev`, `server` and `mastodon`. They run the same code as a cluster.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ pub(crate) struct CombinedServer<'a, C> {
     pub(crate) tokens: Option<Arc<Tokens>>,
     pub(crate) namespaces: Namespaces,
     /// `None`: the process stores nothing.
-    pub(crate) data: Option<Single>,
+    pub(crate) data: Option<(&'a Path, Single)>,
 }
 
 impl<C: AppsConfig> CombinedServer<'_, C> {
@@ -65,6 +66,7 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
             data,
             ..
         } = self;
+        let (directory, data) = data.unzip();
         if data.is_none() && namespaces.has_durable() {
             let cause = format!(
                 "`dunlin {}` stores nothing, so ack = \"disk\" has no effect",
@@ -118,6 +120,9 @@ impl<C: AppsConfig> CombinedServer<'_, C> {
         let inspector = Arc::new(started.gateway.inspector.clone());
         let mut admin = host.admin(self.role, status, readiness(serves.clone()), inspector);
         admin.errands.set_configuration(config);
+        if let Some(directory) = directory {
+            admin.offer_content_token(directory);
+        }
         admin.tenants = Some(tenants);
         started
             .attach(&mut admin, clients, shutdown.clone())

@@ -90,12 +90,13 @@ async fn serve(config: Node, tokens: Option<Arc<Tokens>>) -> Result<(), Failure>
         "revision": config.revision,
     });
     let ready = readiness(&member, bus, shutdown.clone());
-    let admin = Admin {
+    let mut admin = Admin {
         nodes: Some(Arc::new(member.clone())),
         journal: watch::Sender::new(journal::load(&config.storage.data)),
         tenants: Some(tenants),
         ..host.admin(Role::Node, status, ready, Arc::new(member.clone()))
     };
+    admin.offer_content_token(&config.storage.data);
     admin.errands.set_configuration(&config);
     let parts = Parts {
         node: Some(prepared.part(config.name.clone())),

@@ -96,6 +96,7 @@ impl<'a> Host<'a> {
         status["commit"] = crate::COMMIT.into();
         Admin {
             tokens: self.tokens.clone(),
+            content_token: None,
             hosts: self.server.admin_hosts.as_slice().into(),
             exporter: Arc::clone(&self.exporter),
             ready,

@@ -32,9 +32,10 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             memory: &config.memory,
             tokens,
             namespaces,
-            data: Some(
+            data: Some((
+                data,
                 node::Single::open(data, first_format()).map_err(crate::roles::node::failed)?,
-            ),
+            )),
         };
         let domains = config
             .clients

@@ -8,11 +8,15 @@
 //! sends its token in [`OWN_HEADER`], and is refused with 403: after a 401, a browser forgets the
 //! password for the proxy.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Json, Response};
+use dunlin_config::content_token::ContentToken;
 use dunlin_config::host_name::HostName;
 use dunlin_config::tokens::{Holder, Refusal, Scope};
 use gateway::rebinding::is_rebindable;
@@ -37,6 +41,40 @@ pub(super) enum Cause {
 }
 
 impl Admin {
+    /// Writes a [`ContentToken`] into the locked data directory, unless there is a token file.
+    pub fn offer_content_token(&mut self, data: &Path) {
+        if self.tokens.is_none() {
+            let created = ContentToken::create(data).inspect_err(|error| {
+                tracing::warn!(%error, "could not write content-token into the data directory, so the console shows no users and no data");
+            });
+            self.content_token = created.ok().map(Arc::new);
+        }
+    }
+
+    /// Refuses a request without the scope `content:read`, and says how to get that scope.
+    pub(super) fn check_content(
+        &self,
+        may_read: bool,
+        subject: &str,
+    ) -> Result<(), apps_core::edit::Refusal> {
+        let remedy = match (&self.content_token, &self.tokens) {
+            _ if may_read => return Ok(()),
+            (Some(token), _) => format!(
+                "set DUNLIN_ADMIN_TOKEN to the token in {}, which is new at each start",
+                token.file.display()
+            ),
+            (_, Some(_)) => {
+                "`dunlin token admin` adds one to the token file, without a restart".into()
+            }
+            _ if self.role == Role::Gateway => "ask a node instead".into(),
+            _ => "start this process with --admin-token-file".into(),
+        };
+        Err((
+            403,
+            format!("{subject} needs a token with the scope content:read; {remedy}"),
+        ))
+    }
+
     /// The sender of a request, if it has this scope.
     pub(super) fn admit(&self, headers: &HeaderMap, scope: Scope) -> Result<Holder, Cause> {
         let text = |name: &str| {
@@ -62,7 +100,10 @@ impl Admin {
         if scope == Scope::ClusterAdmin && headers.contains_key(ORIGIN) {
             return Err(Cause::Origin);
         }
-        let contents = (self.role == Role::Dev).then_some(Scope::ContentRead);
+        let has_token = self.content_token.as_ref().is_some_and(|token| {
+            token.is_in(text(OWN_HEADER)) || token.is_in(text(AUTHORIZATION.as_str()))
+        });
+        let contents = (self.role == Role::Dev || has_token).then_some(Scope::ContentRead);
         Ok(Holder {
             name: "A local operator".into(),
             scopes: [scope].into_iter().chain(contents).collect(),

@@ -5,7 +5,6 @@ pub(super) mod owners;
 
 use admin_core::api::channels::{HistorySearch, TestEvent};
 use admin_core::errand::Errand;
-use apps_core::edit::Refusal;
 use axum::extract::{RawQuery, State};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
@@ -39,7 +38,10 @@ async fn list(
     let app: AppId = given.required("app")?;
     // Timelines are named after accounts.
     if app == proto::mastodon::app() {
-        check_content(&holder, "the list of Mastodon's timelines")?;
+        admin.check_content(
+            holder.may(Scope::ContentRead),
+            "the list of Mastodon's timelines",
+        )?;
     }
     let errand = Errand::Channels {
         app: app.clone(),
@@ -55,7 +57,7 @@ async fn members(
     Extension(holder): Extension<Holder>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ErrorResponse> {
-    check_content(&holder, "the list of members")?;
+    admin.check_content(holder.may(Scope::ContentRead), "the list of members")?;
     let given = Parameters::of_query(query.as_deref(), &["app", "name", "after", "limit"])?;
     let errand = Errand::Members {
         key: given.key()?,
@@ -83,7 +85,7 @@ async fn history(
     };
     // The matches would reveal the content.
     if search.text.is_some() {
-        check_content(&holder, "a search in a history")?;
+        admin.check_content(holder.may(Scope::ContentRead), "a search in a history")?;
     }
     respond(&admin, &given.required("app")?, Errand::History(search)).await
 }
@@ -141,17 +143,4 @@ async fn publish(mut request: ChangeRequest) -> Result<Response, ErrorResponse> 
 async fn respond(admin: &Admin, app: &AppId, errand: Errand) -> Result<Response, ErrorResponse> {
     let gateway = gateway_of(admin, app).await?;
     Ok(Json(ask(admin, &gateway, errand).await?).into_response())
-}
-
-fn check_content(holder: &Holder, what: &str) -> Result<(), Refusal> {
-    let refusal = || {
-        (
-            403,
-            format!("{what} needs a token with the scope content:read"),
-        )
-    };
-    holder
-        .may(Scope::ContentRead)
-        .then_some(())
-        .ok_or_else(refusal)
 }

@@ -260,10 +260,7 @@ impl Call {
     }
 
     fn check_scope(&self) -> Result<(), Refusal> {
-        let error = "looking up a user needs a token with the scope content:read; `dunlin token admin` creates one";
-        self.may_read
-            .then_some(())
-            .ok_or_else(|| (403, error.into()))
+        self.admin.check_content(self.may_read, "looking up a user")
     }
 
     /// A mistyped app must not look like an app without clients. Other errors show in the survey.

@@ -24,6 +24,7 @@ use axum::routing::{get, post};
 use dunlin_apps::Listing;
 use dunlin_apps::relay::Relay;
 use dunlin_config::Clients;
+use dunlin_config::content_token::ContentToken;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::host_name::HostName;
 use dunlin_config::tokens::{Scope, Tokens};
@@ -177,6 +178,8 @@ impl Inspect for gateway::Inspector {
 pub struct Admin {
     /// `None` allows every request; the address is then a loopback address.
     pub tokens: Option<Arc<Tokens>>,
+    /// Only in a process that has a data directory and no `tokens`.
+    pub content_token: Option<Arc<ContentToken>>,
     /// The host names that requests may have if there are no tokens.
     pub hosts: Arc<[HostName]>,
     pub exporter: Arc<Exporter>,

@@ -152,6 +152,7 @@ fn admin(ready: Result<(), String>) -> Admin {
         Exporter::new(Vec::new(), Arc::new(MemoryBus::default()), &[], "unknown").unwrap();
     Admin {
         tokens: None,
+        content_token: None,
         hosts: ["ops.example".parse().unwrap()].into(),
         exporter: Arc::new(exporter),
         ready: Arc::new(move || ready.clone()),

@@ -47,6 +47,7 @@ pub mod app;
 pub mod app_argument;
 mod bus_login;
 mod centrifuge;
+pub mod content_token;
 pub mod database;
 pub mod early_log;
 pub mod environment;

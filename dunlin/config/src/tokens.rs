@@ -263,6 +263,11 @@ fn parse(text: &str) -> Result<Vec<HashedToken>, (usize, String)> {
 }
 
 impl Tokens {
+    pub(crate) fn only(token: &Token, holder: Holder) -> Self {
+        let known = RwLock::new(vec![(hash(token.expose()), holder)]);
+        Self { known }
+    }
+
     fn replace(&self, known: Vec<HashedToken>) {
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
     }

@@ -4,6 +4,7 @@ import { dialog } from "./actions.js";
 import { href, place } from "./address.js";
 import { dim, fill, foreign, h, part, title } from "./dom.js";
 import { count, named, time } from "./format.js";
+import { tokenForm } from "./replies.js";
 import { apps } from "./screens/apps.js";
 import { channels } from "./screens/channels.js";
 import { clients, connections, users } from "./screens/clients.js";
@@ -88,7 +89,7 @@ function update(next) {
   fill(
     part("#process"),
     `Map ${count(next.shards.version)}, Dunlin ${session.version}`,
-    session.tokens ? viewer : ", read-only",
+    session.tokens || hasToken() ? viewer : ", read-only",
   );
   show();
 }
@@ -124,14 +125,6 @@ function lost(error) {
 /** @param {Refused} refused */
 function signIn(refused) {
   if (part("#token")) return;
-  const input = /** @type {HTMLInputElement} */ (
-    h("input", { type: "password", id: "token", autocomplete: "off", required: true, pattern: "[ -~]+" })
-  );
-  const onsubmit = (/** @type {Event} */ event) => {
-    event.preventDefault();
-    keepToken(input.value.trim());
-    location.reload();
-  };
   state = undefined;
   notice(null);
   document.documentElement.classList.remove("stale");
@@ -147,13 +140,7 @@ function signIn(refused) {
           ? "This token does not have the scope cluster:read."
           : "This process does not know the token.",
       ),
-    h(
-      "form.token",
-      { onsubmit },
-      h("label", { for: "token" }, "Token with the scope cluster:read"),
-      input,
-      h("button.main", {}, "Sign in"),
-    ),
+    tokenForm("token", "cluster:read"),
     h(
       "p",
       {},
@@ -161,7 +148,7 @@ function signIn(refused) {
       h("code", {}, "dunlin token admin --scope cluster:read --name NAME --file TOKEN_FILE"),
     ),
   );
-  input.focus();
+  part("#token").focus();
 }
 
 function signOut() {

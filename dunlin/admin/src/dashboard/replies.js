@@ -1,11 +1,44 @@
 // What stands around the reply to a question: waiting, errors, missing parts and further pages.
 
 import { link, place } from "./address.js";
-import { foreign, h } from "./dom.js";
+import { foreign, h, part } from "./dom.js";
 import { amount } from "./format.js";
-import { session } from "./server.js";
+import { hasToken, keepToken, session } from "./server.js";
 
 export const mayReadContent = () => session.scopes.includes("content:read");
+
+/** @param {string} id of the field @param {string} scope */
+export function tokenForm(id, scope) {
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    keepToken(/** @type {HTMLInputElement} */ (part(`#${id}`)).value.trim());
+    location.reload();
+  };
+  return h(
+    "form.token",
+    { onsubmit },
+    h("label", { for: id }, `Token with the scope ${scope}`),
+    h("input", { type: "password", id, autocomplete: "off", required: true, pattern: "[ -~]+" }),
+    h("button.main", {}, "Sign in"),
+  );
+}
+
+const askForContentToken = () => [
+  h("p", {}, "The file content-token in the data directory has such a token. It is new at each start."),
+  hasToken() && h("p.bad", {}, "This process does not know the token."),
+  tokenForm("content-token", "content:read"),
+];
+
+const howToCreateToken = () => [
+  h(
+    "p",
+    {},
+    session.tokens
+      ? "Create such a token, sign out, and sign in with it:"
+      : "Create such a token, and start this process with --admin-token-file:",
+  ),
+  h("code", {}, "dunlin token admin --scope cluster:read,content:read --name NAME --file TOKEN_FILE"),
+];
 
 /** @param {string} subject in the singular */
 export const needsContent = (subject) =>
@@ -18,14 +51,7 @@ export const needsContent = (subject) =>
       h("b", {}, `${subject} needs a token with the scope content:read. `),
       "That scope protects the ids and addresses of users, and the data of publications.",
     ),
-    h(
-      "p",
-      {},
-      session.tokens
-        ? "Create such a token, sign out, and sign in with it:"
-        : "Create such a token, and start this process with --admin-token-file:",
-    ),
-    h("code", {}, "dunlin token admin --scope cluster:read,content:read --name NAME --file TOKEN_FILE"),
+    !session.tokens && ["server", "node"].includes(session.mode) ? askForContentToken() : howToCreateToken(),
   );
 
 /** @param {Unanswered[]} [processes] */

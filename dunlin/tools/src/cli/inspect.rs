@@ -245,6 +245,9 @@ impl AdminTarget {
                 "{server} requires a valid token in the environment variable DUNLIN_ADMIN_TOKEN; \
                  `dunlin token admin --scope cluster:read` creates one: {why}"
             ),
+            StatusCode::FORBIDDEN if body["cause"] != "scope" => {
+                format!("{server} refused the request: {why}")
+            }
             StatusCode::FORBIDDEN => {
                 format!("{server} does not allow this with the token in DUNLIN_ADMIN_TOKEN: {why}")
             }
