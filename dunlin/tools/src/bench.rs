@@ -24,6 +24,7 @@ mod reconnect;
 mod report;
 mod setup;
 mod slow;
+mod spread;
 mod storm;
 mod subscribers;
 mod subscription;

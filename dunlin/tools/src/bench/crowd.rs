@@ -8,6 +8,7 @@ use dunlin_config::app_argument::AppArgument;
 use super::process::Helper;
 use super::setup::Setup;
 use super::subscribers::{DeliveryTotals, OpeningTotals};
+use crate::client::Server;
 
 /// Maximum wait for deliveries after the last publication.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -41,6 +42,16 @@ pub(super) struct Crowd {
 impl Crowd {
     /// Starts the process, and waits until all clients have subscribed.
     pub(super) fn start(setup: &Setup, followers: Followers<'_>) -> anyhow::Result<Self> {
+        Self::start_at(setup, &setup.subscribe_at, 0, followers)
+    }
+
+    /// `first`: the number of the first client. It decides channel, user and source address.
+    pub(super) fn start_at(
+        setup: &Setup,
+        gateway: &Server,
+        first: usize,
+        followers: Followers<'_>,
+    ) -> anyhow::Result<Self> {
         let AppArgument { id, key, secret } = &setup.app;
         let mut arguments = [
             "bench",
@@ -54,7 +65,9 @@ impl Crowd {
             "--count",
             &followers.count.to_string(),
             "--url",
-            &setup.subscribe_at.to_string(),
+            &gateway.to_string(),
+            "--first",
+            &first.to_string(),
         ]
         .map(str::to_owned)
         .to_vec();
@@ -67,7 +80,7 @@ impl Crowd {
         // In the environment, because every user of the machine can read arguments.
         let app = ("DUNLIN_APP", format!("{id}:{key}:{}", secret.expose()));
         let script = ("DUNLIN_BENCH_SCRIPT", serde_json::to_string(&setup.script)?);
-        let trusted = setup.subscribe_at.trusted.as_ref();
+        let trusted = gateway.trusted.as_ref();
         let trusted = trusted.map(|file| ("SSL_CERT_FILE", file.display().to_string()));
         let mut helper = Helper::start(&arguments, [app, script].into_iter().chain(trusted))?;
         let opened = serde_json::from_str(&helper.line()?);
@@ -94,6 +107,11 @@ impl Crowd {
     /// The number of deliveries so far, which is cheaper than all figures.
     pub(super) fn count(&mut self) -> anyhow::Result<u64> {
         Ok(self.ask("count")?.parse()?)
+    }
+
+    /// Each latency in microseconds, with the number of deliveries that had it.
+    pub(super) fn latencies(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
+        Ok(serde_json::from_str(&self.ask("latencies")?)?)
     }
 
     /// Resets the figures.
@@ -123,10 +141,19 @@ impl Crowd {
 
     /// Waits until all expected messages have arrived, or for [`PATIENCE`].
     pub(super) fn wait_for(&mut self, expected: u64) -> anyhow::Result<DeliveryTotals> {
-        let deadline = Instant::now() + PATIENCE;
-        while self.count()? < expected && Instant::now() < deadline {
-            std::thread::sleep(ASK_EVERY);
-        }
+        wait_for_count(expected, || self.count())?;
         self.received()
     }
+}
+
+/// Waits until `count` reaches `expected`, or for [`PATIENCE`].
+pub(super) fn wait_for_count(
+    expected: u64,
+    mut count: impl FnMut() -> anyhow::Result<u64>,
+) -> anyhow::Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    while count()? < expected && Instant::now() < deadline {
+        std::thread::sleep(ASK_EVERY);
+    }
+    Ok(())
 }

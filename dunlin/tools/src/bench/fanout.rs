@@ -1,17 +1,19 @@
 //! `dunlin bench fanout` and `many`: deliveries to many subscribers, through one gateway or
-//! from one gateway to another.
+//! from one gateway to others.
 
 use std::time::Duration;
 
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 
-use super::crowd::{Crowd, Followers};
+use super::crowd::Followers;
 use super::floor::{self, Rounds};
 use super::pace::{self, Pace, Progress};
 use super::process::{check_file_limit, now_ns};
 use super::report::Report;
 use super::setup::{ServerOptions, progress};
+use super::spread::Crowds;
+use crate::client::Server;
 
 /// Pause before the memory is measured.
 const REST: Duration = Duration::from_secs(1);
@@ -59,6 +61,10 @@ struct CommonOptions {
     /// Skip the floor, the cost of bare send(2) calls.
     #[arg(long)]
     no_floor: bool,
+    /// Client addresses of gateways of one cluster, separated by commas. The subscribers are divided
+    /// among them, with one process for each address. Needs --no-floor.
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["url", "no_floor"], conflicts_with = "subscribe_url")]
+    spread: Vec<Server>,
 }
 
 struct Load<'a> {
@@ -102,12 +108,25 @@ pub(super) fn run_many(options: &ManyOptions) -> Result<Report, Failure> {
 }
 
 fn start(load: &Load<'_>) -> Result<Report, Failure> {
-    check_file_limit(load.subscribers).map_err(|problem| Exit::Usage.because(problem))?;
+    let spread = &load.common.spread;
+    if spread
+        .iter()
+        .any(|gateway| gateway.is_tls != spread[0].is_tls)
+    {
+        return Err(Exit::Usage.because("--spread needs TLS for all addresses or for none"));
+    }
+    let per_process = load.subscribers.div_ceil(spread.len().max(1));
+    check_file_limit(per_process).map_err(|problem| Exit::Usage.because(problem))?;
     measure(load)
 }
 
 fn measure(load: &Load<'_>) -> Result<Report, Failure> {
-    let setup = load.common.server.setup()?;
+    let mut setup = load.common.server.setup()?;
+    let mut gateways = load.common.spread.clone();
+    match gateways.first() {
+        Some(first) => setup.subscribe_at.clone_from(first),
+        None => gateways.push(setup.subscribe_at.clone()),
+    }
     let measuring = || -> anyhow::Result<Report> {
         let common = load.common;
         let run = now_ns().to_string();
@@ -121,7 +140,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
             count: load.subscribers,
             stalled: false,
         };
-        let mut crowd = Crowd::start(&setup, followers)?;
+        let mut crowds = Crowds::start(&setup, &gateways, followers)?;
         std::thread::sleep(REST);
         let (idle, files) = (setup.usage()?, setup.open_files());
         bar.finish_and_clear();
@@ -141,11 +160,11 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         }))?;
         let each = load.subscribers as u64 / u64::from(load.channels);
         let expected = published.published() * each;
-        let received = crowd.wait_for(expected)?;
+        let received = crowds.wait_for(expected)?;
         let loaded = setup.usage()?;
         bar.finish_and_clear();
         let mut report = Report::of_clients(load.bench, &setup);
-        drop(crowd);
+        drop(crowds);
         drop(setup);
 
         let floor = if common.no_floor {
@@ -192,6 +211,8 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         });
         let label = "server RSS per idle connection";
         report.bytes("server_rss_bytes_per_connection", label, grown);
+        let rss = loaded.map(|loaded| loaded.rss_bytes as f64);
+        report.bytes("server_rss_bytes_loaded", "server RSS after the load", rss);
         report.files(files_before, files, load.subscribers);
         report.count("connections_lost", "connections lost", received.lost);
         Ok(report)

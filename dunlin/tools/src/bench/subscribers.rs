@@ -50,6 +50,8 @@ pub(crate) struct Options {
     channels: u32,
     #[arg(long)]
     count: usize,
+    #[arg(long, default_value_t = 0)]
+    first: usize,
     #[arg(long)]
     stalled: bool,
     #[arg(long)]
@@ -95,6 +97,23 @@ impl DeliveryTotals {
     pub(super) fn wire_bytes_each(&self) -> Option<f64> {
         (self.deliveries > 0).then(|| self.wire_bytes as f64 / self.deliveries as f64)
     }
+
+    pub(super) fn with_percentiles(self, latencies: &Histogram<u64>) -> Self {
+        let at = |quantile| latencies.value_at_quantile(quantile);
+        Self {
+            p50_us: at(0.5),
+            p90_us: at(0.9),
+            p99_us: at(0.99),
+            p999_us: at(0.999),
+            max_us: latencies.max(),
+            ..self
+        }
+    }
+}
+
+/// An empty histogram of microseconds, up to a minute.
+pub(super) fn latency_histogram() -> anyhow::Result<Histogram<u64>> {
+    Histogram::new_with_bounds(1, 60_000_000, 3).context("could not create a histogram")
 }
 
 /// Figures of opening all connections.
@@ -137,8 +156,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 }
 
 async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
-    let latencies =
-        Histogram::new_with_bounds(1, 60_000_000, 3).context("could not create a histogram")?;
+    let latencies = latency_histogram()?;
     let shared = Rc::new(Shared {
         tally: RefCell::new(Tally {
             dialect: options.protocol,
@@ -160,6 +178,7 @@ async fn serve(options: &Options, target: &Target) -> anyhow::Result<()> {
     while let Some(line) = lines.next_line().await.context("could not read stdin")? {
         let answer = match line.as_str() {
             "count" => tally.borrow().received.deliveries.to_string(),
+            "latencies" => serde_json::to_string(&tally.borrow().latency_counts())?,
             "reset" => {
                 tally.borrow_mut().reset();
                 shared.wire_bytes.store(0, Ordering::Relaxed);
@@ -217,10 +236,10 @@ async fn open_all(
                 app: &target.app,
                 run: &options.run,
                 channels: options.channels,
-                number,
+                number: options.first + number,
             };
             let handshake = Handshake::new(client, shared.positions.borrow_mut()[number].take());
-            open_at_last(&opener, source(&opener, number), handshake, &retried)
+            open_at_last(&opener, source(&opener, client.number), handshake, &retried)
                 .map_ok(move |subscription| (number, subscription))
         })
         .buffer_unordered(OPENING);
@@ -361,15 +380,16 @@ impl Tally {
     }
 
     fn report(&self, wire_bytes: u64) -> DeliveryTotals {
-        let at = |quantile| self.latencies.value_at_quantile(quantile);
         DeliveryTotals {
             wire_bytes,
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
-            max_us: self.latencies.max(),
-            ..self.received.clone()
+            ..self.received.clone().with_percentiles(&self.latencies)
         }
+    }
+
+    fn latency_counts(&self) -> Vec<(u64, u64)> {
+        let steps = self.latencies.iter_recorded();
+        steps
+            .map(|step| (step.value_iterated_to(), step.count_at_value()))
+            .collect()
     }
 }
