@@ -1,4 +1,4 @@
-//! The formulas of docs/scaling.md and the bars of the shared link, in virtual time.
+//! The formulas of docs/performance.md and the bars of the shared link, in virtual time.
 //! `--nocapture` prints the figures.
 
 use node::core::serving::outbound::{Kind, Parcel};

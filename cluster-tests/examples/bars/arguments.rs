@@ -8,6 +8,8 @@ pub(crate) struct Arguments {
     pub(crate) wss: bool,
     pub(crate) centrifuge: bool,
     pub(crate) history: bool,
+    pub(crate) performance: bool,
+    pub(crate) redraw: bool,
     /// How often each of two versions runs.
     pub(crate) pairs: Option<usize>,
     /// How often each variant of a load runs.
@@ -34,6 +36,8 @@ impl Arguments {
                 "--wss" => read.wss = true,
                 "--centrifuge" => read.centrifuge = true,
                 "--history" => read.history = true,
+                "--performance" => read.performance = true,
+                "--redraw" => read.redraw = true,
                 "--pairs" => read.pairs = Some(number()?),
                 "--runs" => read.runs = Some(number()?),
                 "--clients" => read.clients = Some(number()?),
@@ -47,15 +51,21 @@ impl Arguments {
             read.wss,
             read.centrifuge,
             read.history,
+            read.performance,
+            read.redraw,
             read.pairs.is_some(),
         ];
         ensure!(
             modes.into_iter().filter(|is_chosen| *is_chosen).count() <= 1,
-            "choose one of --cluster, --wss, --centrifuge, --history and --pairs"
+            "choose one of --cluster, --wss, --centrifuge, --history, --performance, --redraw and --pairs"
         );
         ensure!(
-            read.wss || read.centrifuge || read.history || read.runs.or(read.clients).is_none(),
-            "--runs and --clients need --wss, --centrifuge or --history"
+            read.wss
+                || read.centrifuge
+                || read.history
+                || read.performance
+                || read.runs.or(read.clients).is_none(),
+            "--runs and --clients need --wss, --centrifuge, --history or --performance"
         );
         ensure!(
             read.pairs != Some(1),

@@ -11,6 +11,8 @@ use crate::centrifugo::Centrifugo;
 use crate::turns::Limit::{LeastTimes, Most, Times};
 use crate::turns::{self, CPU, CPU_PER_CLIENT, Load, MEMORY, P99, RATE};
 
+pub(crate) const CONFIG_OF_DUNLIN: &str = include_str!("centrifuge.toml");
+
 /// A server and its clients. Users speak JSON and show a token each; the others are anonymous.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Variant {
@@ -82,7 +84,7 @@ async fn measure(mut bench: Command, variant: Variant) -> Result<Option<Value>> 
     let (dunlin, centrifugo);
     let (address, pid) = match (variant, Centrifugo::program()) {
         (Json | Protobuf | Users, _) => {
-            dunlin = Dev::start_configured(include_str!("centrifuge.toml"), &[]).await?;
+            dunlin = Dev::start_configured(CONFIG_OF_DUNLIN, &[]).await?;
             (&dunlin.clients, dunlin.pid())
         }
         (_, Some(program)) => {
@@ -95,7 +97,7 @@ async fn measure(mut bench: Command, variant: Variant) -> Result<Option<Value>> 
     turns::report(&mut bench).await.map(Some)
 }
 
-fn config_of_centrifugo() -> Value {
+pub(crate) fn config_of_centrifugo() -> Value {
     json!({
         "client": {
             "allow_anonymous_connect_without_token": true,

@@ -4,12 +4,22 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
+use cluster_tests::certificate::Certificate;
 use cluster_tests::eventually;
 use cluster_tests::nats::{Folder, free_address};
 use cluster_tests::process::command_of;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::Child;
+
+/// The value of `http_server.tls`.
+pub(crate) fn tls_config(certificate: &Certificate, is_enabled: bool) -> Value {
+    json!({
+        "enabled": is_enabled,
+        "cert_pem": certificate.folder.path("tls.crt"),
+        "key_pem": certificate.folder.path("tls.key"),
+    })
+}
 
 /// A running server, which ends when this is dropped.
 pub(crate) struct Centrifugo {

@@ -11,11 +11,10 @@ use tokio::process::Command;
 use crate::arguments::Arguments;
 use crate::target_of;
 use crate::turns::Limit::{Above, LeastTimes, Most, Times};
-use crate::turns::{self, CPU_PER_CLIENT, Load, P99, RATE};
+use crate::turns::{self, CPU_PER_CLIENT, Load, P50, P99, RATE};
 
 const CHECKS: &str = "/token_checks_per_connection";
 const READS_PER_S: &str = "/owner_reads_per_s";
-const P50: &str = "/latency_us/p50";
 const GROWN: &str = "/server_rss_bytes_grown";
 const NAMESPACE: &str = r#"
 [[namespaces]]

@@ -1,5 +1,4 @@
-//! Measures delivery with `dunlin bench`, and compares the figures with the bars in
-//! docs/performance.md:
+//! Measures delivery with `dunlin bench`, and compares the figures with their bars:
 //!
 //! - `cargo run --release -p cluster-tests --example bars`: one process
 //! - `… -- --cluster`: the same load through three nodes and two gateways
@@ -7,7 +6,9 @@
 //!   `OLDER_BINARY`
 //! - `… -- --centrifuge`: the Centrifuge protocol, beside the Centrifugo in `CENTRIFUGO`
 //! - `… -- --history`: tokens, rewinds and pages of a history
-//! - `… -- --runs 3 --clients 1000`: another size for these three
+//! - `… -- --performance`: the tables and the chart of docs/performance.md, without bars
+//! - `… -- --runs 3 --clients 1000`: another size for these four
+//! - `… -- --redraw`: the tables and the chart again, from the reports of the last run
 //! - `… -- fanout slow`: only these scenarios
 //! - `… -- --seconds 3`: a shorter time of publishing
 //!
@@ -22,6 +23,7 @@ mod arguments;
 mod centrifuge;
 mod centrifugo;
 mod history;
+mod performance;
 mod turns;
 mod wss;
 
@@ -174,20 +176,25 @@ async fn start_cluster() -> Result<Target> {
     })
 }
 
-/// The arguments of `dunlin bench` for a load from one gateway to the other.
-fn target_of(cluster: &Cluster) -> Vec<String> {
-    let (from, to) = (cluster.gateway("g1"), cluster.gateway("g2"));
+/// The ids of all processes, separated by commas.
+fn pids_of(cluster: &Cluster) -> String {
     let gateways = cluster.gateways.values().map(|gateway| gateway.pid());
     let nodes = cluster.nodes.values().map(|node| node.pid());
     let pids = gateways.chain(nodes).chain(cluster.nats.pid());
     let pids: Vec<String> = pids.map(|pid| pid.to_string()).collect();
+    pids.join(",")
+}
+
+/// The arguments of `dunlin bench` for a load from one gateway to the other.
+fn target_of(cluster: &Cluster) -> Vec<String> {
+    let (from, to) = (cluster.gateway("g1"), cluster.gateway("g2"));
     let arguments = [
         "--url",
         &from.url(),
         "--subscribe-url",
         &to.url(),
         "--pid",
-        &pids.join(","),
+        &pids_of(cluster),
     ];
     arguments.map(str::to_owned).to_vec()
 }
@@ -327,12 +334,22 @@ async fn alternate(
 /// Checks what must hold in every scenario, whatever its figures are.
 fn is_whole(report: &Value) -> bool {
     let lost = report["connections_lost"].as_u64().unwrap_or_default();
-    lost == 0 && report["deliveries"] == report["deliveries_expected"]
+    lost == 0
+        && report["deliveries"] == report["deliveries_expected"]
+        && report["crowd_deliveries"] == report["crowd_deliveries_expected"]
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 1)]
 async fn main() -> Result<ExitCode> {
     let arguments = Arguments::read()?;
+    if arguments.performance {
+        return performance::run(&arguments)
+            .await
+            .map(|()| ExitCode::SUCCESS);
+    }
+    if arguments.redraw {
+        return performance::draw().map(|()| ExitCode::SUCCESS);
+    }
     if arguments.wss {
         return Ok(exit_code(wss::run(&arguments).await?));
     }

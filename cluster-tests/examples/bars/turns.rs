@@ -16,6 +16,7 @@ use crate::{is_whole, keep_in, median};
 pub(crate) const CPU: &str = "/server_cpu_us_per_delivery";
 pub(crate) const CPU_PER_CLIENT: &str = "/server_cpu_us_per_connection";
 pub(crate) const MEMORY: &str = "/server_rss_bytes_per_connection";
+pub(crate) const P50: &str = "/latency_us/p50";
 pub(crate) const P99: &str = "/latency_us/p99";
 pub(crate) const RATE: &str = "/reconnected_per_s";
 
@@ -61,7 +62,7 @@ pub(crate) async fn run<V: Copy + Ord + Debug>(
                 let Some(mut report) = measured.with_context(|| format!("{variant:?}"))? else {
                     continue;
                 };
-                report["variant"] = format!("{} {variant:?}", load.name).into();
+                report["variant"] = label(load.name, variant).into();
                 writeln!(kept, "{report}")?;
                 reports.entry(*variant).or_default().push(report);
             }
@@ -72,6 +73,11 @@ pub(crate) async fn run<V: Copy + Ord + Debug>(
     }
     println!("\nThe reports are in {file}.");
     Ok(all_hold)
+}
+
+/// The member `variant` of a kept report.
+pub(crate) fn label(load: &str, variant: impl Debug) -> String {
+    format!("{load} {variant:?}")
 }
 
 /// Runs `dunlin bench`, and returns its report.
@@ -101,7 +107,7 @@ fn judge<V: Copy + Ord + Debug>(load: &Load<V>, reports: &BTreeMap<V, Vec<Value>
             let values = values.with_context(|| format!("{figure} was not measured"))?;
             let median = median(values.iter().copied());
             println!(
-                "    {:18} {median:>10.2}  {values:.1?}",
+                "    {:26} {median:>10.2}  {values:.1?}",
                 format!("{variant:?}")
             );
             medians.insert((*figure, *variant), median);

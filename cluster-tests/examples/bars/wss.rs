@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::arguments::Arguments;
-use crate::centrifugo::Centrifugo;
+use crate::centrifugo::{Centrifugo, tls_config};
 use crate::turns::Limit::{Above, Most, Times};
 use crate::turns::{self, CPU, CPU_PER_CLIENT, Load, MEMORY, P99};
 
@@ -134,15 +134,20 @@ async fn measure(
         dunlin = start_dunlin(variant, program, certificate).await?;
         (&dunlin.clients, dunlin.pid())
     };
-    let url = if variant.has_tls() {
-        address.replace("127.0.0.1", "wss://localhost")
-    } else {
-        format!("ws://{address}")
-    };
+    let url = url_of(address, variant.has_tls());
     bench.args(["--url", &url, "--pid", &pid.to_string()]);
     bench.args(variant.has_compression().then_some("--compression"));
     bench.env("SSL_CERT_FILE", certificate.folder.path("tls.crt"));
     turns::report(&mut bench).await.map(Some)
+}
+
+/// The URL of a loopback address. With TLS, it has the name that is in the certificate.
+pub(crate) fn url_of(address: &str, has_tls: bool) -> String {
+    if has_tls {
+        address.replace("127.0.0.1", "wss://localhost")
+    } else {
+        format!("ws://{address}")
+    }
 }
 
 async fn start_dunlin(variant: Variant, program: &Path, certificate: &Certificate) -> Result<Dev> {
@@ -158,11 +163,7 @@ async fn start_dunlin(variant: Variant, program: &Path, certificate: &Certificat
 /// Centrifugo checks no signatures.
 fn config_of_centrifugo(variant: Variant, certificate: &Certificate) -> Value {
     json!({
-        "http_server": { "tls": {
-            "enabled": variant.has_tls(),
-            "cert_pem": certificate.folder.path("tls.crt"),
-            "key_pem": certificate.folder.path("tls.key"),
-        } },
+        "http_server": { "tls": tls_config(certificate, variant.has_tls()) },
         "client": { "insecure": true },
         "http_api": { "insecure": true },
     })

@@ -1,0 +1,143 @@
+//! The generated part of the page. Pure.
+
+use anyhow::Result;
+
+use super::Layout::Single;
+use super::Product::Dunlin;
+use super::Transport::{Ws, Wss};
+use super::results::{Results, rounded, with_commas};
+use super::{ACKS, DELIVERIES, FLOOR, GATEWAYS, SPREAD, TOTAL_MEMORY, Transport, WITHOUT_TLS};
+use crate::turns::{CPU, MEMORY, P50, P99, RATE};
+
+const HEAD: &str = "| | floor | Dunlin, one process | Centrifugo, one process | Dunlin, cluster | Centrifugo, cluster |\n|---|--:|--:|--:|--:|--:|";
+/// The figures of the large channel, in the table and in the chart.
+pub(super) const FIGURES: [(&str, &str); 4] = [
+    ("CPU per delivery, µs", CPU),
+    ("latency p50, ms", P50),
+    ("latency p99, ms", P99),
+    ("memory per idle connection, KiB", MEMORY),
+];
+pub(super) const SCHEMES: [(&str, Transport); 2] = [("ws://", Ws), ("wss://", Wss)];
+
+pub(super) fn markdown(results: &Results) -> Result<String> {
+    let introduction = format!(
+        "{} Each figure is the median of {} runs.\n\n![CPU, latency and memory with one large channel, as in the first table](images/performance.svg)",
+        results.machine,
+        results.runs()
+    );
+    Ok([
+        introduction,
+        large_channel(results)?,
+        other_loads(results)?,
+        connections(results)?,
+    ]
+    .join("\n\n"))
+}
+
+/// A parameter of a load, as its reports state it.
+pub(super) fn parameter(results: &Results, load: &str, name: &str) -> Result<String> {
+    results
+        .median(load, (Dunlin, Single, Ws), name)
+        .map(with_commas)
+}
+
+fn row(
+    results: &Results,
+    title: &str,
+    load: &str,
+    transport: Transport,
+    figure: &str,
+) -> Result<String> {
+    let cell = |is_measured, product, layout, figure| {
+        if is_measured {
+            results
+                .median(load, (product, layout, transport), figure)
+                .map(rounded)
+        } else {
+            Ok(String::new())
+        }
+    };
+    let mut cells = vec![cell(figure == CPU, Dunlin, Single, FLOOR)?];
+    for &(product, layout, _) in WITHOUT_TLS {
+        cells.push(cell(
+            product == Dunlin || figure != ACKS,
+            product,
+            layout,
+            figure,
+        )?);
+    }
+    Ok(format!("\n| {title} | {} |", cells.join(" | ")))
+}
+
+fn large_channel(results: &Results) -> Result<String> {
+    let mut text = format!(
+        "### One large channel\n\n{} subscribers receive {} publications a second, for {} seconds.\n\n{HEAD}",
+        parameter(results, "fanout", "/subscribers")?,
+        parameter(results, "fanout", "/rate")?,
+        parameter(results, "fanout", "/seconds")?,
+    );
+    for (scheme, transport) in SCHEMES {
+        for (title, figure) in FIGURES {
+            text += &row(
+                results,
+                &format!("`{scheme}` {title}"),
+                "fanout",
+                transport,
+                figure,
+            )?;
+        }
+    }
+    Ok(text)
+}
+
+fn other_loads(results: &Results) -> Result<String> {
+    let mut text = format!(
+        "### Other loads, without TLS\n\n\
+        - `many`: {} subscribers in {} channels, with {} publications a second in total.\n\
+        - `flood`: {} subscribers of one channel, with {} publications in flight.\n\
+        - `recover`: {} clients reconnect, and recover {} publications each.\n\
+        - `publish`: {} concurrent requests to Pusher's HTTP API, without subscribers.\n\n{HEAD}",
+        parameter(results, "many", "/subscribers")?,
+        parameter(results, "many", "/channels")?,
+        parameter(results, "many", "/rate")?,
+        parameter(results, "flood", "/subscribers")?,
+        parameter(results, "flood", "/window")?,
+        parameter(results, "recover", "/connections")?,
+        parameter(results, "recover", "/missed")?,
+        parameter(results, "publish", "/in_flight")?,
+    );
+    let [cpu, p50, p99, _] = FIGURES;
+    for (load, (title, figure)) in [
+        ("many", cpu),
+        ("many", p50),
+        ("many", p99),
+        ("many", ("deliveries/s", DELIVERIES)),
+        ("flood", ("deliveries/s", DELIVERIES)),
+        ("recover", ("clients/s", RATE)),
+        ("publish", ("acknowledgements/s", ACKS)),
+    ] {
+        text += &row(results, &format!("`{load}`: {title}"), load, Ws, figure)?;
+    }
+    Ok(text)
+}
+
+fn connections(results: &Results) -> Result<String> {
+    let of = |variant, figure| results.median("connections", variant, figure);
+    let mut text = format!(
+        "### Many connections\n\nA cluster with {GATEWAYS} gateways serves `ws://`. Each channel has {} subscribers, spread over the gateways. Both sizes get {} publications a second in total, and every connection receives at least one.\n\n| connections | {} | memory of all servers, MiB | deliveries/s |\n|--:|--:|--:|--:|--:|--:|--:|",
+        of(SPREAD[0], "/subscribers")? / of(SPREAD[0], "/channels")?,
+        of(SPREAD[0], "/rate")?,
+        FIGURES.map(|(title, _)| title).join(" | "),
+    );
+    for &variant in SPREAD {
+        text += &format!("\n| {} |", with_commas(of(variant, "/subscribers")?));
+        for figure in FIGURES
+            .map(|(_, figure)| figure)
+            .into_iter()
+            .chain([TOTAL_MEMORY, DELIVERIES])
+        {
+            text += &format!(" {} |", rounded(of(variant, figure)?));
+        }
+    }
+    Ok(text)
+}
