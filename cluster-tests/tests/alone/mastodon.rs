@@ -11,7 +11,7 @@ use cluster_tests::client::{Pusher, metric};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::command;
 use cluster_tests::verify::times;
-use cluster_tests::{eventually, pace};
+use cluster_tests::{bar, eventually, pace};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -162,7 +162,10 @@ async fn a_move_loses_nothing_and_a_failure_nothing_silently() -> Result<()> {
     losses::a_node_is_killed(&it, &mut cluster).await
 }
 
-/// `SOAK=1` adds the loads of docs/performance.md, and prints their reports.
+/// A figure in the report of `dunlin bench`, its comparison, and its limit.
+type Bar = (&'static str, fn(&str, f64, f64), f64);
+
+/// `SOAK=1` adds larger loads with their bars, and prints their reports.
 #[tokio::test]
 async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
     let it = Instance::start().await?;
@@ -200,16 +203,37 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
     assert_eq!(queries().await? - before, 6.0);
     drop((clients, server));
 
-    let loads = [
-        "fanout --protocol mastodon-filtered --subscribers 20 --seconds 1 --no-floor",
-        "fanout --protocol mastodon-filtered --subscribers 1000 --rate 2 --size 2000",
-        "fanout --protocol mastodon --subscribers 10000 --rate 5 --size 2000",
-        "victim --protocol mastodon --seconds 10",
-        "idle --protocol mastodon --channels 1 --wait 1",
-        "storm --protocol mastodon --times 1",
-        "fanout --protocol mastodon --subscribers 2000 --rate 500 --seconds 8 --no-floor",
+    let loads: [(&str, Option<Bar>); 7] = [
+        (
+            "fanout --protocol mastodon-filtered --subscribers 20 --seconds 1 --no-floor",
+            None,
+        ),
+        (
+            "fanout --protocol mastodon-filtered --subscribers 1000 --rate 2 --size 2000",
+            Some(("/server_cpu_us_per_delivery", bar::at_most, 12.0)),
+        ),
+        (
+            "fanout --protocol mastodon --subscribers 10000 --rate 5 --size 2000",
+            Some(("/server_to_floor", bar::at_most, 1.5)),
+        ),
+        (
+            "victim --protocol mastodon --seconds 10",
+            Some(("/latency_us/p99", bar::at_most, 10_000.0)),
+        ),
+        (
+            "idle --protocol mastodon --channels 1 --wait 1",
+            Some(("/server_rss_bytes_per_connection", bar::at_most, 5_120.0)),
+        ),
+        (
+            "storm --protocol mastodon --times 1",
+            Some(("/first_subscribed_per_s", bar::at_least, 2_000.0)),
+        ),
+        (
+            "fanout --protocol mastodon --subscribers 2000 --rate 500 --seconds 8 --no-floor",
+            None,
+        ),
     ];
-    for load in &loads[..times(1, loads.len())] {
+    for (load, bar) in &loads[..times(1, loads.len())] {
         let server = it.serve(&[]).await?;
         let mut bench = command(["bench"]);
         bench.args(load.split(' ')).args([
@@ -234,6 +258,11 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
                     == report["deliveries_expected"],
             "{report}"
         );
+        if let Some((figure, compare, limit)) = bar {
+            let measured = report.pointer(figure).and_then(Value::as_f64);
+            let measured = measured.with_context(|| format!("{figure} in {report}"))?;
+            compare(&format!("{figure} of {load}"), measured, *limit);
+        }
     }
     Ok(())
 }
