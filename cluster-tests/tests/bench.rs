@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use cluster_tests::certificate::Certificate;
 use cluster_tests::client::metric;
+use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, command, run, run_command};
 use serde_json::Value;
 
@@ -42,6 +43,27 @@ async fn many_small_channels_are_measured() -> Result<()> {
     assert_eq!(number(&report, "/connections_lost")?, 0.0);
     assert!(number(&report, "/latency_us/p50")? > 0.0);
     assert_eq!(number(&report, "/floor_sockets_at_a_time")?, 3.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn spread_subscribers_are_counted_together() -> Result<()> {
+    let cluster = Cluster::start().await?;
+    let gateways = ["g1", "g2"].map(|name| cluster.gateway(name));
+    let urls = gateways.map(Dev::url).join(",");
+    // The first channel gets one publication more, so each channel needs exactly three subscribers.
+    let load = "--channels 5 --followers 3 --rate 11 --seconds 1 --no-floor --spread";
+    let arguments = Vec::from_iter(load.split(' ').chain([urls.as_str()]));
+    let report = bench(gateways[0], "many", &arguments).await?;
+    assert_eq!(report["deliveries"], 33, "{report}");
+    assert!(number(&report, "/latency_us/p50")? > 0.0);
+    for gateway in gateways {
+        let has_delivered = async || {
+            let deliveries = metric(gateway, "dunlin_deliveries_total", &["\"ok\""]).await;
+            deliveries.ok().filter(|deliveries| *deliveries > 0.0)
+        };
+        cluster_tests::eventually("each gateway has delivered", has_delivered).await;
+    }
     Ok(())
 }
 
