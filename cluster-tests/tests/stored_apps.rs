@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::process_conditions::{has_subjects, status_names};
 
 /// The code of a client that is admitted.
-const ADMITTED: u64 = 0;
+pub(crate) const ADMITTED: u64 = 0;
 
 /// Runs a tool against an admin address, and returns its output.
 pub(crate) async fn admin(address: &str, arguments: &[&str]) -> Result<String> {

@@ -1,6 +1,9 @@
 //! The format of clusters and data directories, and `dunlin upgrade`.
 
-use std::path::Path;
+mod directories;
+mod rollback;
+
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use cluster_tests::client::get;
@@ -14,6 +17,16 @@ use cluster_tests::{SETTLES, eventually, eventually_within, skipped};
 use tokio::process::Command;
 
 const DURABLE: &str = "durable = true\n";
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+/// The program of the earlier version. Without one, the test is reported as skipped.
+fn older_or_skip() -> Option<PathBuf> {
+    let older = older_binary();
+    if older.is_none() {
+        skipped("OLDER_BINARY names no earlier version");
+    }
+    older
+}
 
 /// Waits until a process knows that its cluster has this format.
 async fn has_format(admin: &str, format: u8) {
@@ -56,7 +69,7 @@ async fn is_refused(admin: &str, why: &str) {
     .await;
 }
 
-/// A leader of the earlier version refuses pins for its first seconds.
+/// A leader of 0.1.0 refuses pins for its first seconds.
 async fn pin(cluster: &Cluster, at: &str, shard: &str) {
     let admin = &cluster.node(at).admin;
     eventually_within(SETTLES, "the shard is pinned", async || {
@@ -170,11 +183,10 @@ async fn a_cluster_takes_the_format_of_its_server_and_waits_for_absent_members()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_of_the_earlier_version_is_upgraded_under_load() -> Result<()> {
-    let Some(older) = older_binary() else {
-        skipped("OLDER_BINARY names no earlier version");
+    let Some(older) = older_or_skip() else {
         return Ok(());
     };
-    let mut cluster = Cluster::empty(&["n1", "n2", "n3"]).await?;
+    let mut cluster = Cluster::empty(&NODES).await?;
     cluster.keep_place("g2")?;
     // One founder of the earlier version is enough for format 1.
     for name in ["n1", "n2"] {
