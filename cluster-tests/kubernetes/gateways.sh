@@ -103,7 +103,7 @@ prepare_older() { # ends the check without an earlier release
     [ ! -e "$log/older" ] || return 0
     local binary=${OLDER_BINARY:-$(scripts/older "$OLDER")}
     mkdir "$log/older"
-    git archive "$OLDER" charts | tar -x -C "$log/older"
+    git archive "$(scripts/older --commit "$OLDER")" charts | tar -x -C "$log/older"
     cp "$binary" "$log/older/dunlin"
     scripts/image "$log/older/dunlin" "dunlin:$OLDER" >>"$log/images"
     $LOAD_IMAGE "target/images/dunlin-$OLDER.tar" >>"$log/images" 2>&1

@@ -31,14 +31,26 @@ stuck() { # the rollback of an upgrade that has stopped at node 2
     during "$(service)" undo_stuck_upgrade
 }
 
-finish() { # a value finishes the upgrade from OLDER
+finish() { # under load: the upgrade from OLDER, its rollback, and another upgrade, which a value finishes
     prepare_older
     values+=(--set nats.replicas=1)
     older_chart
     credentials
     delivers
-    # Without --wait, the hook has to wait for the last gateway and node.
-    during "$(service)" chart --set hooks.finishUpgrade=true --timeout 10m
+    leads_to() { # VERSION COMMAND...
+        "${@:2}" --timeout 10m
+        settled
+        runs "$1" || fail "not all pods run $1"
+        say "  all pods run $1"
+    }
+    back_and_forth() {
+        leads_to "$version" chart
+        leads_to "$OLDER" run_helm rollback $release 1
+        # Without --wait, the hook has to wait for the last gateway and node.
+        leads_to "$version" chart --set hooks.finishUpgrade=true
+    }
+    during "$(service)" back_and_forth
+    grep -q '^announced gaps *0$' "$log/load" || fail "clients had gaps: $(cat "$log/load")"
     ask upgrade | grep -q 'The upgrade is finished' || fail "$(ask upgrade)"
 }
 

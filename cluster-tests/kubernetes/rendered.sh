@@ -17,8 +17,8 @@ passwords() { # of NATS
     done
 }
 
-rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
-    local before app_secret='a:b,c"d\e $F #ä'
+prepare_rendering() { # a chart that cannot read the cluster must not generate secrets
+    local app_secret='a:b,c"d\e $F #ä'
     app=app-id:app-key:$app_secret admin=$(openssl rand -base64 24) metrics=$(openssl rand -base64 24)
     nats_secret
     kube create secret generic app --from-literal "secret=$app_secret" >/dev/null
@@ -29,10 +29,14 @@ rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
         --set node.certificates.source=existingSecret --set node.certificates.existingSecret=certificates
         --set-json 'apps=[{"id":"app-id","key":"app-key","secret":{"secretKeyRef":{"name":"app","key":"secret"}}}]'
         --set hooks.finishUpgrade=true)
-    sync() { render "$@" | node cluster-tests/clients/kubernetes/sync.mjs $namespace >"$log/sync" 2>&1; }
-    must_sync() { sync --set node.replicas="$1" || fail "$(cat "$log/sync")"; } # NODES
-    all_pods() { pods node metadata.uid && pods gateway metadata.uid && pods nats metadata.uid; }
+}
+sync() { render "$@" | node cluster-tests/clients/kubernetes/sync.mjs $namespace >"$log/sync" 2>&1; }
+must_sync() { sync --set node.replicas="$1" "${@:2}" || fail "$(cat "$log/sync")"; } # NODES [VALUES]
+all_pods() { pods node metadata.uid && pods gateway metadata.uid && pods nats metadata.uid; }
 
+rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
+    local before
+    prepare_rendering
     [ "$(render)" = "$(render)" ] || fail 'two renderings differ'
     must_sync 4
     delivers
@@ -46,4 +50,21 @@ rendered() { # as by Argo CD: nothing is rendered with knowledge of the cluster
     say "  $(head -n 1 "$log/sync")"
     during "$(service)" must_sync 3
     [ "$(members)" = 3 ] || fail "the node that left is still a member: $(members)"
+}
+
+resync() { # rendered manifests leave the number of gateways to the autoscaler
+    local before
+    prepare_autoscaling
+    prepare_rendering
+    values+=("${autoscaled[@]}")
+    show_metrics
+    must_sync 3
+    delivers
+    audience first 200
+    becomes 3
+    before=$(all_pods)
+    keeps_number 'the same manifests' must_sync 3
+    is "$before" all_pods || fail 'the second sync has replaced pods'
+    keeps_number 'a changed setting' must_sync 3 --set gateway.config.activity_timeout_s=60
+    dissolve first
 }
