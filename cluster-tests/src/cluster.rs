@@ -136,10 +136,11 @@ impl Cluster {
         Ok(self.quic.get(node).context("a founder")?.parse()?)
     }
 
-    /// Gives a gateway a fixed address for all its later starts.
-    pub fn keep_place(&mut self, gateway: &str) -> Result<()> {
-        self.places.insert(gateway.to_owned(), free_address()?);
-        Ok(())
+    /// Gives a gateway a fixed address for all its later starts, and returns that address.
+    pub fn keep_place(&mut self, gateway: &str) -> Result<String> {
+        let address = free_address()?;
+        self.places.insert(gateway.to_owned(), address.clone());
+        Ok(address)
     }
 
     fn bus_url(&self, process: &str) -> String {

@@ -1,5 +1,6 @@
 //! An app that sends more valid requests than a server can keep, beside the usual app.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -23,6 +24,8 @@ const HOT: &str = "hot";
 #[derive(Debug)]
 pub struct Flood {
     address: String,
+    /// Keeps the channels of several floods apart.
+    id: usize,
     requests: usize,
     /// Requests that were answered with 200.
     pub accepted: usize,
@@ -32,8 +35,10 @@ pub struct Flood {
 
 impl Flood {
     pub fn new(address: &str) -> Self {
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
         Self {
             address: address.into(),
+            id: CREATED.fetch_add(1, Ordering::Relaxed),
             requests: 0,
             accepted: 0,
             refused: 0,
@@ -60,7 +65,7 @@ impl Flood {
         for channel in &channels {
             reader.subscribe(channel).await?;
         }
-        let reading = tokio::spawn(async move { while reader.frame().await.is_ok() {} });
+        let reading = tokio::spawn(async move { while reader.text().await.is_ok() {} });
         for channels in channels.chunks(4).cycle().take(4 * mib) {
             self.publish(channels, &data, "").await?;
             pace(Duration::from_millis(5)).await;
@@ -118,7 +123,7 @@ impl Flood {
     }
 
     fn names(&self, count: usize) -> Vec<String> {
-        let name = |number| format!("job-{}-{number}", self.requests);
+        let name = |number| format!("job-{}-{}-{number}", self.id, self.requests);
         (0..count).map(name).collect()
     }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStderr};
+use tokio::process::{Child, ChildStderr, Command};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -70,8 +70,13 @@ impl Verify {
         Self::start_at(&urls, load, arguments).await
     }
 
-    /// The same against these addresses.
+    /// Starts `dunlin verify` against these addresses.
     pub async fn start_at(urls: &[String], load: Load, arguments: &[&str]) -> Result<Self> {
+        Self::start_command(Self::command(urls, load, arguments)).await
+    }
+
+    /// The command that runs `dunlin verify` against these addresses.
+    pub fn command(urls: &[String], load: Load, arguments: &[&str]) -> Command {
         let mut command = command(["verify", "--json", "--app", APP]);
         command
             .args(["--url", &urls.join(","), "--duration", LONG])
@@ -82,6 +87,11 @@ impl Verify {
             .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+        command
+    }
+
+    /// Starts a command from [`Self::command`]. Returns when it has begun to publish.
+    pub async fn start_command(mut command: Command) -> Result<Self> {
         let mut child = command.spawn()?;
         let stderr = child.stderr.take().context("stderr is piped")?;
         let (mut lines, mut notes) = (BufReader::new(stderr).lines(), Vec::new());
@@ -96,6 +106,11 @@ impl Verify {
             notes.push(note);
         }
         bail!("verify did not start to publish: {notes:?}")
+    }
+
+    /// Whether the process has ended by itself, as it does when a server refuses a client.
+    pub fn has_ended(&self) -> bool {
+        self.notes.is_finished()
     }
 
     /// Makes it stop publishing, wait for publications on their way, and print its

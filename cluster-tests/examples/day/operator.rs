@@ -1,5 +1,6 @@
-//! What an operator sees: the answers of the dashboard, and the alerts of a real Prometheus.
+//! What an operator sees: `dunlin status`, the dashboard, and the alerts of a real Prometheus.
 
+use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -7,14 +8,63 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::client::get;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::{Folder, free_address};
+use cluster_tests::process::{CommandOutput, run};
 use cluster_tests::repository;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
+use tokio::time::Instant;
 
-use crate::{Step, soon};
+use crate::soon;
 
-/// In a shorter step, the killed node returns before its alert fires.
-const ALERTS_AFTER: Duration = Duration::from_secs(9 * 60);
+/// What status and the alerts rightly report for some time after a fault has ended.
+#[derive(Default)]
+pub(crate) struct Aftereffects {
+    /// The end of that time, by the name of an alert or by words of status.
+    ends: BTreeMap<&'static str, Instant>,
+}
+
+impl Aftereffects {
+    pub(crate) fn allow(&mut self, text: &'static str, minutes: u64) {
+        self.ends
+            .insert(text, Instant::now() + Duration::from_secs(60 * minutes));
+    }
+
+    fn explain(&self, report: &Value, at: Instant) -> bool {
+        let report = report.to_string();
+        self.ends
+            .iter()
+            .any(|(text, end)| at < *end && report.contains(text))
+    }
+}
+
+/// Runs a tool with the admin address of a node. Spaces separate the arguments.
+pub(crate) async fn tool(cluster: &Cluster, arguments: &str) -> Result<CommandOutput> {
+    let node = cluster.nodes.values().next().context("a node")?;
+    run(arguments.split(' ').chain(["--admin", &node.admin])).await
+}
+
+/// Checks that `dunlin status` contains all texts, and prints the lines with them.
+pub(crate) async fn status_has(cluster: &Cluster, texts: &[&str]) -> Result<CommandOutput> {
+    let status = tool(cluster, "status").await?;
+    let line_with = |text: &&str| status.stdout.lines().find(|line| line.contains(text));
+    let lines: Option<Vec<_>> = texts.iter().map(line_with).collect();
+    let mut lines = lines.with_context(|| {
+        format!(
+            "status lacks {texts:?}:\n{}{}",
+            status.stdout, status.stderr
+        )
+    })?;
+    lines.dedup();
+    for line in lines {
+        println!("  status: {}", line.trim());
+    }
+    Ok(status)
+}
+
+/// Waits until `dunlin status` contains all texts.
+pub(crate) async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<CommandOutput> {
+    soon(async || status_has(cluster, texts).await).await
+}
 
 /// Waits until an answer of the admin address contains a text.
 pub(crate) async fn shows(cluster: &Cluster, path: &str, text: &str) -> Result<()> {
@@ -27,8 +77,34 @@ pub(crate) async fn shows(cluster: &Cluster, path: &str, text: &str) -> Result<(
     .await
 }
 
-pub(crate) async fn is_calm(cluster: &Cluster) -> Result<()> {
-    shows(cluster, "findings", "Nothing needs attention").await
+/// Waits until `dunlin status` reports nothing but aftereffects.
+pub(crate) async fn is_healthy(cluster: &Cluster, aftereffects: &Aftereffects) -> Result<()> {
+    soon(async || {
+        let ended = tool(cluster, "status --json").await?;
+        let status: Value = serde_json::from_str(&ended.stdout).context(ended.stderr)?;
+        let is_explained = |report| aftereffects.explain(report, Instant::now());
+        for condition in status["conditions"].as_array().context("conditions")? {
+            ensure!(
+                is_explained(&condition["summary"]),
+                "status has {condition}"
+            );
+        }
+        let mut has_aftereffect = false;
+        for answer in status["answers"].as_array().context("answers")? {
+            if answer["state"] != "good" {
+                has_aftereffect = answer["say"] == "Possibly" && is_explained(&answer["why"]);
+                ensure!(has_aftereffect, "status answers {answer}");
+            }
+        }
+        let headline = status["headline"].as_str().context("a headline")?;
+        ensure!(
+            has_aftereffect || headline == "Nothing needs attention.",
+            "status says: {headline}"
+        );
+        println!("  status afterwards: {headline}");
+        Ok(())
+    })
+    .await
 }
 
 pub(crate) struct Prometheus {
@@ -83,25 +159,34 @@ impl Prometheus {
             .map(drop)
     }
 
-    /// Only the killed node is worth an alert.
-    pub(crate) async fn check(&self, step: Step, lasted: Duration) -> Result<()> {
-        let query = format!(
-            r#"max by (alertname) (max_over_time(ALERTS{{alertstate="firing"}}[{}s]))"#,
-            lasted.as_secs() + 1
-        );
-        let fired = self.query(&query).await?;
-        let fired: Vec<_> = fired
-            .iter()
-            .filter_map(|alert| alert["metric"]["alertname"].as_str())
-            .collect();
-        let expected = Vec::from_iter(
-            (step == Step::NodeKilled && lasted >= ALERTS_AFTER).then_some("DunlinProcessDown"),
-        );
-        ensure!(
-            fired == expected,
-            "the alerts were {fired:?}, and not {expected:?}"
-        );
+    /// Checks that all alerts since this time were aftereffects.
+    pub(crate) async fn check(&self, since: Instant, aftereffects: &Aftereffects) -> Result<()> {
+        let seconds = since.elapsed().as_secs() + 1;
+        let query = format!(r#"max_over_time(ALERTS{{alertstate="firing"}}[{seconds}s])"#);
+        let mut unexpected = Vec::new();
+        for alert in self.query(&query).await? {
+            let labels = &alert["metric"];
+            if aftereffects.explain(&labels["alertname"], since) {
+                println!("  expected alert: {labels}");
+            } else {
+                unexpected.push(labels.to_string());
+            }
+        }
+        ensure!(unexpected.is_empty(), "alerts: {}", unexpected.join(", "));
         Ok(())
+    }
+
+    /// Waits until an alert fires.
+    pub(crate) async fn fires(&self, alert: &str) -> Result<()> {
+        let query = format!(r#"ALERTS{{alertstate="firing", alertname="{alert}"}}"#);
+        soon(async || {
+            ensure!(
+                !self.query(&query).await?.is_empty(),
+                "{alert} does not fire"
+            );
+            Ok(())
+        })
+        .await
     }
 
     async fn query(&self, query: &str) -> Result<Vec<Value>> {
