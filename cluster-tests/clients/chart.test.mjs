@@ -85,6 +85,19 @@ withHelm("the values in the manual are accepted", async () => {
   assert.equal(await render({ values }), await render({ values }), "the values for Argo CD generate nothing");
 });
 
+withHelm("manifests have the warnings that Argo CD would hide with the notes", async () => {
+  const warnings = async (values) => find(await objects({ values }), "Deployment", "gateway").metadata.annotations;
+  const naive = await warnings({ "gateway.autoscaling.enabled": true });
+  assert.match(naive["dunlin/warning-autoscaling"], /CPU only/);
+  assert.match(naive["dunlin/warning-secrets"], /tokens.*NATS.*certificates/);
+  assert.match((await warnings({ "gateway.autoscaling.connections": "keda" }))["dunlin/warning-autoscaling"], /no effect/);
+});
+
+withHelm("a named Secret replaces the generated certificates of the nodes", async () => {
+  assert.match(await render(), /-node-certificates/);
+  assert.doesNotMatch(await render({ values: { "node.certificates.existingSecret": "mine" } }), /-node-certificates|certificates of the nodes/);
+});
+
 withHelm("for Mastodon, nodes and gateways get its variables, and only its streams are public", async () => {
   const all = await objects({ files: ["ci/mastodon.yaml"] });
   for (const { spec } of [find(all, "Deployment", "gateway"), find(all, "StatefulSet", "node")]) {

@@ -4,9 +4,11 @@
 {{- if not $gateway.existingSecret }}
 {{- include "dunlin.references" (list (deepCopy (list (.Values.apps | default list) ($gateway.config | default dict))) $references) }}
 {{- end }}
+{{- $annotations := include "dunlin.warningAnnotations" . | fromYaml }}
+{{- if not $replicas }}{{ $_ := set $annotations "dunlin/replicas" "autoscaler" }}{{ end }}
 apiVersion: apps/v1
 kind: Deployment
-metadata: {{- include "dunlin.metadata" (list . "gateway" (dict "annotations" (empty $replicas | ternary (dict "dunlin/replicas" "autoscaler") dict))) | nindent 2 }}
+metadata: {{- include "dunlin.metadata" (list . "gateway" (dict "annotations" $annotations)) | nindent 2 }}
 spec:
   {{- with $replicas }}
   replicas: {{ . }}

@@ -61,3 +61,9 @@
 {{- define "dunlin.node.admin" -}}
 http://{{ include "dunlin.domain" (list . "admin") | trimSuffix "." }}:9611
 {{- end }}
+
+{{/* `generate` is the default source, so a named Secret has priority, unless it is the one that the chart makes. */}}
+{{- define "dunlin.node.generatesCertificates" -}}
+{{- $isOwn := eq (include "dunlin.node.certificates" .) (printf "%s-node-certificates" (include "dunlin.name" .)) }}
+{{- if and (eq .Values.node.certificates.source "generate") $isOwn }}true{{ end }}
+{{- end }}

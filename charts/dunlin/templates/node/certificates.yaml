@@ -1,7 +1,7 @@
 {{- /* One certificate for the names of all nodes. */}}
 {{- $names := list "node.dunlin" "*.node.dunlin" }}
 {{- $name := include "dunlin.node.certificates" . }}
-{{- if eq .Values.node.certificates.source "generate" }}
+{{- if include "dunlin.node.generatesCertificates" . }}
 {{- $old := (lookup "v1" "Secret" (include "dunlin.namespace" .) $name).data }}
 apiVersion: v1
 kind: Secret
