@@ -212,6 +212,11 @@ async fn the_pages_for_new_users() -> Result<()> {
     run_node_test("tutorial.test.mjs", &places, String::new).await
 }
 
+#[tokio::test]
+async fn the_tested_page_matches_the_titles() -> Result<()> {
+    run_node_test("tested-page.test.mjs", &[], String::new).await
+}
+
 /// Starts a cluster with the files, arguments and environment that the Helm chart renders.
 #[tokio::test]
 async fn the_helm_chart() -> Result<()> {

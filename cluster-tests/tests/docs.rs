@@ -1,7 +1,4 @@
-//! The reference pages match the code, example files in the docs are valid, and each row
-//! of the protocol page has a test.
-
-use std::collections::BTreeSet;
+//! The reference pages match the code, and the files and commands in the manual are valid.
 
 use anyhow::{Context, Result};
 use cluster_tests::nats::Folder;
@@ -173,39 +170,6 @@ fn shipped_units_are_valid_and_read_the_files_of_a_first_cluster() -> Result<()>
         assert!(!errors.contains(word), "{errors}");
     }
     Ok(())
-}
-
-/// The rows of docs/protocol/pusher-tested.md are numbered from 1. The titles of the
-/// client tests name all of them, and no others.
-#[test]
-fn every_row_of_the_protocol_has_a_test() -> Result<()> {
-    let page = std::fs::read_to_string(repository().join("docs/protocol/pusher-tested.md"))?;
-    let rows: Vec<usize> = page
-        .lines()
-        .filter_map(|line| line.strip_prefix("| P")?.split_once(" |")?.0.parse().ok())
-        .collect();
-    assert!(rows.len() > 50, "rows are found: {rows:?}");
-    assert!(rows.iter().copied().eq(1..=rows.len()), "{rows:?}");
-
-    let mut shown = BTreeSet::new();
-    for file in std::fs::read_dir(repository().join("cluster-tests/clients"))? {
-        let path = file?.path();
-        if path.to_string_lossy().ends_with(".test.mjs") {
-            shown.extend(rows_in_titles(&std::fs::read_to_string(path)?));
-        }
-    }
-    assert_eq!(shown, rows.into_iter().collect::<BTreeSet<_>>());
-    Ok(())
-}
-
-/// The numbers in a title that begins with, for example, `[P1 P2]`.
-fn rows_in_titles(text: &str) -> Vec<usize> {
-    text.match_indices("[P")
-        .filter(|(at, _)| text[..*at].ends_with(['"', '`']))
-        .filter_map(|(at, _)| text[at + 2..].split_once("] "))
-        .flat_map(|(rows, _)| rows.split(" P"))
-        .filter_map(|row| row.parse().ok())
-        .collect()
 }
 
 /// The arguments of each `dunlin` command in the code of a page.

@@ -60,7 +60,10 @@ async fn only_the_token_in_the_data_directory_shows_users_without_a_token_file()
     let earlier = fs::read_to_string(&file)?;
     fs::set_permissions(&file, Permissions::from_mode(0o644))?;
 
-    let server = place.start("").await?;
+    // The command finds the only app by itself.
+    let server = place
+        .start("[[apps]]\nid = 'shop'\nkey = 'k'\nsecret = 's'")
+        .await?;
     assert_eq!(mode(&file), 0o600);
     for token in ["", &earlier] {
         let refused = look_up(&server, token).await?;

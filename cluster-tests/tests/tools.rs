@@ -38,6 +38,8 @@ async fn inspect_shows_the_state_of_a_dev_server() -> Result<()> {
         anyhow::ensure!(ended.status.success(), "{arguments:?}: {ended:?}");
         Ok(ended.stdout)
     };
+    let invalid = inspect(&["inspect", "channel", "r\u{e4}ume"], &server.admin, "").await?;
+    assert_eq!(invalid.status.code(), Some(64), "{invalid:?}");
     let shards = ask(&["inspect", "shards"]).await?;
     assert!(
         shards.contains("1024 shards") && shards.contains("lowest fence"),
@@ -195,6 +197,28 @@ async fn certificates_are_made_once_and_renewed_when_asked() -> Result<()> {
     let names = std::fs::read_dir(&dir)?.collect::<std::io::Result<Vec<_>>>()?;
     assert_eq!(names.len(), 4, "no other files are left: {names:?}");
     std::fs::remove_dir_all(&dir)?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_shared_certificate_serves_nodes_of_any_name() -> Result<()> {
+    let folder = cluster_tests::nats::Folder::new()?;
+    let certs = folder.path("certs").display().to_string();
+    for code in [0, 74] {
+        let made = run(["certs", "shared", &certs]).await?;
+        assert_eq!(made.status.code(), Some(code), "{made:?}");
+    }
+    for name in ["node.dunlin", "n1.node.dunlin", "shop-node-12.node.dunlin"] {
+        for purpose in ["sslclient", "sslserver"] {
+            let mut verify = std::process::Command::new("openssl");
+            verify
+                .current_dir(&certs)
+                .args(["verify", "-CAfile", "ca.crt"]);
+            verify.args(["-purpose", purpose, "-verify_hostname", name, "tls.crt"]);
+            let verified = verify.output()?;
+            assert!(verified.status.success(), "{verified:?}");
+        }
+    }
     Ok(())
 }
 

@@ -208,7 +208,7 @@ fn errors() -> String {
          - code `null` or 4301: a message was refused, such as a client event, or a message over the rate limit;\n\
          - code 4009 with the message that signing in was refused;\n\
          - code 4302: the watchlist is too long.\n\n\
-         A refused subscription gets a `pusher:subscription_error` event with `type`, `error` and `status`: `AuthError` has status 401; `InvalidChannel`, \
+         A refused subscription gets a `pusher:subscription_error` event with `type`, `error` and `status`: `AuthError` has status 401, or 403 if a token or a namespace does not allow it; `InvalidChannel`, `InvalidRewind`, \
          `InvalidUser` and `LimitReached` have 400, or 429 if the client subscribes too fast, or 403 if the channel is full.\n\n| code | meaning |\n|---|---|\n",
     );
     for reason in CloseReason::ALL {

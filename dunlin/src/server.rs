@@ -43,7 +43,9 @@ pub(crate) fn run(flags: &Flags<Single>, variables: &Variables) -> Result<(), Fa
             .as_ref()
             .map_or_else(String::new, |acme| {
                 let domains = acme.scope.domains.join(", ");
-                format!("  domains   {domains}   `dunlin status` reports a missing certificate\n")
+                format!(
+                    "  domains   {domains}   if no certificate arrives, `dunlin status` says why\n"
+                )
             });
         let greet = |clients, admin| {
             crate::output::greet(&format!(

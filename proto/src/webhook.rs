@@ -13,7 +13,7 @@ pub mod masking;
 /// The kinds of events, with Pusher's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "docs/webhooks.md describes the events")]
+#[expect(missing_docs, reason = "docs/protocol/webhooks.md has the events")]
 pub enum Kind {
     ChannelOccupied,
     ChannelVacated,

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { jwtVerify } from "jose";
 import { app } from "../support.mjs";
-import { CHANNEL, ISSUER, check, config, keyServer, newKey, now, run, test } from "./support.mjs";
+import { CHANNEL, ISSUER, appToken, check, config, keyServer, newKey, now, run, signer, test } from "./support.mjs";
 
 const key = newKey("RS256");
 const withKey = (more) => config({ ...ISSUER, public_key: key.pem, ...more });
@@ -29,6 +29,16 @@ test("jose and `token check` read what `token app` writes", async () => {
   assert.equal(payload.exp - payload.iat, 600);
   const { user, info, exp, subscribe, publish, client_events } = await accepts(config(), stdout);
   assert.deepEqual([user, info, exp, subscribe, publish, client_events], ["42", { a: 1 }, payload.exp, ["a*"], [], ["ab"]]);
+});
+
+test("`token check` says which protocols accept a token", async () => {
+  const text = `${config()}\n[apps.centrifuge]\ntokens = { secret = "token-secret" }`;
+  const sign = signer(Buffer.from("token-secret"), { alg: "HS256" });
+  const connection = await accepts(text, sign({ sub: "42", channels: ["news"] }));
+  assert.deepEqual([connection.user, connection.channels, connection.accepted_by], ["42", ["news"], ["Centrifuge connections"]]);
+  assert.deepEqual((await accepts(text, sign({ channel: "news" }))).accepted_by, ["Centrifuge subscriptions"]);
+  assert.deepEqual((await accepts(text, appToken({}))).accepted_by, ["Pusher clients, event streams and the HTTP API"]);
+  await refuses(text, sign({ sub: 42 }), 65, /for Centrifuge connections, the token has a user id that is not a string/);
 });
 
 test("`token check` names the reason", async (t) => {

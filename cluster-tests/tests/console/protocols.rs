@@ -60,6 +60,45 @@ async fn an_event_stream_is_found_by_its_token() -> Result<()> {
 }
 
 #[tokio::test]
+async fn an_absent_user_is_explained_with_the_cause_of_a_refused_token() -> Result<()> {
+    for (claims, reason, cause) in [
+        (
+            json!({ "sub": "42", "exp": 1 }),
+            "expired_token",
+            "refused in this app (expired_token",
+        ),
+        (
+            json!({ "sub": 42 }),
+            "bad_token",
+            "a user id that is not a string",
+        ),
+    ] {
+        let server = Dev::start().await?;
+        let token = sign(
+            &Secret::new("token-secret"),
+            &json!({ "alg": "HS256" }),
+            &claims,
+        );
+        let mut client = Pusher::open(&server, "/connection/websocket").await?;
+        client
+            .send(&json!({ "id": 1, "connect": { "token": token } }))
+            .await?;
+        let operator = Operator::at(&server.admin);
+        operator
+            .sees(
+                "inspect/errors",
+                json!({ "groups": [{ "reason": reason }] }),
+            )
+            .await?;
+        publish(&server, "news", "e", "{}").await?;
+        operator
+            .explains("user=42&channel=news", "not_connected", cause)
+            .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_client_of_centrifuge_is_found_by_its_token() -> Result<()> {
     let server = Dev::start().await?;
     let operator = Operator::at(&server.admin);

@@ -91,6 +91,23 @@ pub(crate) fn node(
     days: u32,
 ) -> Result<Pair, Error> {
     node_name::check(name)?;
+    issue(authority, name, dns_name(name), now, days)
+}
+
+/// Creates one certificate for the names of all nodes, signed by the authority.
+pub(crate) fn shared(authority: &Pair, now: UnixTime, days: u32) -> Result<Pair, Error> {
+    let name = "nodes".parse().expect("a valid name");
+    issue(authority, &name, format!("*.{DOMAIN}"), now, days)
+}
+
+/// `pattern`: the DNS name that must cover the node `name`.
+fn issue(
+    authority: &Pair,
+    name: &NodeId,
+    pattern: String,
+    now: UnixTime,
+    days: u32,
+) -> Result<Pair, Error> {
     let Identity { chain, key } = authority.identity()?;
     let root = &chain[0];
     let signing =
@@ -106,7 +123,7 @@ pub(crate) fn node(
     params
         .distinguished_name
         .push(DnType::CommonName, name.as_str());
-    for dns in [DOMAIN.to_owned(), dns_name(name)] {
+    for dns in [DOMAIN.to_owned(), pattern] {
         let dns = dns.try_into()?;
         params.subject_alt_names.push(rcgen::SanType::DnsName(dns));
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Event, Kind, Operation, Subject};
 use crate::channel::ChannelKey;
+use crate::error::ErrorCode;
 use crate::id::{AppId, ConnectionId};
 
 /// Most bytes of events. The rest of the 16 MiB is for the tables.
@@ -140,6 +141,21 @@ impl Record {
                 kind => kind == Kind::Refusal && event.users.is_empty(),
             };
             is_anonymous && event.is_in(key)
+        })
+    }
+
+    /// The refused tokens of connections to an app that have no user, the newest first.
+    pub fn refused_tokens(&self, app: &AppId) -> Vec<&Event> {
+        let reasons =
+            [ErrorCode::BadToken, ErrorCode::ExpiredToken].map(|code| Some(code.as_str()));
+        self.newest(|event| {
+            matches!(
+                event.operation,
+                Some(Operation::Connect | Operation::SignIn)
+            ) && reasons.contains(&event.reason.as_deref())
+                && event.users.is_empty()
+                && event.channel.is_none()
+                && event.app.as_ref() == Some(app)
         })
     }
 

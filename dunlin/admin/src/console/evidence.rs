@@ -23,6 +23,8 @@ use crate::{Admin, Role};
 
 /// Most events of a channel that belong to no user.
 const ANONYMOUS_MAX: usize = 16;
+/// Refused tokens among these events. They concern no particular channel.
+const TOKENS_MAX: usize = 3;
 
 /// The parts of this process that have evidence.
 #[derive(Default)]
@@ -140,6 +142,7 @@ async fn clients(
         let anonymous = record
             .anonymous(key)
             .into_iter()
+            .chain(record.refused_tokens(&key.app).into_iter().take(TOKENS_MAX))
             .filter(|event| !evidence.events.contains(event));
         evidence.anonymous = anonymous.take(ANONYMOUS_MAX).cloned().collect();
         evidence

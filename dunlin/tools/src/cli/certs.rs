@@ -16,6 +16,9 @@ use proto::time::UnixTime;
 
 use crate::certs::{self, Error, Pair};
 
+/// The life of certificates from the commands without `--valid-days`.
+const VALID_DAYS: u32 = 3_650;
+
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(subcommand)]
@@ -54,11 +57,19 @@ enum Command {
         #[arg(required = true)]
         names: Vec<NodeId>,
     },
+    /// Create one certificate for all nodes, as the Helm chart uses it: tls.crt and tls.key. Also creates the authority if it does not exist.
+    Shared {
+        /// Directory for the files; created if it does not exist.
+        #[arg(value_parser = values::path())]
+        dir: PathBuf,
+    },
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     match &options.command {
-        Command::Init { dir, valid_days } => init(dir, *valid_days),
+        Command::Init { dir, valid_days } => init(dir, *valid_days).inspect(|()| {
+            eprintln!("dunlin: next, run dunlin certs node {} NAME", dir.display());
+        }),
         Command::Node {
             dir,
             name,
@@ -66,17 +77,29 @@ pub fn run(options: &Options) -> Result<(), Failure> {
             renew,
         } => node(dir, name, *valid_days, *renew),
         Command::Cluster { dir, names } => cluster(dir, names),
+        Command::Shared { dir } => shared(dir),
     }
 }
 
 fn cluster(dir: &Path, names: &[NodeId]) -> Result<(), Failure> {
-    const VALID_DAYS: u32 = 3_650;
     let is_missing = |name: &str| !Files::of(dir, name).certificate.exists();
     if is_missing("ca") {
         init(dir, VALID_DAYS)?;
     }
     let mut missing = names.iter().filter(|name| is_missing(name.as_str()));
     missing.try_for_each(|name| node(dir, name, VALID_DAYS, false))
+}
+
+fn shared(dir: &Path) -> Result<(), Failure> {
+    let files = Files::of(dir, "tls");
+    files.refuse_existing("to renew the certificate, move tls.crt and tls.key away first")?;
+    cluster(dir, &[])?;
+    let authority = Files::of(dir, "ca").read()?;
+    files.write(&certs::shared(&authority, now(), VALID_DAYS).map_err(failed)?)?;
+    eprintln!(
+        "dunlin: created a certificate for all nodes, valid for {VALID_DAYS} days. Nodes need ca.crt, tls.crt and tls.key"
+    );
+    Ok(())
 }
 
 /// The files of a certificate and its key.
@@ -123,7 +146,7 @@ impl Files {
     }
 
     /// Writes both files under other names first, so that a full disk does not destroy
-    /// existing files.
+    /// existing files. Prints their paths.
     fn write(&self, pair: &Pair) -> Result<(), Failure> {
         write_new(&temporary_path(&self.key), pair.key.expose(), 0o600)?;
         write_new(&temporary_path(&self.certificate), &pair.certificate, 0o644)?;
@@ -131,6 +154,7 @@ impl Files {
             std::fs::rename(temporary_path(file), file)
                 .map_err(|error| could_not_write(file, error))?;
         }
+        println!("{}\n{}", self.certificate.display(), self.key.display());
         Ok(())
     }
 }
@@ -172,13 +196,10 @@ fn init(dir: &Path, valid_days: u32) -> Result<(), Failure> {
         "with a new authority, new nodes could not connect to the existing ones; use another directory for another cluster",
     )?;
     files.write(&certs::authority(now(), valid_days).map_err(failed)?)?;
-    println!("{}", files.certificate.display());
-    println!("{}", files.key.display());
     eprintln!(
         "dunlin: created a certificate authority, valid for {valid_days} days. Do not copy {} to servers: anyone with this key \
-         can add a node to the cluster. Next: dunlin certs node {} NAME",
-        files.key.display(),
-        dir.display()
+         can add a node to the cluster",
+        files.key.display()
     );
     Ok(())
 }
@@ -192,8 +213,6 @@ fn node(dir: &Path, name: &NodeId, valid_days: u32, renew: bool) -> Result<(), F
     let authority = Files::of(dir, "ca");
     let pair = certs::node(&authority.read()?, name, now(), valid_days).map_err(failed)?;
     files.write(&pair)?;
-    println!("{}", files.certificate.display());
-    println!("{}", files.key.display());
     eprintln!(
         "dunlin: created a certificate for node {name}, valid for {valid_days} days. Copy {}, {} and {} to the \
          --certs directory of the node. Do not copy {} to servers",

@@ -62,7 +62,7 @@ pub(super) enum Question {
 
 pub(super) fn inspect(question: &Question) -> Result<(), Failure> {
     match question {
-        Question::User { id, app, at } => clients::user(at, &app.id(), id),
+        Question::User { id, app, at } => clients::user(at, &app.id(at), id),
         Question::Connection { id, at } => clients::connection(at, *id),
         Question::Lagging(filter) => clients::lagging(filter),
         Question::Errors(filter) => clients::errors(filter),
@@ -75,31 +75,37 @@ pub(super) fn inspect(question: &Question) -> Result<(), Failure> {
 
 #[derive(Debug, Args)]
 pub(super) struct AppChoice {
-    /// Id of the app [default: app-id].
+    /// Id of the app [default: the only app, otherwise app-id].
     #[arg(long, value_name = "ID", value_parser = values::text::<AppId>())]
     app: Option<AppId>,
 }
 
 impl AppChoice {
-    fn id(&self) -> AppId {
-        let default = || "app-id".parse().expect("a valid id");
-        self.app.clone().unwrap_or_else(default)
+    fn id(&self, at: &AdminTarget) -> AppId {
+        let named = self.app.clone().or_else(|| apps::only(at));
+        named.unwrap_or_else(|| "app-id".parse().expect("a valid id"))
     }
 
-    /// A name in Redis implies Mastodon, unless another app is named: Centrifuge has such names too.
-    fn key(&self, name: &str) -> Result<ChannelKey, Failure> {
-        let app = mastodon::app();
-        if self.app.as_ref().is_none_or(|named| *named == app)
-            && let Some(channel) = name.strip_prefix("timeline:").and_then(mastodon::channel)
-        {
-            return Ok(ChannelKey { app, channel });
+    fn key(&self, name: &str, at: &AdminTarget) -> Result<ChannelKey, Failure> {
+        if let Some(key) = self.timeline(name) {
+            return Ok(key);
         }
         let channel =
             ChannelName::new(name, Alphabet::Wide).map_err(|error| Exit::Usage.with(error))?;
         Ok(ChannelKey {
-            app: self.id(),
+            app: self.id(at),
             channel,
         })
+    }
+
+    /// A name in Redis implies Mastodon, unless another app is named: Centrifuge has such names too.
+    fn timeline(&self, name: &str) -> Option<ChannelKey> {
+        let app = mastodon::app();
+        let channel = mastodon::channel(name.strip_prefix("timeline:")?)?;
+        self.app
+            .as_ref()
+            .is_none_or(|named| *named == app)
+            .then_some(ChannelKey { app, channel })
     }
 }
 
@@ -112,8 +118,8 @@ pub(super) struct ChannelChoice {
 }
 
 impl ChannelChoice {
-    pub(super) fn key(&self) -> Result<ChannelKey, Failure> {
-        self.app.key(&self.name)
+    pub(super) fn key(&self, at: &AdminTarget) -> Result<ChannelKey, Failure> {
+        self.app.key(&self.name, at)
     }
 }
 
@@ -217,7 +223,7 @@ mod tests {
             let choice = AppChoice {
                 app: app.parse().ok(),
             };
-            choice.key(name).map(|key| key.to_string()).ok()
+            choice.timeline(name).map(|key| key.to_string())
         };
         for app in ["", "_mastodon"] {
             assert_eq!(
@@ -225,8 +231,7 @@ mod tests {
                 "_mastodon/private-public.local"
             );
         }
-        assert_eq!(key("", "timeline").unwrap(), "app-id/timeline");
-        assert_eq!(key("chat", "timeline:7").unwrap(), "chat/timeline:7");
-        assert_eq!(key("", "r\u{e4}ume"), None);
+        assert_eq!(key("", "timeline"), None);
+        assert_eq!(key("chat", "timeline:7"), None);
     }
 }

@@ -122,7 +122,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         }
         Question::Console(question) => return console::inspect(question),
         Question::Channel { channel, at } => {
-            let key = channel.key()?;
+            let key = channel.key(at)?;
             let mut query = form_urlencoded::Serializer::new(String::from("channel?"));
             query
                 .append_pair("app", key.app.as_str())

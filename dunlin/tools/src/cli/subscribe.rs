@@ -275,7 +275,10 @@ impl Stream {
                 // The first block has only an `id`. It confirms the subscription.
                 if !std::mem::replace(was_live, true) {
                     reports
-                        .send(Report::Note(format!("subscribed at {}", server.url)))
+                        .send(Report::Note(format!(
+                            "subscribed at {} (event stream)",
+                            server.url
+                        )))
                         .await?;
                 }
                 // The cursor moves only after the report was passed on.
@@ -323,7 +326,7 @@ impl Socket {
                     self.move_to(channel, position);
                     pending = pending.saturating_sub(1);
                     if pending == 0 && !std::mem::replace(was_live, true) {
-                        let note = format!("subscribed at {}", server.url);
+                        let note = format!("subscribed at {} (WebSocket)", server.url);
                         reports.send(Report::Note(note)).await?;
                     }
                 }

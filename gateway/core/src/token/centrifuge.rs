@@ -72,7 +72,7 @@ pub(super) fn verify(
     let mut terms: Terms = claims.select(&TERMS).map_err(invalid)?;
     terms.user = claims
         .get(&keys.user_claim)
-        .map_err(invalid)?
+        .map_err(|_| Error::Malformed("has a user id that is not a string"))?
         .unwrap_or_default();
     if terms.channel.is_empty() != (purpose == Purpose::Connection) {
         return Err(Error::Malformed(

@@ -57,6 +57,17 @@ impl Grant {
     pub fn to_json(&self) -> Value {
         let texts = |patterns: &[Pattern]| Vec::from_iter(patterns.iter().map(Pattern::to_string));
         let info = self.user.as_ref().and_then(|user| user.info.as_deref());
+        if let Some(terms) = &self.terms {
+            let named = [&terms.channel]
+                .into_iter()
+                .chain(&terms.channels)
+                .chain(terms.subs.keys());
+            return json!({
+                "user": self.user.as_ref().map(|user| &user.id),
+                "exp": terms.expire_at.filter(|at| *at > 0),
+                "channels": Vec::from_iter(named.filter(|name| !name.is_empty())),
+            });
+        }
         json!({
             "user": self.user.as_ref().map(|user| &user.id),
             "info": info.and_then(|info| serde_json::from_str::<Value>(info).ok()),

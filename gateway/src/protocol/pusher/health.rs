@@ -1,4 +1,5 @@
-//! Health checks of load balancers at the client address, compatible with other Pusher servers:
+//! Health checks of load balancers at the client address, compatible with other servers:
+//! `/health` (Centrifugo),
 //! `/up` (Reverb, Sockudo), `/up/{app}` and `/live` (Sockudo), `/ready` and `/accept-traffic`
 //! (Sockudo, Soketi), and `/`, the default of most load balancers. A gateway that does not
 //! serve yet refuses connections. During a shutdown, while it still accepts clients, it answers
@@ -30,6 +31,7 @@ pub(super) fn routes() -> Router<Context> {
     Router::new()
         .route("/up", probe(|context, _| unless_draining(context, OK)))
         .route("/live", probe(|_, _| OK))
+        .route("/health", probe(|_, _| OK))
         .route("/ready", probe(|context, _| unless_draining(context, OK)))
         .route("/up/{app}", probe(app))
         .route("/accept-traffic", probe(accepts))

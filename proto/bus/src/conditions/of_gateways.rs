@@ -113,7 +113,7 @@ kinds! {
         "acme_certificate_missing",
         Impact::Outage,
         "The server cannot get a certificate",
-        "Remove the cause. The server tries again by itself, and at once after a restart.",
+        "Remove the cause that the condition names. The server tries again by itself, and at once after a restart.",
     );
 
     /// The order has failed, but the previous certificate is still valid.

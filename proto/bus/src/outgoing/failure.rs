@@ -111,9 +111,12 @@ fn of_alert(alert: Alert) -> String {
         | Alert::CertificateRevoked
         | Alert::CertificateUnknown
         | Alert::UnknownCA
-        | Alert::DecryptError
-        | Alert::AccessDenied => {
+        | Alert::DecryptError => {
             "the server refuses the client certificate, or the lack of one: it needs a valid certificate for client authentication, from an authority that it trusts".to_owned()
+        }
+        // A server with rustls, such as Dunlin, sends this alert while it has no certificate.
+        Alert::AccessDenied => {
+            "the server has no certificate for this host name yet, or refuses this client: its log has the reason, and for Dunlin `dunlin status`".to_owned()
         }
         Alert::ProtocolVersion => {
             format!("the server has no version of TLS in common with this process: {VERSIONS}")

@@ -327,12 +327,19 @@ impl Case {
                 );
             }
         };
-        let mut anonymous = self.replies().flat_map(|evidence| &evidence.anonymous);
-        if let Some(refusal) =
-            anonymous.find(|event| event.kind == Kind::Refusal && event.at.abs_diff(at) < RECENT_MS)
-        {
+        let anonymous = self.replies().flat_map(|evidence| &evidence.anonymous);
+        let refusal = anonymous
+            .filter(|event| event.kind == Kind::Refusal && event.at.abs_diff(at) < RECENT_MS)
+            .filter(|event| event.channel.is_some() || open == 0)
+            .min_by_key(|event| event.channel.is_none());
+        if let Some(refusal) = refusal {
+            let place = if refusal.channel.is_some() {
+                "channel"
+            } else {
+                "app"
+            };
             reason += &format!(
-                "; a client without a known user was refused in this channel ({})",
+                "; a client without a known user was refused in this {place} ({})",
                 cause(refusal)
             );
         }

@@ -3,6 +3,7 @@
 use admin_core::api::usage::Usage;
 use clap::Args;
 use dunlin_config::exit::Failure;
+use proto::id::AppId;
 
 use super::text::{note_missing, word};
 use super::{AdminTarget, Route, show};
@@ -38,6 +39,16 @@ pub(super) fn run(Options { prefix, at }: &Options) -> Result<(), Failure> {
     }
     note_missing(&all.unanswered);
     Ok(())
+}
+
+/// The app of a server that has exactly one. If the server does not answer, the caller's own
+/// request reports that.
+pub(super) fn only(at: &AdminTarget) -> Option<AppId> {
+    let usage: Usage = Route::new("apps/usage").get(at).ok()?;
+    match &usage.apps[..] {
+        [app] if usage.next.is_none() => app.id.as_str().parse().ok(),
+        _ => None,
+    }
 }
 
 fn tables(usage: &Usage) -> String {

@@ -82,7 +82,7 @@ impl Pages {
 
 pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(), Failure> {
     let route = Route::new("channels")
-        .with("app", &app.id())
+        .with("app", &app.id(&pages.at))
         .with_optional("prefix", prefix.as_ref());
     let mut found = pages.read::<ChannelList>(
         (route, "after"),
@@ -106,7 +106,7 @@ pub(super) fn list(ListOptions { prefix, app, pages }: &ListOptions) -> Result<(
 }
 
 pub(super) fn members(MemberOptions { channel, pages }: &MemberOptions) -> Result<(), Failure> {
-    let route = route_of(channel, "channel/members")?;
+    let route = route_of(channel, "channel/members", &pages.at)?;
     let found = pages.read::<MemberList>(
         (route, "after"),
         |all| (all.members.len(), &all.next),
@@ -127,7 +127,7 @@ pub(super) fn members(MemberOptions { channel, pages }: &MemberOptions) -> Resul
 }
 
 pub(super) fn history(options: &HistoryOptions) -> Result<(), Failure> {
-    let route = route_of(&options.channel, "channel/history")?
+    let route = route_of(&options.channel, "channel/history", &options.pages.at)?
         .with_optional("search", options.search.as_ref())
         .with_optional("event", options.event.as_ref());
     let found = options.pages.read::<History>(
@@ -176,8 +176,8 @@ fn messages(found: &History) -> String {
     }
 }
 
-fn route_of(channel: &ChannelChoice, path: &str) -> Result<Route, Failure> {
-    let key = channel.key()?;
+fn route_of(channel: &ChannelChoice, path: &str, at: &AdminTarget) -> Result<Route, Failure> {
+    let key = channel.key(at)?;
     Ok(Route::new(path)
         .with("app", &key.app)
         .with("name", &key.channel))

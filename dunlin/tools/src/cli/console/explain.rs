@@ -1,6 +1,6 @@
 //! `dunlin explain`: says what became of a message for one user, with the evidence.
 
-use admin_core::api::console::Explanation;
+use admin_core::api::console::{Explanation, Verdict};
 use clap::{ArgGroup, Args};
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{AdminTarget, AppChoice, Route, show, text};
-use crate::terminal::one_line;
+use crate::terminal::{note, one_line};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("recipient").required(true).args(["user", "connection"]))]
@@ -40,7 +40,7 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let key = options.app.key(&options.channel)?;
+    let key = options.app.key(&options.channel, &options.server)?;
     let found: Explanation = Route::new("explain")
         .with("app", &key.app)
         .with("channel", &key.channel)
@@ -63,6 +63,11 @@ pub fn run(options: &Options) -> Result<(), Failure> {
     parts.push(text::evidence(&found.connections, &found.events));
     parts.retain(|part| !part.is_empty());
     show(&options.server, &found, |_| parts.join("\n"))?;
+    if found.verdict == Verdict::NotSubscribed {
+        note(
+            "`dunlin inspect user` and `inspect connection` list the present subscriptions; check them for a mistyped name",
+        );
+    }
     text::note_unanswered(&found.unanswered);
     Ok(())
 }

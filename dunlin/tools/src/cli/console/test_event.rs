@@ -30,7 +30,7 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), Failure> {
-    let (key, at) = (options.channel.key()?, &options.at);
+    let (key, at) = (options.channel.key(&options.at)?, &options.at);
     let body = json!({ "app": key.app, "name": key.channel, "event": options.event, "data": options.data });
     let Some(receipt) = options
         .confirmation

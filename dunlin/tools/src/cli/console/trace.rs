@@ -67,10 +67,10 @@ impl Options {
     fn route(&self) -> Result<Route, Failure> {
         let route = Route::new("trace");
         Ok(match (&self.user, &self.connection, &self.channel) {
-            (Some(user), ..) => route.with("app", &self.app.id()).with("user", user),
+            (Some(user), ..) => route.with("app", &self.app.id(&self.at)).with("user", user),
             (_, Some(id), _) => route.with("connection", id),
             (.., Some(name)) => {
-                let key = self.app.key(name)?;
+                let key = self.app.key(name, &self.at)?;
                 route.with("app", &key.app).with("channel", &key.channel)
             }
             _ => route.with("all", &self.all),

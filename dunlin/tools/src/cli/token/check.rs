@@ -7,7 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use dunlin_config::outgoing;
-use gateway::core::token::{self, Error, Grant};
+use gateway::core::token::{self, Error, Grant, Purpose};
 use proto::app::App;
 use proto_bus::outgoing::http::Client;
 
@@ -45,10 +45,11 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
             Ok(_) if !app.enabled => {
                 refusals.push((app, "the token is valid, but the app is disabled".into()));
             }
-            Ok(grant) => {
-                let mut grant = grant.to_json();
-                grant["app"] = app.id.as_str().into();
-                println!("{}", json(&grant));
+            Ok((grant, uses)) => {
+                let mut report = grant.to_json();
+                report["app"] = app.id.as_str().into();
+                report["accepted_by"] = uses.into();
+                println!("{}", json(&report));
                 return Ok(());
             }
             Err(why) => refusals.push((app, why)),
@@ -89,14 +90,38 @@ fn read_token() -> Result<String, Failure> {
     Ok(token)
 }
 
-async fn verify(app: &App, token: &str) -> Result<Grant, String> {
-    let verified = match token::verify(app, &|_| None, token, now()) {
+/// The grant of a token with the uses that accept it, or the reason of each use.
+async fn verify(app: &App, token: &str) -> Result<(Grant, Vec<&'static str>), String> {
+    let (mut grant, mut uses, mut reasons) = (None, Vec::new(), Vec::new());
+    for (purpose, name) in [
+        (
+            Purpose::App,
+            "Pusher clients, event streams and the HTTP API",
+        ),
+        (Purpose::Connection, "Centrifuge connections"),
+        (Purpose::Subscription, "Centrifuge subscriptions"),
+    ] {
+        let verified = verify_for(purpose, app, token).await;
+        match verified {
+            _ if app.centrifuge.is_none() => return verified.map(|grant| (grant, vec![name])),
+            Ok(found) => {
+                grant.get_or_insert(found);
+                uses.push(name);
+            }
+            Err(why) => reasons.push(format!("for {name}, {why}")),
+        }
+    }
+    Ok((grant.ok_or_else(|| reasons.join("; "))?, uses))
+}
+
+async fn verify_for(purpose: Purpose, app: &App, token: &str) -> Result<Grant, String> {
+    let verified = match token::verify_for(purpose, app, &|_| None, token, now()) {
         Err(Error::UnknownKey(missing)) => {
             let set = gateway::tokens::fetch(&Client::new(outgoing::proxies()), &missing.url).await;
             let set =
                 set.map_err(|why| format!("could not fetch the keys of the issuer: {why}"))?;
             let set = Arc::new(set);
-            token::verify(app, &|_| Some(Arc::clone(&set)), token, now())
+            token::verify_for(purpose, app, &|_| Some(Arc::clone(&set)), token, now())
         }
         verified => verified,
     };

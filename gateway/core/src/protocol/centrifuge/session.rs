@@ -407,6 +407,15 @@ impl Centrifuge {
     ) -> Result<(), Refusal> {
         if let Err(Failure::Token(error)) = &answer.result {
             context.count(Metric::AuthFailed(error.reason()));
+            // The words that the client gets, which are noted too, name no cause except expiry.
+            if *error != crate::token::Error::Expired {
+                context.note_refusal(
+                    Operation::SignIn,
+                    None,
+                    error.code().as_str(),
+                    &error.to_string(),
+                );
+            }
         }
         match &question.then {
             Then::Connect => self.authenticated(answer, settings, context),

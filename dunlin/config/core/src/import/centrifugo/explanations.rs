@@ -173,7 +173,11 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         DIFFERENT,
         "metrics and the dashboard are at the address `admin`; see also metrics_listen",
     ),
-    ("health.enabled", DIFFERENT, "probe /ready or /live"),
+    (
+        "health.enabled",
+        DIFFERENT,
+        "/health is always served at the client address; /ready also fails during a shutdown",
+    ),
     (
         "log.level=info log.file",
         DIFFERENT,
