@@ -44,7 +44,8 @@ withHelm("under an autoscaler, replicas are left out unless that would reset the
   for (const [name, metadata, values, replicas] of cases) {
     const all = await objects({ from, values: { ...SCALED, "global.live": { metadata, spec: { replicas: 5 } }, ...values } });
     const { spec, metadata: { annotations } } = find(all, "Deployment", "gateway");
-    assert.deepEqual([spec.replicas, annotations], [replicas, replicas ? undefined : { "dunlin/replicas": "autoscaler" }], name);
+    const others = Object.entries(annotations).filter(([key]) => !key.startsWith("dunlin/warning-"));
+    assert.deepEqual([spec.replicas, others], [replicas, replicas ? [] : [["dunlin/replicas", "autoscaler"]]], name);
   }
   assert.equal(find(await objects({ values: SCALED }), "Deployment", "gateway").spec.replicas, undefined);
   assert.equal(find(await objects({ values: { "gateway.replicas": 0 } }), "Deployment", "gateway").spec.replicas, 0);
