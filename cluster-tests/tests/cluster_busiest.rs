@@ -53,6 +53,14 @@ async fn every_process_lists_the_hot_channels_of_all_nodes_first() -> Result<()>
     let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
     let hot = [(many.as_str(), MANY), (large.as_str(), LARGE)];
     let at = &cluster.node("n3").admin;
+    // Each node ends its first period at its own time, also one without hot channels.
+    eventually_within(SETTLES, "all nodes have counted", async || {
+        let list = Cluster::inspect(at, "busiest").await.ok()?;
+        let mut nodes = list["nodes"].as_array()?.iter();
+        let have_counted = nodes.all(|node| node["period_ms"].as_u64() > Some(0));
+        have_counted.then_some(())
+    })
+    .await;
     let mut list = None;
     // A round may be divided between two periods, and gateways report subscribers some
     // seconds after the first publication.
