@@ -26,7 +26,7 @@ use crate::core::disk::{Entry, Receipt};
 use crate::core::feed::{self, FeedItem};
 use crate::core::serving::checkpoint::ShardCheckpoint;
 use crate::core::serving::reports::Reports;
-use crate::core::serving::shards::{Input, Lease, Part, Shards};
+use crate::core::serving::shards::{Input, Lease, Part, Recruiter, Shards};
 use crate::core::shard::effect::{Count, Effect, ToEgress, ToWorker};
 use crate::core::shard::work::Work;
 use crate::core::webhooks::dispatcher;
@@ -54,9 +54,6 @@ const BLOCKED_LONG: Duration = Duration::from_secs(5);
 const RAISED: Duration = Duration::from_millis(2_500);
 /// After this number of ticks, the worker reports that shards lack a standby.
 const LACKS_STANDBY: u32 = 10;
-/// Most shards that get new standbys at a time. Each new standby receives the whole
-/// shard.
-const RECRUITS_MAX: usize = 64;
 
 /// What other tasks send to a worker.
 #[derive(Debug)]
@@ -127,6 +124,7 @@ pub(crate) struct Worker {
     members: HashMap<AppId, i64>,
     memory: Reporter,
     reports: Reports,
+    recruiter: Recruiter,
     sketch: Sketch,
     /// The busiest channels of the last period, for the ingress.
     busiest: watch::Sender<Arc<busiest::Period>>,
@@ -170,6 +168,7 @@ impl Worker {
             members: HashMap::new(),
             memory,
             reports: Reports::default(),
+            recruiter: Recruiter::default(),
             sketch: Sketch::new(Timestamp::now()),
             busiest: watch::Sender::default(),
             checked_at: Timestamp::now(),
@@ -227,13 +226,19 @@ impl Worker {
                 // Also before the mail, so that a busy worker ticks, too.
                 _ = tick.tick() => self.tick(),
                 () = turn.tick() => self.check_leases(),
-                () = recruit.tick() => self.recruit(),
+                () = recruit.tick() => {
+                    let targets = &self.known.snapshot.targets;
+                    self.recruiter.plan(Timestamp::now(), &self.shards, targets);
+                    self.recruit()
+                }
                 Some(input) = news.recv() => {
                     let mut inputs = vec![input];
                     while let Ok(more) = news.try_recv() {
                         inputs.push(more);
                     }
-                    self.handle(inputs)
+                    let mut effects = self.handle(inputs);
+                    effects.extend(self.recruit());
+                    effects
                 }
                 mail = mail.recv() => match mail {
                     Some(Mail::Inputs(inputs)) => self.handle(inputs),
@@ -361,16 +366,13 @@ impl Worker {
         self.handle([Input::Leases(Arc::clone(&self.known.leases))])
     }
 
-    /// Tells shards which standbys they should have, if they have others. Shards without
-    /// a standby come first.
+    /// Tells shards which standbys they should have, as far as these have room.
     fn recruit(&mut self) -> Vec<ToEgress> {
-        let differing = self.shards.wanted_standbys(&self.known.snapshot.targets);
-        let wants = differing.map(|(shard, standbys)| Input::Want { shard, standbys });
-        let wants: Vec<Input> = wants.take(RECRUITS_MAX).collect();
-        if wants.is_empty() {
-            return Vec::new();
+        let (now, mut effects) = (Timestamp::now(), Vec::new());
+        while let Some(want) = self.recruiter.next(now, &self.shards) {
+            effects.extend(self.handle([want]));
         }
-        self.handle(wants)
+        effects
     }
 
     fn tick(&mut self) -> Vec<ToEgress> {

@@ -396,6 +396,27 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
     Ok(())
 }
 
+/// The state of a dead node's shards needs many times as long to cross the network as a standby
+/// may be silent.
+#[tokio::test]
+async fn shards_get_new_standbys_over_a_slow_network() -> Result<()> {
+    let (mut cluster, proxies) = behind_proxies().await?;
+    let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
+    let history = vec!["x".repeat(8_000); 3];
+    for channel in 0..1_000 {
+        publisher
+            .publish_batch(&format!("full-{channel}"), &history)
+            .await?;
+    }
+    for proxy in proxies.values() {
+        proxy.throttle(2_500_000);
+    }
+    cluster.kill_node("n3").await?;
+    let took = is_made_up_for(&cluster).await;
+    println!("over a slow network, shards had a standby again after {took:?}");
+    Ok(())
+}
+
 /// Cuts connections between nodes again and again, each time for longer than their idle
 /// timeout.
 async fn cut_again_and_again(

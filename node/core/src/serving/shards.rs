@@ -13,6 +13,7 @@
 //! | `ownership` | starts and stops shards |
 //! | `requests` | passes a request to its shard, queues it, or redirects it |
 //! | `standbys` | applies what standbys report |
+//! | `recruiting` | decides when a shard gets new standbys |
 //! | `gateways` | passes on what is known about gateways |
 //! | `leases`, `memory`, `writing` | applies leases, the memory budget, the log on disk |
 //! | `describing` | answers operators |
@@ -22,6 +23,7 @@ mod gateways;
 mod leases;
 mod memory;
 mod ownership;
+mod recruiting;
 mod requests;
 mod standbys;
 mod writing;
@@ -52,6 +54,7 @@ use crate::webhooks::endpoints::Endpoints;
 pub use gateways::GatewaysWithoutMembers;
 use gateways::MemberReports;
 pub use leases::Lease;
+pub use recruiting::Recruiter;
 use requests::{Backlog, GatewayRequest};
 
 /// Most decisions that one shard holds for standbys and leases. Beyond it, requests

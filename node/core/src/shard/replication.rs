@@ -163,8 +163,7 @@ impl Replication {
         pieces: impl Fn(&ChannelKey) -> Option<P>,
     ) {
         for peer in &mut self.peers {
-            let unconfirmed = peer.unconfirmed.iter().map(|record| record.bytes());
-            let mut bytes: usize = unconfirmed.sum();
+            let mut bytes = peer.unconfirmed_bytes();
             while let Stage::Filling {
                 channels,
                 whole: whole @ None,
@@ -361,6 +360,12 @@ impl Replication {
     /// The standbys, and whether each one counts.
     pub fn standbys(&self) -> impl Iterator<Item = (&NodeRef, bool)> {
         self.peers.iter().map(|peer| (&peer.node, peer.counts()))
+    }
+
+    /// The standbys that are being filled, with the bytes that they have not confirmed.
+    pub fn filling(&self) -> impl Iterator<Item = (&NodeRef, usize)> {
+        let filling = self.peers.iter().filter(|peer| !peer.counts());
+        filling.map(|peer| (&peer.node, peer.unconfirmed_bytes()))
     }
 
     /// The standbys that have not been given up.

@@ -1,3 +1,5 @@
+mod recruiting;
+
 use super::*;
 use crate::cluster::agreed::Replicas;
 use crate::cluster::gone::Gone;

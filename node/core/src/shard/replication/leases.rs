@@ -37,7 +37,7 @@ impl Leases {
 
     /// Whether a standby has been silent for so long that owners continue without
     /// it.
-    pub(super) fn is_silent(&self, now: Timestamp, node: &NodeRef) -> bool {
+    pub fn is_silent(&self, now: Timestamp, node: &NodeRef) -> bool {
         let pair = self.pairs.get(node);
         pair.is_some_and(|pair| pair.is_lost(now))
     }

@@ -90,6 +90,10 @@ impl Peer {
         self.unconfirmed.push_back(record);
     }
 
+    pub(super) fn unconfirmed_bytes(&self) -> usize {
+        self.unconfirmed.iter().map(|record| record.bytes()).sum()
+    }
+
     /// Whether decisions wait for this standby.
     pub(super) fn counts(&self) -> bool {
         !matches!(self.stage, Stage::Filling { .. })

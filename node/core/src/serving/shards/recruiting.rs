@@ -1,0 +1,151 @@
+//! The pace at which the shards of a worker get new standbys.
+//!
+//! A new standby receives the whole shard, on the stream that also carries beats. If too much is
+//! queued there, echoes come late, and the owner drops that node as the standby of all its shards.
+//! It would then begin again, and never finish. So a shard waits while the unconfirmed state of
+//! others fills the window of its new standby. The window follows the delay of echoes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proto::id::NodeRef;
+use proto::shard::ShardId;
+use proto::time::Timestamp;
+
+use super::{Input, Shards};
+use crate::cluster::placement::Targets;
+
+/// Most shards whose standbys change in one round.
+const SHARDS_MAX: usize = 64;
+/// The limits of a window, in bytes. The workers of a node take equal parts of it.
+const WINDOW_MIN: usize = 256 * 1_024;
+const WINDOW_MAX: usize = 8 * 1_024 * 1_024;
+/// A window doubles below this delay, and is halved from twice as much on: half of a pair lease.
+const DELAY_LOW: Duration = Duration::from_millis(75);
+
+/// Decides which shard gets its wanted standbys next.
+#[derive(Debug, Default)]
+pub struct Recruiter {
+    /// The most urgent first.
+    waiting: Vec<WaitingShard>,
+    /// How many shards this round may still take.
+    allowed: usize,
+    /// The shards that may have a standby that is being filled.
+    filling: BTreeSet<ShardId>,
+    windows: BTreeMap<NodeRef, Window>,
+}
+
+#[derive(Debug)]
+struct WaitingShard {
+    shard: ShardId,
+    standbys: Vec<NodeRef>,
+    /// Those of them that will be sent the shard.
+    new: Vec<NodeRef>,
+}
+
+#[derive(Debug)]
+struct Window {
+    bytes: usize,
+    is_full: bool,
+    /// Whether it has been full in this round.
+    was_full: bool,
+    /// The longest delay of echoes in this round.
+    delay: Duration,
+}
+
+impl Window {
+    fn new(bytes: usize) -> Self {
+        Self {
+            bytes: bytes.clamp(WINDOW_MIN, WINDOW_MAX),
+            is_full: false,
+            was_full: false,
+            delay: Duration::ZERO,
+        }
+    }
+
+    fn next_bytes(&self) -> usize {
+        match self.delay {
+            delay if delay >= 2 * DELAY_LOW => self.bytes / 2,
+            delay if delay < DELAY_LOW && self.was_full => self.bytes * 2,
+            _ => self.bytes,
+        }
+    }
+}
+
+impl Recruiter {
+    /// Begins a round, with the shards whose standbys differ from the targets.
+    pub fn plan(&mut self, now: Timestamp, shards: &Shards, targets: &Targets) {
+        self.measure_delays(now, shards);
+        let before = std::mem::take(&mut self.windows);
+        self.allowed = SHARDS_MAX;
+        self.waiting.clear();
+        for (shard, standbys) in shards.wanted_standbys(targets) {
+            let known = || shards.served[&shard].replication().standbys();
+            let is_new = |node: &&NodeRef| known().all(|(known, _)| known != *node);
+            let new = standbys.iter().filter(is_new).cloned();
+            let (silent, new): (Vec<_>, Vec<_>) =
+                new.partition(|node| shards.leases.is_silent(now, node));
+            // A silent node would be dropped at once, and take the turn of another shard.
+            if new.is_empty() && !silent.is_empty() {
+                continue;
+            }
+            for node in &new {
+                let window = || Window::new(before.get(node).map_or(0, Window::next_bytes));
+                self.windows.entry(node.clone()).or_insert_with(window);
+            }
+            self.waiting.push(WaitingShard {
+                shard,
+                standbys,
+                new,
+            });
+        }
+    }
+
+    /// The input for the next shard, to be applied before the next call. After `None`, call again
+    /// when standbys have confirmed something.
+    pub fn next(&mut self, now: Timestamp, shards: &Shards) -> Option<Input> {
+        if self.waiting.is_empty() {
+            return None;
+        }
+        self.measure_delays(now, shards);
+        if self.allowed == 0 {
+            return None;
+        }
+        self.count_unconfirmed(shards);
+        let has_room = |node: &NodeRef| !self.windows[node].is_full;
+        let is_due = |waiting: &WaitingShard| waiting.new.iter().all(has_room);
+        let at = self.waiting.iter().position(is_due)?;
+        let WaitingShard {
+            shard, standbys, ..
+        } = self.waiting.remove(at);
+        self.allowed -= 1;
+        self.filling.insert(shard);
+        Some(Input::Want { shard, standbys })
+    }
+
+    fn measure_delays(&mut self, now: Timestamp, shards: &Shards) {
+        for (node, window) in &mut self.windows {
+            let echoed = shards.leases.pairs.get(node).and_then(|pair| pair.echoed());
+            window.delay = window
+                .delay
+                .max(echoed.map_or(DELAY_LOW, |at| now.since(at)));
+        }
+    }
+
+    fn count_unconfirmed(&mut self, shards: &Shards) {
+        let mut unconfirmed: BTreeMap<&NodeRef, usize> = BTreeMap::new();
+        self.filling.retain(|id| {
+            let shard = shards.served.get(id).into_iter();
+            let mut is_filling = false;
+            for (node, bytes) in shard.flat_map(|shard| shard.replication().filling()) {
+                *unconfirmed.entry(node).or_default() += bytes;
+                is_filling = true;
+            }
+            is_filling
+        });
+        for (node, window) in &mut self.windows {
+            window.is_full = unconfirmed.get(node) >= Some(&(window.bytes / shards.part.of));
+            window.was_full |= window.is_full;
+        }
+    }
+}
