@@ -1,6 +1,7 @@
 //! Small clients. HTTP requests are written byte by byte, so that tests can send what no
 //! library would; WebSockets use a library.
 
+use std::future::ready;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result, bail};
@@ -294,9 +295,11 @@ impl Pusher {
         }
     }
 
-    /// The code of the next frame, which must be a close frame.
+    /// The code of the next frame after any pings, which must be a close frame.
     pub async fn closed(&mut self) -> Result<u16> {
-        match timeout(PATIENCE, self.socket.next())
+        let frames = self.socket.by_ref();
+        let mut frames = frames.skip_while(|frame| ready(matches!(frame, Ok(Message::Ping(_)))));
+        match timeout(PATIENCE, frames.next())
             .await
             .context("no close came")?
         {

@@ -7,7 +7,7 @@
 // - every query of every panel returns data, and every rule can be evaluated;
 // - alerts fire when a node is killed, and when NATS is.
 //
-// CLUSTER_BINARY and CLUSTER_PORTS mean the same as for scripts/cluster. Everything listens on loopback.
+// Runs the program of `cargo build --release`, or CLUSTER_BINARY, on loopback ports from CLUSTER_PORTS on.
 
 import { spawn, spawnSync } from "node:child_process";
 import { createHmac } from "node:crypto";
@@ -49,7 +49,7 @@ const until = (what, condition, seconds = 60) => eventually(what, () => conditio
 const pids = {};
 /** Starts the cluster, and returns the folder with its logs. */
 const startCluster = async () => {
-  const env = { ...process.env, CLUSTER_PORTS: String(PORTS) };
+  const env = { ...process.env, CLUSTER_BINARY: dunlin, CLUSTER_PORTS: String(PORTS) };
   const script = start(join(repository, "scripts/cluster"), [], { env, stdio: ["ignore", "pipe", "inherit"] });
   let logs, isReady = false;
   createInterface({ input: script.stdout }).on("line", (line) => {
