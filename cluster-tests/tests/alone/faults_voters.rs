@@ -105,12 +105,13 @@ async fn decide_until_it_ends(cluster: &mut Cluster) -> Result<()> {
 
 #[tokio::test]
 async fn a_voter_with_a_full_disk_exits_with_the_reason_and_the_others_continue() -> Result<()> {
-    let Some((mut cluster, disk)) = with_a_small_disk().await? else {
-        skipped("tests may not mount a small disk on this machine");
-        return Ok(());
-    };
-    let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
+    // A new cluster each time: a database that has grown reuses its free pages, and needs no space.
     for _ in 0..times(1, 5) {
+        let Some((mut cluster, disk)) = with_a_small_disk().await? else {
+            skipped("tests may not mount a small disk on this machine");
+            return Ok(());
+        };
+        let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
         disk.fill()?;
         decide_until_it_ends(&mut cluster).await?;
         let mut node = cluster.nodes.remove("n2").context("it ran")?;
@@ -129,8 +130,8 @@ async fn a_voter_with_a_full_disk_exits_with_the_reason_and_the_others_continue(
         cluster.protected().await;
         let back = Cluster::inspect_one(&cluster.node("n1").admin, "nodes", "n2").await?;
         assert_ne!(back["role"], "learner", "the node is still a voter: {back}");
+        judged("a full disk", verify).await?.has_no_gaps();
     }
-    judged("a full disk", verify).await?.has_no_gaps();
     Ok(())
 }
 

@@ -275,11 +275,14 @@ impl Fleet {
         }
         self.turn += 1;
         let any = *self.random.pick(reachable);
-        let is_home = |at: &usize| Some(self.gateways[*at].number) == client.home;
+        // Gateways are in the order of their numbers.
+        let number = |at: &usize| Some(self.gateways[*at].number);
         Some(match self.balancer {
             Balancer::RoundRobin => reachable[self.turn % reachable.len()],
             Balancer::Random => any,
-            Balancer::Sticky => reachable.iter().copied().find(is_home).unwrap_or(any),
+            Balancer::Sticky => reachable
+                .binary_search_by_key(&client.home, number)
+                .map_or(any, |home| reachable[home]),
         })
     }
 }
