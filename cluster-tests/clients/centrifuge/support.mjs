@@ -91,7 +91,9 @@ export class Watched extends Inbox {
 
   /** Resolves to the numbers of all publications, when `last` has come. */
   async upTo(last, ms) {
-    const numbers = () => this.all("publication").map(({ data }) => value(data).n);
+    // This runs at each arrival. Parsing all publications again would block the other tests for seconds.
+    const parsed = [];
+    const numbers = () => this.all("publication").map(({ data }, at) => (parsed[at] ??= value(data).n));
     await this.when(`publication ${last}`, () => numbers().includes(last), ms);
     return numbers();
   }
