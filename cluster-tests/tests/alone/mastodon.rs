@@ -165,10 +165,6 @@ async fn a_move_loses_nothing_and_a_failure_nothing_silently() -> Result<()> {
 /// A figure in the report of `dunlin bench`, its comparison, and its limit.
 type Bar = (&'static str, fn(&str, f64, f64), f64);
 
-/// A million deliveries per second. On a slower machine, readers fall behind and are disconnected.
-const FLOOD: &str =
-    "fanout --protocol mastodon --subscribers 2000 --rate 500 --seconds 8 --no-floor";
-
 /// `SOAK=1` adds larger loads with their bars, and prints their reports.
 #[tokio::test]
 async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
@@ -232,7 +228,10 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
             "storm --protocol mastodon --times 1",
             Some(("/first_subscribed_per_s", bar::at_least, 2_000.0)),
         ),
-        (FLOOD, Some(("/connections_lost", bar::at_most, 0.0))),
+        (
+            "fanout --protocol mastodon --subscribers 2000 --rate 500 --seconds 8 --no-floor",
+            None,
+        ),
     ];
     for (load, bar) in &loads[..times(1, loads.len())] {
         let server = it.serve(&[]).await?;
@@ -253,17 +252,12 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
             String::from_utf8_lossy(&output.stderr)
         );
         let report: Value = serde_json::from_slice(&output.stdout)?;
-        if load.starts_with("fanout") {
-            let count = |name: &str| report[name].as_u64().context("a number");
-            let all = count("deliveries_expected")?;
-            let disconnected = if *load == FLOOD {
-                count("connections_lost")?
-            } else {
-                0
-            };
-            let least = all - all / count("subscribers")? * disconnected;
-            assert!((least..=all).contains(&count("deliveries")?), "{report}");
-        }
+        assert!(
+            !load.starts_with("fanout")
+                || report["deliveries"].as_u64().context("a number")?
+                    == report["deliveries_expected"],
+            "{report}"
+        );
         if let Some((figure, compare, limit)) = bar {
             let measured = report.pointer(figure).and_then(Value::as_f64);
             let measured = measured.with_context(|| format!("{figure} in {report}"))?;
