@@ -396,8 +396,7 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
     Ok(())
 }
 
-/// The state of a dead node's shards needs many times as long to cross the network as a standby
-/// may be silent.
+/// Copying all shards takes seconds here, and a standby is dropped after 400 ms without an echo.
 #[tokio::test]
 async fn shards_get_new_standbys_over_a_slow_network() -> Result<()> {
     let (mut cluster, proxies) = behind_proxies().await?;
