@@ -16,6 +16,8 @@ use crate::workload::{CHANNELS, channel_of};
 
 /// The pause after a temporary error.
 const BACKOFF: Duration = Duration::from_millis(500);
+/// A subscription that the gateway ends more often at one position is in a loop.
+const REPEATS_MAX: usize = 10;
 const AT_ONCE: Request = Request::Due(Timestamp(0));
 
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub(super) struct Subscription {
     user: User,
     position: Option<Position>,
     is_subscribed: bool,
+    /// Its position each time that the gateway has ended it.
+    ended_at: Vec<Option<Position>>,
     /// The command that subscribes, and then the one that reads the presence.
     pub(super) request: Request,
     /// The connections that have joined or left. The answer to `presence` may be older.
@@ -55,6 +59,7 @@ impl Subscription {
             user,
             position,
             is_subscribed: false,
+            ended_at: Vec::new(),
             request: AT_ONCE,
             announced: BTreeSet::new(),
         };
@@ -117,6 +122,9 @@ impl Subscription {
         } else {
             assert_eq!(push["unsubscribe"]["code"], 2_500, "unexpected: {push}");
             trace.add(SessionFact::InsufficientState(self.channel).of(self.connection));
+            self.ended_at.push(self.position);
+            let repeats = self.ended_at.iter().filter(|at| **at == self.position);
+            assert!(repeats.count() <= REPEATS_MAX, "no progress: {self:?}");
             self.restart(trace);
         }
     }

@@ -211,6 +211,11 @@ impl Subscription {
             // A later epoch that continues the client's one covers all its offsets.
             (position.epoch, included) = (broadcast.position().epoch, included + 1);
         }
+        // A branch in a later part of the history makes the client subscribe again. If no publication
+        // moves its cursor, it would ask for the same part without end.
+        if let ([], [.., skipped]) = (&result.publications[..], &missed[..included]) {
+            position = skipped.position();
+        }
         (result.epoch, result.offset) = (position.epoch.to_string(), position.offset.0);
         included
     }
