@@ -557,6 +557,7 @@ impl Worker {
                 self.by_shard.insert(shard, self.metrics.shard(shard));
                 self.metrics.shards_owned.inc();
             }
+            ToWorker::Released(shard) => self.send_to_feed(feed::Input::Released(shard)),
             ToWorker::Stopped(shard) => {
                 self.send_to_feed(feed::Input::Stopped(shard));
                 self.dispatch(dispatcher::Input::Stopped(shard));

@@ -162,6 +162,15 @@ impl Client {
     pub fn send(&mut self, now: Timestamp, command: Command, trace: &mut Trace) -> Vec<u8> {
         let connection = self.connection;
         let (fact, bytes) = match (&mut self.state, command) {
+            // Like pusher-js, the client cancels a subscription that it has not sent yet.
+            (State::Pusher(pusher), Command::Unsubscribe(ended)) if pusher.is_authenticating => {
+                use Command::{Enter, Rewind, Subscribe};
+                self.backlog.retain(|waiting| match waiting {
+                    Subscribe(key, _) | Rewind(key, _) | Enter(key, _) => *key != ended,
+                    _ => true,
+                });
+                return Vec::new();
+            }
             (
                 State::Pusher(Pusher {
                     is_authenticating: true,

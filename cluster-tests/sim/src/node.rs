@@ -309,11 +309,14 @@ impl Node {
     }
 
     /// Stops serving. Returns the checkpoints of its shards.
-    pub fn rest(&mut self, now: Timestamp) -> Vec<ShardCheckpoint> {
+    pub fn rest(&mut self, now: Timestamp, trace: &mut Trace) -> Vec<ShardCheckpoint> {
         let mut kept = self.replicas.rest(now);
         // A paused task does not answer.
         let workers = self.workers.iter_mut().filter(|worker| !worker.is_paused);
         kept.extend(workers.flat_map(|worker| worker.shards.rest(now, &mut Vec::new())));
+        for checkpoint in &kept {
+            inheriting::note_checkpoint(&checkpoint.records, trace);
+        }
         latest(kept)
     }
 
@@ -693,6 +696,7 @@ impl Node {
             ToWorker::Started(shard) => (shard, true),
             ToWorker::Stopped(shard) => (shard, false),
             ToWorker::Forget(_)
+            | ToWorker::Released(_)
             | ToWorker::Write(..)
             | ToWorker::Offer(_)
             | ToWorker::Dropped(_)

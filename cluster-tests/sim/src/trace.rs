@@ -109,8 +109,12 @@ pub struct Trace {
     /// them.
     inherited: HashSet<Position>,
     lineage: lineage::Lineage,
-    /// The publications that owners have recorded, whether they were announced or not.
-    pub recorded: HashMap<Position, Arc<Publication>>,
+    /// The publications that owners have recorded, and when, whether they were announced or not.
+    pub recorded: HashMap<Position, (Arc<Publication>, Moment)>,
+    /// For the entries about inherited publications: when the earlier owner recorded them.
+    backdated: HashMap<usize, Moment>,
+    /// When the first branch was put behind the message at a position.
+    pub branched: HashMap<Position, Moment>,
     now: Moment,
     step: u64,
 }
@@ -155,6 +159,22 @@ impl Trace {
             self.inherited.insert(*position);
         }
         self.add(fact);
+    }
+
+    /// The entries from `first` on are about the inherited publication at this position.
+    pub fn backdate(&mut self, first: usize, position: Position) {
+        if let Some((_, at)) = self.recorded.get(&position) {
+            let entries = first..self.entries.len();
+            self.backdated.extend(entries.map(|entry| (entry, *at)));
+        }
+    }
+
+    /// When the publication of an entry began to age.
+    pub fn aging_since(&self, entry: usize) -> Moment {
+        *self
+            .backdated
+            .get(&entry)
+            .unwrap_or(&self.entries[entry].at)
     }
 
     /// Whether this publication was inherited.
@@ -214,6 +234,8 @@ impl Trace {
     /// A channel has a new epoch from this position on. `from` is the epoch that it continues.
     pub fn branch(&mut self, from: Option<Epoch>, at: Position, fence: u64) {
         self.lineage.insert(from, at);
+        let made = self.recorded.get(&at).map_or(self.now, |(_, made)| *made);
+        self.branched.entry(self.lineage.plain(at)).or_insert(made);
         self.heads.entry(at.epoch).or_insert((at.offset, fence));
     }
 
@@ -227,6 +249,8 @@ impl Trace {
         self.heads.insert(at.epoch, (at.offset, fence));
         if entry.is_clear() {
             self.add(HistoryFact::Cleared(at).of(channel));
+        } else if entry.change().is_some() {
+            self.add(HistoryFact::MemberChanged(at).of(channel));
         }
     }
 

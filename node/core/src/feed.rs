@@ -117,6 +117,8 @@ pub enum Input {
     /// The node serves a shard that another node may have served.
     Started(ShardId),
     Stopped(ShardId),
+    /// The next owner of a stopped shard has all that this node has published.
+    Released(ShardId),
     Demand(Demand),
     /// A message of a topic.
     Message(String, Message),
@@ -155,6 +157,8 @@ pub struct Feed {
     started: BTreeMap<ShardId, Timestamp>,
     /// The channels of stopped shards, and since when.
     leaving: BTreeMap<String, Timestamp>,
+    /// The stopped shards that were released. Of others, the last publications may be lost.
+    released: BTreeSet<ShardId>,
     claims: BTreeMap<u64, Claim>,
     claimed: u64,
     /// Channels that the source has not been told about.
@@ -204,6 +208,7 @@ impl Feed {
             of_shards: BTreeSet::new(),
             started: BTreeMap::new(),
             leaving: BTreeMap::new(),
+            released: BTreeSet::new(),
             claims: BTreeMap::new(),
             claimed: 0,
             changed: BTreeSet::new(),
@@ -220,7 +225,11 @@ impl Feed {
     pub fn handle(&mut self, now: Timestamp, input: Input, fed: &mut Vec<FeedItem>) {
         match input {
             Input::Started(shard) => drop(self.started.insert(shard, now)),
-            Input::Stopped(shard) => self.stop(now, shard),
+            Input::Stopped(shard) => {
+                self.released.remove(&shard);
+                self.stop(now, shard);
+            }
+            Input::Released(shard) => drop(self.released.insert(shard)),
             Input::Demand(demand) => self.demand(now, demand, fed),
             Input::Message(name, message) => return self.receive(&name, message, fed),
             Input::Returned(returned) => {
@@ -318,16 +327,13 @@ impl Feed {
         if !demand.is_followed {
             return drop(self.remove(&name));
         }
+        if self.leaving.contains_key(&name) {
+            self.come_back(&name, demand.is_released);
+        }
         self.work
             .keys
             .extend(((self.source.has_key)(key)).then(|| name.clone()));
         if self.leaving.remove(&name).is_some() {
-            if let Some(channel) = self.channels.get_mut(&name)
-                && !channel.coverage.come_back(&demand)
-            {
-                let held = channel.held.drain(..);
-                self.held_bytes -= held.map(|message| message.bytes()).sum::<usize>();
-            }
             self.release(&name, None, fed);
         } else if self.of_shards.insert((shard, name.clone())) {
             let is_new = self

@@ -4,7 +4,8 @@
 //!
 //! A gap may be announced only for what has left the history. Otherwise an implementation
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
-//! whose cursors stay behind joins and leaves.
+//! whose cursors stay behind joins and leaves. A gateway needs those too, so one that has expired
+//! during a subscription explains its gap. So does an expired branch, which every client needs.
 
 use std::collections::HashMap;
 
@@ -28,6 +29,7 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
     let mut cleared = HashMap::new();
+    let mut member_changes: HashMap<Position, Vec<usize>> = HashMap::new();
     let centrifuge = trace.connections_of(Protocol::Centrifuge);
     for (entry, fact) in trace.facts() {
         match fact {
@@ -38,7 +40,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 ..
             } => {
                 placed.insert(*order, (*channel, entry));
-                placed_at.insert(*position, trace.entries[entry].at);
+                placed_at.insert(*position, trace.aging_since(entry));
             }
             Fact::PublishRequested {
                 order,
@@ -58,6 +60,9 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::History(_, HistoryFact::Cleared(through)) => {
                 cleared.insert(through.epoch, through.offset);
             }
+            Fact::History(_, HistoryFact::MemberChanged(after)) => {
+                member_changes.entry(*after).or_default().push(entry);
+            }
             Fact::Subscribed {
                 connection,
                 channel,
@@ -73,13 +78,22 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 let now = trace.entries[entry].at;
                 let before = positions.get(&(*connection, *channel));
-                let needless = before.is_some_and(|(at, _)| {
+                let needless = before.is_some_and(|(at, since)| {
                     let missed = Position {
                         epoch: at.epoch,
                         offset: at.offset.next(),
                     };
+                    let mut changes = member_changes.get(at).into_iter().flatten();
+                    let change = changes.find(|change| *change > since);
+                    let changed_at = change.map(|change| trace.aging_since(*change));
+                    let others = changed_at
+                        .into_iter()
+                        .chain(trace.branched.get(at).copied());
+                    let missed_at = placed_at
+                        .get(&missed)
+                        .map(|at| others.fold(*at, Moment::min));
                     cleared.get(&at.epoch) < Some(&at.offset)
-                        && is_kept(*channel, *at, gap, placed_at.get(&missed), now)
+                        && is_kept(*channel, *at, gap, missed_at, now)
                 });
                 if needless {
                     return broken(
@@ -101,7 +115,7 @@ fn is_kept(
     channel: Channel,
     at: Position,
     gap: &Gap,
-    missed_at: Option<&Moment>,
+    missed_at: Option<Moment>,
     now: Moment,
 ) -> bool {
     if gap.reason != GapReason::Expired || gap.latest.epoch != at.epoch {
@@ -110,7 +124,7 @@ fn is_kept(
     let limits = kept_by_all(channel);
     let missed = gap.latest.offset.0.saturating_sub(at.offset.0);
     let is_young = missed_at
-        .is_some_and(|missed_at| now.since(*missed_at) < limits.age * (100 - CLOCKS_PERCENT) / 100);
+        .is_some_and(|missed_at| now.since(missed_at) < limits.age * (100 - CLOCKS_PERCENT) / 100);
     missed <= u64::from(limits.publications) && is_young
 }
 
@@ -220,6 +234,27 @@ mod tests {
             (400_000, gap(1, 1)),
         ];
         assert_eq!(check(&Trace::timed(aged)), Ok(()));
+    }
+
+    #[test]
+    fn only_a_leave_that_expired_during_the_subscription_explains_a_gap() {
+        let Fact::Attached { position, .. } = attached(1, 0) else {
+            panic!("it is attached")
+        };
+        let with_leave_at = |ms| {
+            let mut facts = [
+                (10, subscribed()),
+                (11, attached(1, 0)),
+                (ms, HistoryFact::MemberChanged(position).of(0)),
+                (400_000, published(1, 1, 1)),
+                (400_001, gap(1, 1)),
+            ];
+            facts.sort_by_key(|(ms, _)| *ms);
+            check(&Trace::timed(facts))
+        };
+        assert_eq!(with_leave_at(12), Ok(()));
+        assert!(with_leave_at(9).is_err());
+        assert!(with_leave_at(399_000).is_err());
     }
 
     #[test]

@@ -54,6 +54,7 @@ impl Subscriber {
         self.mail.push_back(match effect {
             ToWorker::Started(shard) => Input::Started(*shard),
             ToWorker::Stopped(shard) => Input::Stopped(*shard),
+            ToWorker::Released(shard) => Input::Released(*shard),
             ToWorker::Demand(demand) => Input::Demand(demand.clone()),
             ToWorker::Dropped(fed) => Input::Dropped(fed.clone()),
             ToWorker::Forget(_) | ToWorker::Write(..) | ToWorker::Offer(_) => return,

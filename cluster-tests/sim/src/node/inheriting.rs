@@ -29,9 +29,34 @@ pub(super) fn note_records(records: &[Arc<Record>], trace: &mut Trace) {
             _ => continue,
         };
         let offset = publication.offset;
-        trace
+        let (position, now) = (Position { epoch, offset }, trace.now());
+        // Records are repeated, and a position that no client has seen may be used again.
+        if trace
             .recorded
-            .insert(Position { epoch, offset }, Arc::clone(publication));
+            .get(&position)
+            .is_none_or(|(known, _)| known != publication)
+        {
+            trace
+                .recorded
+                .insert(position, (Arc::clone(publication), now));
+        }
+    }
+}
+
+/// An owner without a standby or a log records its publications only when it stops.
+pub(super) fn note_checkpoint(records: &[Record], trace: &mut Trace) {
+    let now = trace.now();
+    for record in records {
+        let piece = match record {
+            Record::Channel(piece) if !is_flood(&piece.key.app) => piece,
+            Record::Presence(piece) => &piece.channel,
+            _ => continue,
+        };
+        for (_, publication) in &piece.past {
+            let (epoch, offset) = (piece.position.epoch, publication.offset);
+            let known = trace.recorded.entry(Position { epoch, offset });
+            known.or_insert_with(|| (Arc::clone(publication), now));
+        }
     }
 }
 
@@ -63,7 +88,7 @@ impl Inheritance {
             while position.offset > trace.head(position.epoch).0
                 && let Some(publication) = past
                     .pop()
-                    .or_else(|| trace.recorded.get(&position).cloned())
+                    .or_else(|| Some(Arc::clone(&trace.recorded.get(&position)?.0)))
             {
                 let epoch = publication.branch().unwrap_or(position.epoch);
                 all.push((channel, position, publication));
@@ -81,6 +106,7 @@ impl Inheritance {
     pub(crate) fn record(self, node: u8, trace: &mut Trace) {
         for (channel, position, publication) in self.0 {
             let (head, fence) = trace.head(position.epoch);
+            let first = trace.entries.len();
             if let Some(from) = publication.branch() {
                 trace.branch(Some(from), position, trace.head(from).1);
             } else if publication.content().is_none() {
@@ -95,6 +121,7 @@ impl Inheritance {
                     order,
                 });
             }
+            trace.backdate(first, position);
         }
     }
 }

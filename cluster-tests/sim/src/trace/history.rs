@@ -15,6 +15,8 @@ pub enum HistoryFact {
     Message(Position, Order),
     /// A gateway has received a page.
     Page(Page),
+    /// An owner has put a join or a leave behind the message at this position.
+    MemberChanged(Position),
     /// An owner has cleared the messages up to this position.
     Cleared(Position),
     /// The backend has received the answer to its request to clear.
@@ -48,6 +50,7 @@ impl HistoryFact {
     pub(super) fn map_positions(&mut self, map: impl Fn(Position) -> Position) {
         match self {
             Self::Message(position, _)
+            | Self::MemberChanged(position)
             | Self::Cleared(position)
             | Self::ClearAnswered(position)
             | Self::ClearDelivered(_, position) => *position = map(*position),

@@ -27,7 +27,7 @@ impl Lineage {
         self.skipped.entry(at.epoch).or_default().push(at.offset);
     }
 
-    fn plain(&self, mut position: Position) -> Position {
+    pub(super) fn plain(&self, mut position: Position) -> Position {
         if let Some(skipped) = self.skipped.get(&position.epoch) {
             position.offset.0 -=
                 skipped.partition_point(|offset| *offset <= position.offset) as u64;

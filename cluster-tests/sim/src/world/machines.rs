@@ -163,7 +163,7 @@ impl World {
         let cluster = &self.agreement.last().cluster;
         let is_disturbed = self.machines.format.is_one() || self.rows_before_flood != Some(cluster.rows_version())
             // The next owners get their copies before the rows change.
-            || cluster.members().values().any(|member| member.drains);
+            || cluster.members().values().any(|member| member.drains || member.off_bus);
         for (node, slot) in (0..).zip(&self.slots) {
             if let (Program::Node(program), None) = (&slot.program, &slot.pause)
                 && let Some(sample) = program.sample_memory(is_disturbed)

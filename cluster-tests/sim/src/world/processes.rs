@@ -94,7 +94,7 @@ impl World {
             && let Program::Node(node) = &mut slot.program
         {
             let (me, owned) = (node.me.clone(), Arc::clone(&node.map));
-            let mut kept = node.rest(now);
+            let mut kept = node.rest(now, &mut self.trace);
             let copies = kept.iter().map(|kept| (kept.shard, kept.fence)).collect();
             if self.options.mistake == Some(Mistake::ReplicasNotSaved) {
                 kept.retain(|kept| {

@@ -34,7 +34,7 @@ impl Feed {
                 let mut held = Vec::new();
                 for name in channels {
                     // The next owner announces a gap in channels that no answer contains.
-                    let is_whole = !self.gaps.is_owed(&name);
+                    let is_whole = self.holds_continuation(&name) && !self.gaps.is_owed(&name);
                     let messages = self.remove(&name);
                     held.extend(is_whole.then_some((name, messages)));
                 }

@@ -71,14 +71,6 @@ impl Coverage {
             is_taken: false,
         }
     }
-
-    /// The shard is back at this node, which has not stopped listening. Returns whether the node
-    /// can continue with what it holds. Otherwise another owner may have published some of it.
-    pub(super) fn come_back(&mut self, demand: &Demand) -> bool {
-        self.is_released = !take(&mut self.is_taken) && demand.is_released;
-        self.began_at = (!self.is_released).then_some(demand.head);
-        self.is_released
-    }
 }
 
 impl Gaps {
@@ -131,6 +123,22 @@ impl Feed {
             .is_none_or(|owed| *owed == Cause::Owner);
         if is_open && self.channels.contains_key(name) {
             self.gaps.owed.insert(name.into(), cause);
+        }
+    }
+
+    /// Whether the held messages of a stopped channel directly follow those that its shard has.
+    pub(super) fn holds_continuation(&self, name: &str) -> bool {
+        let channel = self.channels.get(name);
+        channel.is_some_and(|it| !it.coverage.is_taken && self.released.contains(&it.shard))
+    }
+
+    /// The shard is back at this node, which has not stopped listening. If the channel cannot continue,
+    /// it begins again with a claim, from which the owner in between learns that it has lost it.
+    pub(super) fn come_back(&mut self, name: &str, is_released: bool) {
+        let continues = is_released && self.holds_continuation(name);
+        match self.channels.get_mut(name).filter(|_| continues) {
+            Some(channel) => channel.coverage.began_at = None,
+            None => drop(self.remove(name)),
         }
     }
 

@@ -89,6 +89,7 @@ fn a_move_loses_and_repeats_nothing() {
     let inputs = [
         late,
         Input::Stopped(SHARD),
+        Input::Released(SHARD),
         message(2),
         message(3),
         Input::Notice(claim),
@@ -106,6 +107,56 @@ fn a_move_loses_and_repeats_nothing() {
         "12345"
     );
     assert_eq!((old.held_bytes, new.held_bytes), (0, 0));
+}
+
+/// An earlier owner that learned of a claim before its stop. The claimant has published what it holds.
+fn overtaken() -> Feed {
+    let (mut old, (_, claim)) = (Feed::new(1, SOURCE), claiming(demand("1")));
+    run(
+        &mut old,
+        [
+            demand("1"),
+            Input::Notice(claim),
+            Input::Stopped(SHARD),
+            Input::Released(SHARD),
+            message(4),
+        ],
+    );
+    old.work(NOW);
+    old
+}
+
+#[test]
+fn an_overtaken_owner_claims_its_channel_when_the_shard_returns() {
+    let mut old = overtaken();
+    assert_eq!(run(&mut old, [Input::Started(SHARD), demand("1")]), []);
+    let notices = old.work(NOW).notices;
+    assert!(matches!(&notices[..], [Notice::Claim { channels, .. }] if channels == &[NAME]));
+}
+
+#[test]
+fn an_overtaken_owner_hands_nothing_to_a_third() {
+    let mut old = overtaken();
+    run(&mut old, [Input::Notice(claiming(demand("1")).1)]);
+    let notices = old.work(NOW).notices;
+    assert!(matches!(&notices[..], [Notice::Answer { held, .. }] if held.is_empty()));
+}
+
+/// The claimant was released by an owner in between, which lacked the last publications.
+#[test]
+fn an_owner_that_has_released_no_other_hands_nothing_over() {
+    let (mut old, (_, claim)) = (Feed::new(1, SOURCE), claiming(resume(7, true)));
+    run(
+        &mut old,
+        [
+            demand("1"),
+            message(1),
+            Input::Stopped(SHARD),
+            Input::Notice(claim),
+        ],
+    );
+    let notices = old.work(NOW).notices;
+    assert!(matches!(&notices[..], [Notice::Answer { held, .. }] if held.is_empty()));
 }
 
 #[test]

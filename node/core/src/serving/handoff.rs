@@ -33,7 +33,7 @@ use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::Timestamp;
 
-use crate::shard::effect::{Effect, ToEgress};
+use crate::shard::effect::{Effect, ToEgress, ToWorker};
 use crate::shard::record::Record;
 use crate::shard::replication::Replication;
 
@@ -162,6 +162,7 @@ impl Handoff {
                     .release_to(to, (self.shard, self.fence), &self.unreplicated)
         {
             let to = to.clone();
+            effects.push(Effect::Worker(ToWorker::Released(self.shard)));
             effects.push(Effect::Egress(ToEgress::Release { to, part }));
             self.become_stage(Stage::Done);
         }

@@ -154,6 +154,8 @@ pub enum ToWorker {
     Started(ShardId),
     /// The node no longer serves a shard.
     Stopped(ShardId),
+    /// The next owner of a stopped shard has all that this one has published.
+    Released(ShardId),
     /// A gateway has been silent for too long.
     Forget(GatewayRef),
 }

@@ -80,6 +80,7 @@ fn an_owner_that_owes_a_gap_leaves_the_channel_out_of_its_answer() {
         &mut old,
         [
             Input::Stopped(SHARD),
+            Input::Released(SHARD),
             Input::Connected,
             Input::Notice(claim),
         ],
@@ -113,7 +114,12 @@ fn a_shard_that_comes_back_from_another_owner_has_a_gap_and_no_repetition() {
     for (early_claim, is_released) in [(None, false), (Some(claim()), true)] {
         let mut feed = listening();
         run(&mut feed, early_claim);
-        let inputs = [Input::Stopped(SHARD), message(1), resume(7, is_released)];
+        let inputs = [
+            Input::Stopped(SHARD),
+            Input::Released(SHARD),
+            message(1),
+            resume(7, is_released),
+        ];
         assert_eq!(run(&mut feed, inputs), []);
         assert_eq!(numbers(run(&mut feed, [message(2)])), "_2");
         assert_eq!(feed.held_bytes, 0);
