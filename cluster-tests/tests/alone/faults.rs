@@ -137,15 +137,19 @@ async fn a_gateway_is_killed_and_restarted() -> Result<()> {
 #[tokio::test]
 async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
     // The smallest limit that allows the largest message.
-    let nats = NatsServer::start_with("max_pending: 1MB\nwrite_deadline: \"200ms\"\n").await?;
+    let limits = "max_pending: 1MB\nwrite_deadline: \"200ms\"";
+    let nats = NatsServer::start_with(&format!("{limits}\nhttp: \"127.0.0.1:-1\"\n")).await?;
     let cluster = Cluster::start_on(nats).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let gateway = cluster.gateway("g2");
     let figure = async |name: &str| metric_at(&gateway.admin, name, &[]).await;
     let gaps = figure("dunlin_link_gaps_total").await?;
     for time in 1..=times(1) {
-        let before = cluster.nats.slow_consumers();
-        let is_dropped = async || Ok(cluster.nats.slow_consumers() > before);
+        // The burst can also make a node a slow consumer, so their number proves nothing.
+        let is_dropped = async || {
+            let connections = cluster.nats.connections().await?;
+            Ok(connections.iter().all(|one| one["name"] != "gateway g2"))
+        };
         hang_while_messages_wait(&cluster, &format!("dropped-{time}"), is_dropped).await?;
         let reconnects = figure("dunlin_bus_reconnects_total").await?;
         assert!(
