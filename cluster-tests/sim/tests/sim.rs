@@ -69,7 +69,7 @@ fn no_seed_breaks_a_promise() {
         ..Options::default()
     };
     let swept = sweep(0, seeds, &options, false);
-    println!("{seeds} seeds, {:.1} per second", swept.rate());
+    println!("{} seeds, {:.1} per second", swept.seeds, swept.rate());
     if let Some((_, report)) = swept.failures.first() {
         panic!("{report}");
     }
@@ -88,6 +88,29 @@ fn histories_tokens_and_centrifuge_clients_keep_the_promises() {
     }
     for case in Case::EXTENDED {
         assert!(swept.coverage.count(case) > 0, "no seed has {case:?}");
+    }
+}
+
+#[test]
+fn rare_cases_keep_the_promises() {
+    for (seed, case) in [
+        (751, "only expired joins lie between a cursor and a branch"),
+        (1_283, "a timeline moves directly after a failover"),
+        (1_482, "a member leaves a roster that lacks later joins"),
+        (1_912, "a member leaves before a new node knows any gateway"),
+        (
+            1_969,
+            "a client resumes across expired joins after a power cut",
+        ),
+        (
+            2_497,
+            "a log has two incarnations of a gateway, the higher one first",
+        ),
+        (2_851, "a log with a branch loses its end"),
+        (2_953, "a timeline goes back and forth between two nodes"),
+    ] {
+        let swept = sweep(seed, 1, &Options::default(), false);
+        assert_eq!(swept.failures, [], "{case}");
     }
 }
 

@@ -16,8 +16,10 @@ use anyhow::{Context, Result};
 use cluster_tests::client::{EventStream, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
+use cluster_tests::nats::Folder;
 use cluster_tests::nats::NatsServer;
 use cluster_tests::probes::Probes;
+use cluster_tests::process::run;
 use cluster_tests::proxy::{Direction, UdpProxy};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
@@ -413,6 +415,43 @@ async fn shards_get_new_standbys_over_a_slow_network() -> Result<()> {
     cluster.kill_node("n3").await?;
     let took = is_made_up_for(&cluster).await;
     println!("over a slow network, shards had a standby again after {took:?}");
+    Ok(())
+}
+
+/// The history of one channel is larger than any frame between nodes may be.
+#[tokio::test]
+async fn a_large_history_gets_a_new_standby_and_outlives_its_owner() -> Result<()> {
+    let folder = Folder::new()?;
+    let text =
+        "[[namespaces]]\nmatch = \"*\"\nhistory_publications = 1000\nhistory_bytes = 100000000\n";
+    let file = folder.file("large.toml", text)?;
+    let options = ["--config", file.to_str().context("a path")?];
+    let mut cluster = Cluster::empty(&["n1", "n2", "w"]).await?;
+    cluster.add_node("n1", &options).await?;
+    cluster.add_node("n2", &options).await?;
+    cluster
+        .add_node("w", &["--witness", options[0], options[1]])
+        .await?;
+    cluster.add_gateway("g1", &[]).await?;
+    cluster.ready().await;
+    cluster.protected().await;
+    let clients = cluster.gateway("g1").clients.clone();
+    let mut publisher = Publisher::connect(&clients).await?;
+    let padding = "x".repeat(90_000);
+    let history = Vec::from_iter((0..800).map(|number| format!("{number}{padding}")));
+    for data in &history {
+        publisher.publish("large", data).await?;
+    }
+    for node in ["n1", "n2"] {
+        cluster.kill_node(node).await?;
+        let began = Instant::now();
+        cluster.add_node(node, &options).await?;
+        cluster.ready().await;
+        cluster.protected().await;
+        println!("{node} had its copies again after {:?}", began.elapsed());
+    }
+    let read = run(["history", "large", "--all", "--url", &clients]).await?;
+    assert!(read.stdout.lines().eq(&history), "{}", read.stderr);
     Ok(())
 }
 

@@ -7,6 +7,7 @@
 //!
 //! A branch is a blank publication that names the previous epoch. The new epoch also covers all
 //! earlier offsets. The previous one is valid only below the branch: a-3 continues, a-4 has a gap.
+//! A branch that names a [truncated](Epoch::truncated) epoch ends all that came before that one.
 
 use std::sync::Arc;
 
@@ -49,7 +50,11 @@ impl<'a> Excerpt<'a> {
             .iter()
             .find(|entry| entry.branch() == Some(cursor.epoch))
         {
-            Some(branch) => cursor.offset < branch.offset,
+            Some(branch) => {
+                let mut later = rest.iter().filter(|entry| entry.offset > branch.offset);
+                cursor.offset < branch.offset
+                    && !later.any(|entry| entry.branch().is_some_and(Epoch::is_truncated))
+            }
             // The owner has accepted this epoch, so its end comes later.
             None => cursor.epoch == self.asked,
         };

@@ -98,6 +98,7 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         // A start closes all epochs of the log.
         Record::Closed(_)
         | Record::Dismiss
+        | Record::Fragment(_)
         | Record::Whole
         | Record::Close { .. }
         | Record::Release(_)
@@ -108,6 +109,7 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
         Record::Presence(piece) => &piece.channel.key,
         Record::Publish(performed) => &performed.key,
         Record::Cached { key, .. }
+        | Record::Skipped { key, .. }
         | Record::Create { key, .. }
         | Record::Evict { key, .. }
         | Record::Append { key, .. }

@@ -30,7 +30,7 @@ use super::serving::checkpoint::ShardCheckpoint;
 use super::serving::pairs::{Batch, Confirmation, Echo};
 use super::shard::record::Changes;
 use super::shard::record::{
-    Begin, ChannelPiece, KeyPiece, PresencePiece, PublishRecord, Record, RosterPiece,
+    Begin, ChannelPiece, Fragment, KeyPiece, PresencePiece, PublishRecord, Record, RosterPiece,
     StandbyProgress, TombstonePiece, UserPiece,
 };
 use super::wire;
@@ -282,6 +282,7 @@ fn records() -> Vec<Record> {
         name: 99,
         position: position(),
         is_unreplicated,
+        skipped: 0,
     };
     let piece = |is_unreplicated| {
         Record::Channel(Box::new(ChannelPiece {
@@ -336,6 +337,7 @@ fn records() -> Vec<Record> {
         Record::Evict {
             key: key(),
             position: position(),
+            skipped: 0,
         },
         Record::Forget { key: key() },
         Record::Release(vec![held.clone()]),
@@ -432,6 +434,57 @@ fn golden_additions_of_format_2() {
     check(
         &(Standby { node, state }, stalled),
         &expect!["01929292a16203a8726573746f72656481a46469736b9292a16203c3"],
+    );
+}
+
+#[test]
+fn golden_fragments() {
+    let user = UserPiece {
+        user: User {
+            id: "u".into(),
+            info: None,
+        },
+        connections: Vec::new(),
+    };
+    let fragments = [
+        Fragment::Past(vec![(1_500, publication())]),
+        Fragment::Users(vec![user]),
+    ];
+    check(
+        &fragments.map(Record::Fragment),
+        &expect![
+            "019281a8667261676d656e7481a4706173749192cd05dc9505a76d657373616765a568656c6c6f920c22ce000f424081a8667261676d656e7481a57573657273919292a175c090"
+        ],
+    );
+}
+
+#[test]
+fn golden_skipped_entries() {
+    let (position, skipped) = (position(), 3);
+    let stone = TombstonePiece {
+        age_ms: 1,
+        name: 2,
+        position,
+        is_unreplicated: false,
+        skipped,
+    };
+    let records = [
+        Record::Skipped {
+            key: key(),
+            offsets: 3..6,
+        },
+        Record::Evict {
+            key: key(),
+            position,
+            skipped,
+        },
+        Record::Tombstones(vec![stone]),
+    ];
+    check(
+        &records,
+        &expect![
+            "019381a7736b69707065649292a3617070a4726f6f6d92030681a565766963749392a3617070a4726f6f6d92cf1122334455667788050381aa746f6d6273746f6e65739195010292cf112233445566778805c203"
+        ],
     );
 }
 

@@ -33,6 +33,7 @@ pub mod effect;
 mod epochs;
 mod feeding;
 mod following;
+pub(crate) mod fragments;
 mod gateways;
 pub mod history;
 pub mod hooks;
@@ -240,7 +241,7 @@ impl Shard {
             Input::Want(wanted) => self.recruit(now, &wanted),
             Input::Confirmed { from, fill, number } => {
                 self.replication.confirmed(&from, fill, number);
-                snapshot::fill(now, &self.channels, &mut self.replication);
+                self.fill(now);
             }
             Input::Reopened(node) => self.replication.reopened(&node),
             Input::Lost(node) => self.replication.leave_out(&node),

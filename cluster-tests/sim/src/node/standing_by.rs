@@ -312,7 +312,14 @@ impl Node {
                 let is_new = |record: &Arc<Record>| match &**record {
                     Record::Append { publication, .. } => publication.branch().is_some(),
                     Record::Publish(performed) => performed.is_unfollowed,
-                    other => matches!(other, Record::Closed(_) | Record::Dismiss),
+                    Record::Evict { skipped, .. } => *skipped > 0,
+                    other => matches!(
+                        other,
+                        Record::Closed(_)
+                            | Record::Dismiss
+                            | Record::Fragment(_)
+                            | Record::Skipped { .. }
+                    ),
                 };
                 self.check_format(
                     part.records.iter().any(is_new),

@@ -33,6 +33,7 @@ use crate::budget::{Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
 use crate::disk::{Entry, durable_part};
+use crate::shard::fragments::Fragments;
 use crate::shard::record::Changes;
 use crate::shard::record::{Record, StandbyProgress};
 use crate::shard::{Shard, Tenure};
@@ -100,6 +101,7 @@ struct Replica {
     waits_until: Option<Timestamp>,
     is_on_disk: bool,
     shard: Shard,
+    fragments: Fragments,
 }
 
 /// A shard that this node is about to serve.
@@ -446,9 +448,13 @@ impl Replicas {
             !is_new || replica.received == 0,
             "a new copy of shard {shard} does not begin with the first record"
         );
-        let (mut durable, before) = (Vec::new(), replica.shard.memory());
+        let (mut durable, before) = (Vec::new(), replica.memory());
         for (number, record) in (first..=u64::MAX).zip(records) {
             if replica.received.checked_add(1) == Some(number) {
+                replica.received = number;
+                let Some(record) = replica.fragments.join(record) else {
+                    continue;
+                };
                 if self.unwritten.is_some() {
                     durable.extend(durable_part(&record, &self.namespaces));
                 }
@@ -457,10 +463,9 @@ impl Replicas {
                     replica.released = Some(held.clone());
                 }
                 replica.shard.replay(now, record);
-                replica.received = number;
             }
         }
-        let grown = replica.shard.memory().saturating_sub(before);
+        let grown = replica.memory().saturating_sub(before);
         self.changed_memory = self.changed_memory.saturating_add(grown);
         // A standby that stays states the new fence, even without records.
         if let Some(unwritten) = self
@@ -494,7 +499,12 @@ impl Replica {
             waits_until: None,
             is_on_disk: false,
             shard,
+            fragments: Fragments::default(),
         }
+    }
+
+    fn memory(&self) -> usize {
+        self.shard.memory() + self.fragments.memory()
     }
 
     /// Whether the replica has exactly these records.

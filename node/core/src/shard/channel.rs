@@ -1,6 +1,7 @@
 //! One channel at its owner: assigns offsets, keeps the history, and knows the gateways
 //! that follow it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use proto::channel::{ChannelKey, ChannelKind};
@@ -14,7 +15,7 @@ use proto::time::Timestamp;
 use super::history::{Audience, History, Past};
 use super::interest::Interest;
 use super::reading::Reader;
-use super::record::ChannelPiece;
+use super::record::{ChannelPiece, Record};
 use crate::budget::{Account, Kind, Usage};
 
 /// Most bytes of missed publications in one answer. A gateway requests the rest.
@@ -202,7 +203,10 @@ impl Channel {
         };
         if have.epoch != self.epoch {
             let mut branches = self.history.branches();
-            let end = branches.find(|(_, before)| *before == have.epoch);
+            // No epoch continues through a place where the log has lost its end.
+            let end = branches
+                .find(|(_, before)| *before == have.epoch || before.is_truncated())
+                .filter(|(_, before)| *before == have.epoch);
             if end.is_none_or(|(end, _)| have.offset >= end) {
                 let first = self.history.first(self.head, audience);
                 let branch = end.or_else(|| self.history.branches().next());
@@ -227,6 +231,25 @@ impl Channel {
     /// Sets its kind, which decides what counts against its history.
     pub fn set_kind(&mut self, kind: ChannelKind) {
         self.history.set_kind(kind);
+    }
+
+    /// See [`History::skipped`].
+    pub fn skipped(&self) -> Range<u64> {
+        self.history.skipped(self.head)
+    }
+
+    /// See [`History::add_skipped`].
+    pub fn add_skipped(&mut self, earlier: Range<u64>) {
+        self.history.add_skipped(earlier, self.head);
+    }
+
+    /// What a copy needs after the channel itself, if it has skipped anything.
+    pub(super) fn skipped_record(&self, key: &ChannelKey) -> Option<Record> {
+        let offsets = Some(self.skipped()).filter(|offsets| !offsets.is_empty())?;
+        Some(Record::Skipped {
+            key: key.clone(),
+            offsets,
+        })
     }
 
     /// Whether its history has this version of a publisher's epoch, or a later one.

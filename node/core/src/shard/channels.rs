@@ -254,7 +254,12 @@ impl Channels {
         let last = self.tombstones.take(key);
         let mut channel = match last {
             Some(last) if last.is_unreplicated == is_unreplicated => {
-                Channel::resumed(last.position)
+                let (mut channel, end) = (
+                    Channel::resumed(last.position),
+                    last.position.offset.next().0,
+                );
+                channel.add_skipped(end.saturating_sub(last.skipped.into())..end);
+                channel
             }
             _ => Channel::new(self.epochs.mint(tenure), self.tombstones.is_forgetful()),
         };
@@ -266,6 +271,9 @@ impl Channels {
                 position: channel.position(),
                 forgetful: channel.is_forgetful(),
             });
+            if let Some(skipped) = channel.skipped_record(key) {
+                replication.log(|| skipped);
+            }
         } else if last.is_some_and(|last| !last.is_unreplicated) {
             replication.log(|| Record::Forget { key: key.clone() });
         }

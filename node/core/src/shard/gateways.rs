@@ -117,15 +117,10 @@ impl Gateways {
         known.is_some_and(|known| known.me == *gateway && known.has_stated_members)
     }
 
-    /// Whether the gateways that are known to be alive have stated their members.
-    pub(super) fn have_live_stated(&self) -> bool {
-        let mut live = self.census.live().gateways.iter();
-        live.all(|gateway| self.has_stated(gateway))
-    }
-
     /// Whether no gateway can still have members that it has not stated.
     pub(super) fn have_all_stated(&self, now: Timestamp) -> bool {
-        self.census.is_complete(now) && self.have_live_stated()
+        let mut live = self.census.live().gateways.iter();
+        self.census.is_complete(now) && live.all(|gateway| self.has_stated(gateway))
     }
 
     /// Whether the owner knows that it lacks joins or leaves of any gateway.

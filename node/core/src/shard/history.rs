@@ -219,8 +219,22 @@ impl History {
 
     /// Whether a client has missed something that is no longer kept. It has everything up to `after`.
     pub fn has_lost(&self, after: Offset, head: Offset) -> bool {
-        let skipped = self.exceptions.as_ref().map_or(0, |known| known.skipped);
-        after.0.saturating_add(skipped) < self.earliest(head).0 - 1
+        after.0.saturating_add(1) < self.skipped(head).start
+    }
+
+    /// The offsets of the last retired publications, as far as they were uncounted.
+    pub fn skipped(&self, head: Offset) -> Range<u64> {
+        let count = self.exceptions.as_ref().map_or(0, |known| known.skipped);
+        let end = self.earliest(head).0;
+        end.saturating_sub(count)..end
+    }
+
+    /// Adds what an earlier copy of the history has skipped, unless a counted publication was retired since.
+    pub fn add_skipped(&mut self, earlier: Range<u64>, head: Offset) {
+        let own = self.skipped(head);
+        if earlier.start < own.start && own.start <= earlier.end {
+            self.exceptions.get_or_insert_default().skipped = own.end - earlier.start;
+        }
     }
 
     /// Retires publications that are too old.
@@ -401,7 +415,11 @@ impl History {
             }
             if let Some(known) = &mut self.exceptions {
                 known.uncounted -= u32::from(is_uncounted);
-                known.skipped = if is_uncounted { known.skipped + 1 } else { 0 };
+                known.skipped = if is_uncounted {
+                    known.skipped.saturating_add(1)
+                } else {
+                    0
+                };
                 if publication.branch().is_some() {
                     known.branches = known.branches[1..].into();
                 }
@@ -458,6 +476,15 @@ mod tests {
 
     fn since(history: &History, after: u64, head: u64, audience: Audience) -> Option<Vec<u64>> {
         offsets(&history.since(Offset(after), Offset(head), audience, usize::MAX))
+    }
+
+    #[test]
+    fn skipped_offsets_of_another_copy_hide_no_later_loss() {
+        let (mut history, head) = (History::default(), Offset(6));
+        history.add_skipped(3..6, head);
+        assert!(history.has_lost(Offset(5), head));
+        history.add_skipped(3..7, head);
+        assert!(history.has_lost(Offset(1), head) && !history.has_lost(Offset(2), head));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! new or a gateway has died, the channel is *in doubt*: it is vacated only when the owner has
 //! listened for [`DOUBT`] without finding any.
 //!
-//! An owner that starts without members learns them from one gateway after another. A user who
+//! An owner that starts without all members learns them from one gateway after another. A user who
 //! leaves meanwhile may still be at the next gateway, so that removal is *deferred* until all
 //! gateways have stated their members.
 //!
@@ -119,7 +119,7 @@ impl<'a> Webhooks<'a> {
                 }
             }
             ChangeKind::UserLeft(user)
-                if self.is_reported(&key) && self.presence.may_lack_members(self.gateways) =>
+                if self.is_reported(&key) && self.presence.may_lack_members() =>
             {
                 self.hooks.deferred.entry(key).or_default().insert(user);
             }

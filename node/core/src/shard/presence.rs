@@ -37,6 +37,8 @@ pub(super) struct Presence {
     has_converged: bool,
     /// This owner has inherited no members, perhaps because all copies were lost.
     began_empty: bool,
+    /// The rosters are from a log that has lost its end.
+    is_outdated: bool,
 }
 
 impl Presence {
@@ -45,6 +47,11 @@ impl Presence {
         self.is_confirmed = false;
         self.has_converged = false;
         self.began_empty = rosters.is_empty();
+    }
+
+    /// The rosters may lack members that joined later.
+    pub(super) fn distrust_rosters(&mut self) {
+        self.is_outdated = true;
     }
 
     /// Counts, once, how long it took until this owner knew all members.
@@ -72,8 +79,8 @@ impl Presence {
     }
 
     /// Whether a user may have connections that are in no roster yet.
-    pub(super) fn may_lack_members(&self, gateways: &Gateways) -> bool {
-        self.began_empty && !self.has_converged && !gateways.have_live_stated()
+    pub(super) fn may_lack_members(&self) -> bool {
+        (self.began_empty || self.is_outdated) && !self.has_converged
     }
 
     /// Incarnations of gateways have ended. Their members are removed after the grace

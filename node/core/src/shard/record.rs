@@ -12,6 +12,7 @@
 //! publishes ([`Record::Close`]). When the shard moves, the next owner receives the
 //! state of these channels just before [`Record::Release`].
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
@@ -21,7 +22,7 @@ use proto::position::{Epoch, Position};
 use proto::presence::User;
 use proto::publication::Publication;
 use proto::shard::{Fence, ShardId};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::hooks::outbox::HookRecord;
 
@@ -109,6 +110,9 @@ pub enum Record {
         key: ChannelKey,
         /// Its last position.
         position: Position,
+        /// See [`TombstonePiece::skipped`].
+        #[serde(default, skip_serializing_if = "is_zero")]
+        skipped: u32,
     },
     /// A channel is no longer replicated. The standby drops its state or last position.
     Forget {
@@ -146,6 +150,26 @@ pub enum Record {
     Closed(Vec<Epoch>),
     /// Format 2: this recruitment has ended, so the node drops its replica. It has no number.
     Dismiss,
+    /// Format 2: a part of the large channel that follows.
+    Fragment(Fragment),
+    /// The last entries that have left a history were of no use to a client that returns. Follows the
+    /// channel itself. Only format 2 has such entries.
+    Skipped {
+        /// The channel.
+        key: ChannelKey,
+        /// Their offsets.
+        offsets: Range<u64>,
+    },
+}
+
+/// The next items of a list that is too long for one record.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fragment {
+    /// Of [`ChannelPiece::past`].
+    Past(Vec<(u64, Arc<Publication>)>),
+    /// Of [`RosterPiece::users`].
+    Users(Vec<UserPiece>),
 }
 
 /// How many records a standby has.
@@ -210,7 +234,7 @@ pub struct KeyPiece {
 }
 
 /// The last position of a channel without state.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct TombstonePiece {
     /// How long ago the state was dropped, in milliseconds.
     pub age_ms: u64,
@@ -219,9 +243,29 @@ pub struct TombstonePiece {
     /// The position.
     pub position: Position,
     /// Whether the channel was not replicated.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[serde(rename = "is_alone")]
+    #[serde(default)]
     pub is_unreplicated: bool,
+    /// Format 2: how many of its last entries were [skipped](Record::Skipped).
+    #[serde(default)]
+    pub skipped: u32,
+}
+
+/// Fields are known by their place, so only the last ones can be left out.
+impl Serialize for TombstonePiece {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let (age_ms, name, position) = (self.age_ms, self.name, self.position);
+        match (self.is_unreplicated, self.skipped) {
+            (false, 0) => (age_ms, name, position).serialize(to),
+            (true, 0) => (age_ms, name, position, true).serialize(to),
+            (is_unreplicated, skipped) => {
+                (age_ms, name, position, is_unreplicated, skipped).serialize(to)
+            }
+        }
+    }
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// A channel's state.
@@ -283,18 +327,37 @@ impl ChannelPiece {
 
     /// The approximate size on the wire, in bytes.
     fn bytes(&self) -> usize {
-        let past = self.past.iter().map(|(_, publication)| publication);
-        past.map(|publication| publication.bytes() + 16).sum()
+        self.past.iter().map(entry_bytes).sum()
+    }
+}
+
+/// The approximate size of a publication with its age on the wire, in bytes.
+pub(super) fn entry_bytes((_, publication): &(u64, Arc<Publication>)) -> usize {
+    publication.bytes() + 16
+}
+
+impl UserPiece {
+    /// The approximate size on the wire, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let info = self.user.info.as_ref().map_or(0, |info| info.len());
+        16 + self.user.id.len() + info + 24 * self.connections.len()
+    }
+}
+
+impl Fragment {
+    /// The approximate size on the wire, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Past(past) => past.iter().map(entry_bytes).sum(),
+            Self::Users(users) => users.iter().map(UserPiece::bytes).sum(),
+        }
     }
 }
 
 impl RosterPiece {
     /// The approximate size on the wire, in bytes.
     fn bytes(&self) -> usize {
-        let users = self.users.iter().map(|UserPiece { user, connections }| {
-            let info = user.info.as_ref().map_or(0, |info| info.len());
-            16 + user.id.len() + info + 24 * connections.len()
-        });
+        let users = self.users.iter().map(UserPiece::bytes);
         users.sum::<usize>() + 64 * self.gateways.len()
     }
 }
@@ -315,6 +378,7 @@ impl Record {
                 Self::Tombstones(stones) => stones.len() * 32,
                 Self::Channel(piece) => piece.bytes(),
                 Self::Presence(piece) => piece.channel.bytes() + piece.roster.bytes(),
+                Self::Fragment(fragment) => fragment.bytes(),
                 Self::Cached { cached, .. } => cached.publication.bytes(),
                 Self::Append { publication, .. } => publication.bytes(),
                 Self::Publish(performed) => performed.publication.bytes(),
@@ -324,6 +388,7 @@ impl Record {
                 | Self::Evict { .. }
                 | Self::Forget { .. }
                 | Self::Confirm { .. }
+                | Self::Skipped { .. }
                 | Self::Release(_)
                 | Self::Dismiss
                 | Self::Attach(_) => 0,

@@ -40,6 +40,7 @@ impl Shard {
             Record::Channel(piece) => channels.restore(now, *piece, None),
             Record::Presence(piece) => channels.restore(now, piece.channel, Some(&piece.roster)),
             Record::Cached { key, cached } => channels.restore_cached(now, &key, cached),
+            Record::Skipped { key, offsets } => channels.restore_skipped(&key, offsets),
             Record::Whole => attribute_keys(&mut self.keys, channels),
             Record::Create {
                 key,
@@ -82,11 +83,13 @@ impl Shard {
                     };
                     self.keys.replace(now, &idempotency, first, None);
                 }
-                if let Some(table) = table_of(self, now, &from, low_mark) {
-                    table.replay(sequence, low_mark, result);
-                }
+                table_of(self, now, &from, low_mark).replay(sequence, low_mark, result);
             }
-            Record::Evict { key, position } => {
+            Record::Evict {
+                key,
+                position,
+                skipped,
+            } => {
                 let is_unreplicated = false;
                 channels.evict(
                     now,
@@ -94,6 +97,7 @@ impl Shard {
                     LastPosition {
                         position,
                         is_unreplicated,
+                        skipped,
                     },
                 );
             }
@@ -103,7 +107,7 @@ impl Shard {
             }
             Record::Hook(record) => self.hooks.outbox.apply(now, &record),
             // `Replicas` handles these.
-            Record::Release(_) | Record::Attach(_) | Record::Dismiss => {}
+            Record::Release(_) | Record::Attach(_) | Record::Dismiss | Record::Fragment(_) => {}
         }
     }
 
@@ -193,20 +197,24 @@ fn replay_publish(shard: &mut Shard, now: Timestamp, performed: PublishRecord) {
         position,
         copies: 2,
     };
-    if let Some(table) = table_of(shard, now, &from, low_mark) {
-        table.replay(sequence, low_mark, Ok(result));
-    }
+    table_of(shard, now, &from, low_mark).replay(sequence, low_mark, Ok(result));
 }
 
-/// The publish table of a gateway. `None`: a higher incarnation is known.
+/// The publish table of a gateway. The owner has accepted this incarnation, so it also replaces a higher
+/// one: the gateway has restarted with its clock set back.
 fn table_of<'a>(
     shard: &'a mut Shard,
     now: Timestamp,
     from: &GatewayRef,
     low_mark: u64,
-) -> Option<&'a mut PublishTable> {
-    Following::new(shard, now).meet(from).ok()?;
-    Some(shard.gateways.table(from, low_mark))
+) -> &'a mut PublishTable {
+    let mut following = Following::new(shard, now);
+    if let Err(incarnation) = following.meet(from) {
+        let id = from.id.clone();
+        following.forget(&GatewayRef { id, incarnation });
+        following.meet(from).expect("no other incarnation is known");
+    }
+    shard.gateways.table(from, low_mark)
 }
 
 /// Finds the apps of idempotency keys, after all channels have arrived.

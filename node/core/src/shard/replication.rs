@@ -25,6 +25,7 @@
 //!
 //! Only the owner knows which standby it fills, which saves a Raft entry for each.
 
+mod backlog;
 mod describing;
 mod disk;
 mod gate;
@@ -49,10 +50,6 @@ use crate::cluster::agreed::Standbys;
 pub use leases::Leases;
 pub use standby::Peer;
 use standby::Stage;
-
-/// Bytes of one shard's state that a standby may have unconfirmed. Dozens of shards
-/// are filled at a time, and the records of other shards wait behind all of them.
-const FILL_BYTES: usize = 16 * 1_024;
 
 /// The standbys of a shard, and the decisions that wait for them.
 #[derive(Debug, Default)]
@@ -98,7 +95,7 @@ impl Replication {
             (self.changes, self.required) = (1, 1);
             self.recruited = 1;
             let mut peer = Peer::new(held.node.clone(), 1, Stage::Counting);
-            peer.push(Record::Attach(held));
+            peer.send(Arc::new(Record::Attach(held)));
             peer.awaited_after = peer.sent;
             self.peers.push(peer);
         }
@@ -138,7 +135,7 @@ impl Replication {
             disk.push(&record);
         }
         for peer in &mut self.peers {
-            peer.push_shared(Arc::clone(&record));
+            peer.add_change(Arc::clone(&record));
         }
     }
 
@@ -163,23 +160,7 @@ impl Replication {
         pieces: impl Fn(&ChannelKey) -> Option<P>,
     ) {
         for peer in &mut self.peers {
-            let mut bytes = peer.unconfirmed_bytes();
-            while let Stage::Filling {
-                channels,
-                whole: whole @ None,
-            } = &mut peer.stage
-                && bytes < FILL_BYTES
-            {
-                if let Some(key) = channels.pop() {
-                    for record in pieces(&key).into_iter().flatten() {
-                        bytes += record.bytes();
-                        peer.push(record);
-                    }
-                } else {
-                    *whole = Some(peer.sent + 1);
-                    peer.push(Record::Whole);
-                }
-            }
+            peer.fill(&pieces);
         }
     }
 

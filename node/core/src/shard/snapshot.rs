@@ -7,11 +7,11 @@ use proto::channel::ChannelKey;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
-use super::Shard;
 use super::channels::Channels;
 use super::record::{Begin, ChannelPiece, PresencePiece, Record, TombstonePiece};
 use super::replication::Replication;
 use super::roster::Roster;
+use super::{Shard, fragments};
 use crate::disk::{Entry, durable_part};
 
 /// Most keys, tombstones or epochs in one record.
@@ -86,20 +86,24 @@ impl Shard {
             keys.reverse();
             let head = head(self, now, |tombstone| !tombstone.is_unreplicated);
             if let Some(peer) = self.replication.recruit(node.clone(), keys) {
-                head.into_iter().for_each(|record| peer.push(record));
-                fill(now, &self.channels, &mut self.replication);
+                peer.add_pieces(head);
+                self.fill(now);
             }
         }
     }
-}
 
-/// Sends the next channels to new standbys, as far as they have confirmed earlier ones.
-pub(super) fn fill(now: Timestamp, channels: &Channels, replication: &mut Replication) {
-    let clock = replication.clock(now);
-    replication.fill(|key: &ChannelKey| {
-        let piece = channels.get(key)?.piece(clock, key.clone());
-        Some(complete(now, piece, channels))
-    });
+    /// Sends the next channels to new standbys, as far as they have confirmed earlier ones.
+    pub(super) fn fill(&mut self, now: Timestamp) {
+        let (channels, clock) = (&self.channels, self.replication.clock(now));
+        self.replication.fill(|key: &ChannelKey| {
+            let piece = channels.get(key)?.piece(clock, key.clone());
+            let records = complete(now, piece, channels);
+            Some(match self.format.is_one() {
+                true => Vec::from_iter(records),
+                false => records.flat_map(fragments::split).collect(),
+            })
+        });
+    }
 }
 
 /// The state without the channels. `is_included` selects the tombstones.
@@ -145,7 +149,7 @@ fn chunks<T: Clone>(pieces: &[T], record: fn(Vec<T>) -> Record) -> impl Iterator
         .map(move |chunk| record(chunk.to_vec()))
 }
 
-/// The records for a channel: its state with its members, then its cached event.
+/// The records for a channel: its state with its members, its skipped entries, and its cached event.
 fn complete(
     now: Timestamp,
     channel: ChannelPiece,
@@ -156,9 +160,10 @@ fn complete(
         key: key.clone(),
         cached,
     });
+    let skipped = channels.get(key).and_then(|it| it.skipped_record(key));
     let state = match channels.rosters.get(key).and_then(Roster::piece) {
         Some(roster) => Record::Presence(Box::new(PresencePiece { channel, roster })),
         None => Record::Channel(Box::new(channel)),
     };
-    iter::once(state).chain(cached)
+    iter::once(state).chain(skipped).chain(cached)
 }

@@ -43,6 +43,8 @@ pub struct LastPosition {
     pub position: Position,
     /// Whether the channel was not replicated.
     pub is_unreplicated: bool,
+    /// How many of its last entries no returning client needs.
+    pub skipped: u32,
 }
 
 impl Tombstones {
@@ -120,12 +122,14 @@ impl Tombstones {
                 let LastPosition {
                     position,
                     is_unreplicated,
+                    skipped,
                 } = self.stones.get(name)?.last;
                 Some(TombstonePiece {
                     age_ms: now.since(*at).as_millis() as u64,
                     name: *name,
                     position,
                     is_unreplicated,
+                    skipped,
                 })
             })
     }
@@ -136,6 +140,7 @@ impl Tombstones {
         let last = LastPosition {
             position: piece.position,
             is_unreplicated: piece.is_unreplicated,
+            skipped: piece.skipped,
         };
         self.stones
             .insert(piece.name, Tombstone { last, inserted_at });
@@ -195,6 +200,7 @@ mod tests {
         LastPosition {
             position,
             is_unreplicated,
+            skipped: 0,
         }
     }
 

@@ -7,7 +7,7 @@ use proto::shard::Fence;
 use proto::time::UnixTime;
 
 use super::*;
-use crate::branches::concerns;
+use crate::branches::{Excerpt, concerns};
 use crate::hub::ConnectionIndex;
 
 const W: WorkerId = WorkerId(0);
@@ -274,4 +274,13 @@ fn a_member_enters_and_resumes_across_a_branch() {
             (5..8).map(entry).collect()
         ))
     );
+}
+
+#[test]
+fn a_shared_answer_leads_no_cursor_through_a_known_loss() {
+    let loss = Publication::of_owner(Offset(8), Body::Branch(Epoch(7).truncated()));
+    let all = [entry(5), entry(6), entry(7), Arc::new(loss)];
+    let answer = Excerpt::new(Since::Cursor(at(3, 7)), Epoch(3), &all);
+    assert_eq!(answer.after(at(3, 7)).len(), 1);
+    assert!(answer.after(at(1, 4)).is_empty());
 }

@@ -8,7 +8,7 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use super::Replicas;
-use crate::budget::{Eviction, Refused, Usage};
+use crate::budget::{Account, Eviction, Kind, Refused, Usage};
 use crate::serving::pairs::Confirmation;
 use crate::shard::Shard;
 
@@ -33,7 +33,14 @@ impl Replicas {
     pub fn measure(&mut self) -> Usage {
         self.changed_memory = 0;
         let mut sum = Usage::default();
-        self.shards().for_each(|(_, shard)| shard.measure(&mut sum));
+        for replica in self.replicas.values() {
+            replica.shard.measure(&mut sum);
+            // They cannot be evicted before their channel is complete.
+            sum.add(
+                None,
+                &Account::of(Kind::Channels, replica.fragments.memory()),
+            );
+        }
         sum
     }
 

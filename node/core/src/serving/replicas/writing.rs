@@ -37,7 +37,7 @@ impl Replicas {
     /// Drops a replica that no claim and no promotion can need any more.
     pub(super) fn drop_replica(&mut self, id: ShardId) {
         if let Some(replica) = self.replicas.remove(&id) {
-            self.changed_memory = self.changed_memory.saturating_add(replica.shard.memory());
+            self.changed_memory = self.changed_memory.saturating_add(replica.memory());
             self.end_log(id, replica.fence);
         }
     }

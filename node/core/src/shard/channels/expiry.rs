@@ -131,11 +131,16 @@ impl Channels {
         let last = LastPosition {
             position: channel.position(),
             is_unreplicated: channel.is_unreplicated,
+            skipped: channel.skipped().count().try_into().unwrap_or(u32::MAX),
         };
         self.evict(now, key, last);
         if !last.is_unreplicated {
-            let (key, position) = (key.clone(), last.position);
-            replication.log(|| Record::Evict { key, position });
+            let (key, position, skipped) = (key.clone(), last.position, last.skipped);
+            replication.log(|| Record::Evict {
+                key,
+                position,
+                skipped,
+            });
         }
         true
     }

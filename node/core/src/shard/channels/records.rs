@@ -2,6 +2,7 @@
 //!
 //! Records come from another process or from the disk. One that does not fit is ignored.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
@@ -115,6 +116,13 @@ impl Channels {
         if self.by_key.contains_key(key) {
             self.caches.restore(now, key.clone(), cached);
             self.schedule_at_standby(now, key);
+        }
+    }
+
+    /// Applies [`Record::Skipped`] to a channel that has arrived before.
+    pub(crate) fn restore_skipped(&mut self, key: &ChannelKey, offsets: Range<u64>) {
+        if let Some(channel) = self.by_key.get_mut(key) {
+            channel.add_skipped(offsets);
         }
     }
 

@@ -58,6 +58,7 @@ fn connection(number: u64) -> ConnectionId {
 struct World {
     now: Timestamp,
     shard: Shard,
+    key: ChannelKey,
     sequences: std::collections::BTreeMap<GatewayRef, u64>,
     /// The publications of the channel, abbreviated.
     told: Vec<String>,
@@ -73,6 +74,7 @@ impl World {
         Self {
             now,
             shard,
+            key: key(),
             sequences: std::collections::BTreeMap::new(),
             told: Vec::new(),
             offsets: Vec::new(),
@@ -143,7 +145,7 @@ impl World {
         };
         let enter = Enter {
             place: self.place(from),
-            key: key(),
+            key: self.key.clone(),
             member: Member {
                 connection: connection(number),
                 user,
@@ -156,7 +158,7 @@ impl World {
     fn exit(&mut self, from: &GatewayRef, number: u64) -> PublishResult {
         let exit = Exit {
             place: self.place(from),
-            key: key(),
+            key: self.key.clone(),
             connection: connection(number),
         };
         published(self.ask(from, Request::Exit(exit)))
@@ -494,6 +496,41 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     assert_eq!(
         world.webhooks,
         [ChannelEvent::Removed("is_selected".into())]
+    );
+}
+
+#[test]
+fn a_node_that_has_received_no_beat_yet_reports_no_removal() {
+    let (mut world, one) = (World::new(), gateway("a", 1));
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
+    world.enter(&one, 1, "ann").unwrap();
+    world.exit(&one, 1).unwrap();
+    world.pass(1_000);
+    assert_eq!(world.webhooks, []);
+}
+
+#[test]
+fn expired_joins_and_leaves_cause_no_gap_at_a_later_owner() {
+    use proto::message::{MissedPublications, Since};
+
+    let (mut world, one) = (World::new(), gateway("a", 1));
+    world.key.channel = "chat".parse().unwrap();
+    world.enter(&one, 1, "ann").unwrap();
+    let cursor = world.shard.describe(&world.key).unwrap().position;
+    world.exit(&one, 1).unwrap();
+    (0..400).for_each(|_| world.pass(1_000));
+    assert_eq!(world.shard.channels(), 0, "only a tombstone is left");
+    world.fail_over(2);
+    world.enter(&one, 2, "ann").unwrap();
+    world.fail_over(3);
+    let missed = world
+        .shard
+        .since(&world.key, Since::Cursor(cursor))
+        .unwrap()
+        .1;
+    assert!(
+        matches!(missed, MissedPublications::Publications(_)),
+        "{missed:?}"
     );
 }
 

@@ -1,3 +1,4 @@
+mod filling;
 mod unreplicated;
 
 use std::collections::BTreeSet;
@@ -570,6 +571,26 @@ fn a_shard_that_was_still_to_begin_is_kept_and_waits_after_a_restart() {
     };
     let next = succession.shard.take().expect("it has everything");
     assert_eq!(next.describe(&key(1)), two.owner.describe(&key(1)));
+}
+
+#[test]
+fn a_copy_knows_the_publishes_of_a_gateway_whose_clock_was_set_back() {
+    let Two { mut owner, now, .. } = Two::new();
+    for incarnation in [9, 1].map(Incarnation) {
+        let record = Record::Close {
+            from: GatewayRef {
+                incarnation,
+                ..gateway()
+            },
+            sequence: 1,
+            low_mark: 1,
+            result: Ok(Published::Skipped),
+            idempotency: None,
+        };
+        owner.replay(now, record);
+    }
+    let table = (gateway(), 2, vec![Ok(Published::Skipped)]);
+    assert!(owner.gateways.pieces().contains(&table));
 }
 
 /// While the node was down, a gateway restarted with its clock set back, so its only

@@ -92,7 +92,11 @@ impl Peer {
         };
         format!(
             "{} (incarnation {}) {stage}: {} of {} records confirmed, {} still to be sent",
-            self.node.id, self.node.incarnation.0, self.confirmed, self.sent, self.outgoing
+            self.node.id,
+            self.node.incarnation.0,
+            self.confirmed,
+            self.sent,
+            self.outgoing + self.backlog.len()
         )
     }
 }

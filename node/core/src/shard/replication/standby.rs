@@ -6,7 +6,12 @@ use std::sync::Arc;
 use proto::channel::ChannelKey;
 use proto::id::NodeRef;
 
+use super::backlog::Backlog;
 use crate::shard::record::Record;
+
+/// Bytes of one shard's state that a standby may have unconfirmed. Dozens of shards
+/// are filled at a time, and the records of other shards wait behind all of them.
+const FILL_BYTES: usize = 16 * 1_024;
 
 /// A standby. Its records have their own numbers, because they include the pieces
 /// of the shard that it was sent at first.
@@ -27,6 +32,11 @@ pub struct Peer {
     /// How many of them, at the back, are still to be sent.
     pub(super) outgoing: usize,
     pub(super) stage: Stage,
+    /// Records without a number yet. It is empty from [`Record::Whole`] on.
+    pub(super) backlog: Backlog,
+    /// The number of the last record that [`Self::fill`] has sent. Later changes do not hold it up,
+    /// because a busy shard always has some unconfirmed.
+    filled: u64,
 }
 
 /// See the drawing in the [parent module](super).
@@ -73,15 +83,54 @@ impl Peer {
             unconfirmed: VecDeque::new(),
             outgoing: 0,
             stage,
+            backlog: Backlog::default(),
+            filled: 0,
         }
     }
 
-    /// Queues a record for the standby.
-    pub fn push(&mut self, record: Record) {
-        self.push_shared(Arc::new(record));
+    /// Queues the beginning of the shard's state for a new standby.
+    pub fn add_pieces(&mut self, pieces: Vec<Record>) {
+        self.backlog.add_pieces(pieces);
     }
 
-    pub(super) fn push_shared(&mut self, record: Arc<Record>) {
+    pub(super) fn add_change(&mut self, change: Arc<Record>) {
+        if self.backlog.len() == 0 {
+            return self.send(change);
+        }
+        self.backlog.add_change(change);
+        while let Some(record) = self.backlog.pop_displaced() {
+            self.send(record);
+        }
+    }
+
+    /// Sends more of the shard, as far as the standby has confirmed earlier pieces.
+    pub(super) fn fill<P: IntoIterator<Item = Record>>(
+        &mut self,
+        pieces: impl Fn(&ChannelKey) -> Option<P>,
+    ) {
+        let awaited = self.filled.saturating_sub(self.confirmed) as usize;
+        let awaited = self.unconfirmed.iter().take(awaited);
+        let mut bytes: usize = awaited.map(|record| record.bytes()).sum();
+        while let Stage::Filling {
+            channels,
+            whole: whole @ None,
+        } = &mut self.stage
+            && bytes < FILL_BYTES
+        {
+            if let Some(record) = self.backlog.pop() {
+                bytes += record.bytes();
+                self.send(record);
+                self.filled = self.sent;
+            } else if let Some(key) = channels.pop() {
+                self.backlog.add_pieces(pieces(&key).into_iter().flatten());
+            } else {
+                *whole = Some(self.sent + 1);
+                self.send(Arc::new(Record::Whole));
+            }
+        }
+    }
+
+    pub(super) fn send(&mut self, record: Arc<Record>) {
         self.sent += 1;
         if matches!(self.stage, Stage::Leaving { .. }) {
             return;

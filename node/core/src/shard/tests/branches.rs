@@ -84,3 +84,12 @@ fn after_a_known_loss_every_client_gets_a_gap() {
         assert_eq!(latest.offset, Offset(continues_after));
     }
 }
+
+#[test]
+fn an_earlier_branch_leads_no_client_through_a_known_loss() {
+    let (mut shard, old) = restarted(Format::Two);
+    ask(&mut shard, 0, gateway(1), publish("c", 3));
+    shard.replace_epochs(Timestamp(0), Format::Two, 77);
+    let latest = resume(&shard, old, 1).unwrap_err();
+    assert_eq!(resume(&shard, latest, latest.offset.0), Ok(vec![5]));
+}
