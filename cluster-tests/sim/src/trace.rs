@@ -113,6 +113,8 @@ pub struct Trace {
     pub recorded: HashMap<Position, (Arc<Publication>, Moment)>,
     /// For the entries about inherited publications: when the earlier owner recorded them.
     backdated: HashMap<usize, Moment>,
+    /// The entries in which a client is attached before a join or leave that its gateway lacks.
+    pub attached_behind: HashSet<usize>,
     /// When the first branch was put behind the message at a position.
     pub branched: HashMap<Position, Moment>,
     now: Moment,
@@ -224,6 +226,9 @@ impl Trace {
     /// Adds a fact.
     pub fn add(&mut self, fact: Fact) {
         self.remember(&fact);
+        if matches!(fact, Fact::Attached { position, .. } if self.lineage.skips_next(position)) {
+            self.attached_behind.insert(self.entries.len());
+        }
         self.entries.push(Entry {
             at: self.now,
             step: self.step,

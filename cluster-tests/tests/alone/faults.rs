@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use cluster_tests::client::metric_at;
 use cluster_tests::cluster::{BUS_HEALS, Cluster};
 use cluster_tests::nats::NatsServer;
@@ -146,9 +146,12 @@ async fn a_gateway_hangs_and_nats_drops_its_messages() -> Result<()> {
     let gaps = figure("dunlin_link_gaps_total").await?;
     for time in 1..=times(1) {
         // The burst can also make a node a slow consumer, so their number proves nothing.
+        let connections = cluster.nats.connections().await?;
+        let own = connections.iter().find(|one| one["name"] == "gateway g2");
+        let id = format!("cid:{} ", own.context("g2 is connected")?["cid"]);
         let is_dropped = async || {
-            let connections = cluster.nats.connections().await?;
-            Ok(connections.iter().all(|one| one["name"] != "gateway g2"))
+            let is_meant = |line: &str| line.contains(&id) && line.contains("Slow Consumer");
+            Ok(cluster.nats.log().lines().any(is_meant))
         };
         hang_while_messages_wait(&cluster, &format!("dropped-{time}"), is_dropped).await?;
         let reconnects = figure("dunlin_bus_reconnects_total").await?;

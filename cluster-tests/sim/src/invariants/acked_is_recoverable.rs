@@ -84,7 +84,11 @@ pub fn check(trace: &Trace) -> Verdict {
                         offset: at.offset.next(),
                     };
                     let mut changes = member_changes.get(at).into_iter().flatten();
-                    let change = changes.find(|change| *change > since);
+                    let earlier = changes.clone().rfind(|change| *change < since);
+                    let lacked = earlier.filter(|_| {
+                        trace.attached_behind.contains(since) && !centrifuge.contains(connection)
+                    });
+                    let change = lacked.or_else(|| changes.find(|change| *change > since));
                     let changed_at = change.map(|change| trace.aging_since(*change));
                     let others = changed_at
                         .into_iter()

@@ -1,8 +1,8 @@
 //! A client that subscribes to a cache channel receives the latest publication before the
 //! position from which it is attached. After a new epoch has begun, it may be an earlier one,
-//! or none. It may be none after the history was cleared.
+//! or none. It may be none once that publication has been cleared.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use proto::position::{Epoch, Offset, Position};
 
@@ -13,7 +13,7 @@ use crate::trace::{Channel, Connection, Fact, HistoryFact, Order, Trace};
 pub fn check(trace: &Trace) -> Verdict {
     let mut published: HashMap<Epoch, BTreeMap<Offset, Order>> = HashMap::new();
     let mut attached: HashMap<(Connection, Channel), Position> = HashMap::new();
-    let mut cleared = HashSet::new();
+    let mut cleared = HashMap::new();
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Published {
@@ -30,7 +30,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 attached.insert((*connection, *channel), *position);
             }
             Fact::History(_, HistoryFact::Cleared(through)) => {
-                cleared.insert(*through);
+                cleared.insert(through.epoch, through.offset);
             }
             Fact::Retained {
                 connection,
@@ -44,7 +44,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 let latest = of_epoch.and_then(|all| all.range(..=position.offset).next_back());
                 if let Some((_, latest)) = latest
                     && order != &Some(*latest)
-                    && (order.is_some() || !cleared.contains(position))
+                    && (order.is_some() || cleared.get(&position.epoch) < Some(&position.offset))
                 {
                     let what = format!("order {latest} is the latest one at {position}");
                     return broken(entry, what);
