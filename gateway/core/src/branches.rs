@@ -7,7 +7,7 @@
 //!
 //! A branch is a blank publication that names the previous epoch. The new epoch also covers all
 //! earlier offsets. The previous one is valid only below the branch: a-3 continues, a-4 has a gap.
-//! A branch that names a [truncated](Epoch::truncated) epoch ends all that came before that one.
+//! A branch that names a [truncated](Epoch::truncated) epoch invalidates all earlier epochs.
 
 use std::sync::Arc;
 

@@ -4,8 +4,9 @@
 //!
 //! A gap may be announced only for what has left the history. Otherwise an implementation
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
-//! whose cursors stay behind joins and leaves. A gateway needs those too, so one that has expired
-//! during a subscription explains its gap. So does an expired branch, which every client needs.
+//! whose cursors stay behind joins and leaves. A gap is allowed if an expired branch directly follows
+//! the client's last message, or an expired join or leave that its gateway may have missed. The trace
+//! does not show whether the gateway has received that entry.
 
 use std::collections::HashMap;
 

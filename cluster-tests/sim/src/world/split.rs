@@ -128,7 +128,7 @@ impl World {
             Fault::BusSplit { nodes_switch, .. } => Some(nodes_switch),
             _ => None,
         })?;
-        // A node that stays has to hand its shards over, and some worlds give them no standbys.
+        // A node that cannot switch must hand its shards to standbys, which some worlds lack.
         let nodes_switch = nodes_switch || self.bare_every.is_some();
         let network = &self.network;
         if at < self.nodes() && !nodes_switch || network.lines[at].cut_in {

@@ -133,7 +133,7 @@ impl Feed {
     }
 
     /// The shard is back at this node, which has not stopped listening. If the channel cannot continue,
-    /// it begins again with a claim, from which the owner in between learns that it has lost it.
+    /// the node claims it again, so that the previous owner stops holding its messages.
     pub(super) fn come_back(&mut self, name: &str, is_released: bool) {
         let continues = is_released && self.holds_continuation(name);
         match self.channels.get_mut(name).filter(|_| continues) {

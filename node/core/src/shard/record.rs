@@ -152,8 +152,8 @@ pub enum Record {
     Dismiss,
     /// Format 2: a part of the large channel that follows.
     Fragment(Fragment),
-    /// The last entries that have left a history were of no use to a client that returns. Follows the
-    /// channel itself. Only format 2 has such entries.
+    /// Format 2: the last entries that left a history were joins, leaves or transient messages, which
+    /// a resuming client does not need. Follows the channel itself.
     Skipped {
         /// The channel.
         key: ChannelKey,
@@ -250,7 +250,7 @@ pub struct TombstonePiece {
     pub skipped: u32,
 }
 
-/// Fields are known by their place, so only the last ones can be left out.
+/// Fields are encoded by position, so only trailing ones can be omitted.
 impl Serialize for TombstonePiece {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let (age_ms, name, position) = (self.age_ms, self.name, self.position);

@@ -36,7 +36,7 @@ impl Backlog {
         record
     }
 
-    /// The next record, if changes have taken its room.
+    /// The next record, if the credit covers its size.
     pub(super) fn pop_displaced(&mut self) -> Option<Arc<Record>> {
         self.credit = self.credit.checked_sub(self.records.front()?.bytes())?;
         self.pop()
