@@ -220,3 +220,54 @@ impl Subscription {
         included
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proto::channel::ChannelKey;
+    use proto::content::Content;
+    use proto::position::{Epoch, Offset, Position};
+    use proto::publication::Publication;
+
+    use super::super::messages::SubscribeRequest;
+    use super::super::subscription::{Origin, Subscriptions};
+    use super::*;
+
+    /// The offset in the reply to a client that resumes at 10, and those of its publications.
+    fn recover(missed: [Body; 2], room: usize) -> (u64, Vec<u64>) {
+        let (app, channel) = ("app".parse().unwrap(), "chat".parse().unwrap());
+        let key = ChannelKey { app, channel };
+        let (epoch, offset) = (Epoch(7), Offset(10));
+        let missed: Vec<_> = (11..)
+            .zip(missed)
+            .map(|(offset, body)| Arc::new(Publication::of_owner(Offset(offset), body)))
+            .map(|entry| Arc::new(Broadcast::publication(key.clone(), epoch, entry)))
+            .collect();
+        let (mut all, request) = (Subscriptions::default(), SubscribeRequest::default());
+        all.insert(key.channel.clone(), Origin::Client, None, request);
+        let mut subscription = all.remove("chat").unwrap();
+        let mut pending = subscription.pending.take().unwrap();
+        let acknowledgement = Acknowledgement {
+            channel: &key.channel,
+            position: Some(Position { epoch, offset }),
+            recovered: Some(true),
+            request: None,
+        };
+        subscription.fill(
+            &mut pending,
+            acknowledgement,
+            &missed,
+            room,
+            Form::WebSocket,
+        );
+        let offsets = pending.result.publications.iter().map(|it| it.offset);
+        (pending.result.offset, offsets.collect())
+    }
+
+    #[test]
+    fn a_reply_moves_the_cursor_past_hidden_entries_and_past_no_message() {
+        let message = || Body::Message(Content::new("e", "1"));
+        assert_eq!(recover([Body::Blank, Body::Blank], 100), (12, vec![]));
+        assert_eq!(recover([Body::Blank, message()], 100), (10, vec![12]));
+        assert_eq!(recover([Body::Blank, message()], 0), (11, vec![]));
+    }
+}

@@ -481,7 +481,7 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     let (mut world, first, second) = (World::new(), gateway("a", 1), gateway("b", 1));
     world.tell(endpoint_for(&[Kind::MemberRemoved]));
     world.hear(&[&first, &second]);
-    for (number, user) in [(1, "stays"), (2, "is_selected")] {
+    for (number, user) in [(1, "stays"), (2, "leaves")] {
         world.enter(&first, number, user).unwrap();
         world.exit(&first, number).unwrap();
     }
@@ -493,10 +493,7 @@ fn an_owner_without_rosters_reports_no_removal_before_all_gateways_have_stated()
     world.stated(&second, 1);
     world.shard.converge(world.now);
     world.pass(1_000);
-    assert_eq!(
-        world.webhooks,
-        [ChannelEvent::Removed("is_selected".into())]
-    );
+    assert_eq!(world.webhooks, [ChannelEvent::Removed("leaves".into())]);
 }
 
 #[test]
@@ -507,6 +504,33 @@ fn a_node_that_has_received_no_beat_yet_reports_no_removal() {
     world.exit(&one, 1).unwrap();
     world.pass(1_000);
     assert_eq!(world.webhooks, []);
+}
+
+/// The lost end may have had another connection of the user.
+#[test]
+fn a_roster_from_a_truncated_log_reports_no_removal_before_all_gateways_have_stated() {
+    let (mut world, first, second) = (World::new(), gateway("a", 1), gateway("b", 1));
+    world.enter(&first, 1, "ann").unwrap();
+    world.fail_over(2);
+    world
+        .shard
+        .replace_epochs(world.now, proto::format::Format::Two, 7);
+    world.tell(endpoint_for(&[Kind::MemberRemoved]));
+    world.hear(&[&first, &second]);
+    for (number, user) in [(2, "stays"), (3, "leaves")] {
+        world.enter(&first, number, user).unwrap();
+        world.exit(&first, number).unwrap();
+    }
+    world.enter(&first, 1, "ann").unwrap();
+    world.stated(&first, 2);
+    world.pass(3_000);
+    assert_eq!(world.webhooks, []);
+
+    world.enter(&second, 4, "stays").unwrap();
+    world.stated(&second, 2);
+    world.shard.converge(world.now);
+    world.pass(1_000);
+    assert_eq!(world.webhooks, [ChannelEvent::Removed("leaves".into())]);
 }
 
 #[test]
