@@ -115,8 +115,8 @@ pub struct Trace {
     backdated: HashMap<usize, Moment>,
     /// The entries in which a client is attached before a join or leave that its gateway lacks.
     pub attached_behind: HashSet<usize>,
-    /// When the first branch was put behind the message at a position.
-    pub branched: HashMap<Position, Moment>,
+    /// The offsets and times of the branches behind the message at a position.
+    pub branched: HashMap<Position, Vec<(Offset, Moment)>>,
     now: Moment,
     step: u64,
 }
@@ -240,7 +240,8 @@ impl Trace {
     pub fn branch(&mut self, from: Option<Epoch>, at: Position, fence: u64) {
         self.lineage.insert(from, at);
         let made = self.recorded.get(&at).map_or(self.now, |(_, made)| *made);
-        self.branched.entry(self.lineage.plain(at)).or_insert(made);
+        let branches = self.branched.entry(self.lineage.plain(at)).or_default();
+        branches.push((at.offset, made));
         self.heads.entry(at.epoch).or_insert((at.offset, fence));
     }
 
@@ -255,7 +256,7 @@ impl Trace {
         if entry.is_clear() {
             self.add(HistoryFact::Cleared(at).of(channel));
         } else if entry.change().is_some() {
-            self.add(HistoryFact::MemberChanged(at).of(channel));
+            self.add(HistoryFact::MemberChanged(at, at.offset).of(channel));
         }
     }
 

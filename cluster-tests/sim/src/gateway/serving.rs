@@ -16,6 +16,7 @@ use proto::id::{GatewayRef, NodeId};
 use proto::link::Receiver;
 use proto::message::{Batch, CommandKind, QueryAnswer};
 use proto::position::Position;
+use proto::publication::Body;
 use proto::time::Timestamp;
 
 use super::database::Database;
@@ -27,7 +28,7 @@ use crate::mistakes::{FirstJoins, Mistake, Statements, UnansweredPublishes, Wind
 use crate::payloads;
 use crate::trace::{Answer, Channel, Fact, HistoryFact, Trace};
 use crate::worker::Worker;
-use crate::workload::{Place, channel_of};
+use crate::workload::{Place, channel_of, is_traced};
 
 #[derive(Debug)]
 pub(super) struct Serving {
@@ -209,11 +210,17 @@ impl Serving {
         if let Step::Deliver {
             epoch, publication, ..
         } = &step
-            && publication.is_clear()
         {
             let (epoch, offset) = (*epoch, publication.offset);
-            let fact = HistoryFact::ClearDelivered(self.number, Position { epoch, offset });
-            out.facts.push(fact.of(channel_of(&key)));
+            let at = Position { epoch, offset };
+            let fact = match publication.body {
+                Body::Clear => Some(HistoryFact::ClearDelivered(self.number, at)),
+                Body::Member(_) | Body::Branch(_) if is_traced(&key) => {
+                    Some(HistoryFact::EntryDelivered(self.number, at, offset))
+                }
+                _ => None,
+            };
+            out.facts.extend(fact.map(|fact| fact.of(channel_of(&key))));
         }
         let workers = step.workers();
         let shared = match &step {

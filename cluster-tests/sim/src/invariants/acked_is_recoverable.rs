@@ -4,13 +4,12 @@
 //!
 //! A gap may be announced only for what has left the history. Otherwise an implementation
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
-//! whose cursors stay behind joins and leaves. A gap is allowed if an expired branch directly follows
-//! the client's last message, or an expired join or leave that its gateway may have missed. The trace
-//! does not show whether the gateway has received that entry.
+//! whose cursors stay behind joins and leaves. A gap is allowed if an expired branch, join or leave
+//! directly follows the client's last message, and its gateway has not received that entry since.
 
 use std::collections::HashMap;
 
-use proto::position::{Gap, GapReason, Position};
+use proto::position::{Gap, GapReason, Offset, Position};
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
@@ -30,9 +29,10 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
     let mut cleared = HashMap::new();
-    let mut member_changes: HashMap<Position, Vec<usize>> = HashMap::new();
+    let mut others = OtherEntries::default();
     let centrifuge = trace.connections_of(Protocol::Centrifuge);
     for (entry, fact) in trace.facts() {
+        others.track(entry, fact);
         match fact {
             Fact::Published {
                 channel,
@@ -61,9 +61,6 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::History(_, HistoryFact::Cleared(through)) => {
                 cleared.insert(through.epoch, through.offset);
             }
-            Fact::History(_, HistoryFact::MemberChanged(after)) => {
-                member_changes.entry(*after).or_default().push(entry);
-            }
             Fact::Subscribed {
                 connection,
                 channel,
@@ -84,19 +81,12 @@ pub fn check(trace: &Trace) -> Verdict {
                         epoch: at.epoch,
                         offset: at.offset.next(),
                     };
-                    let mut changes = member_changes.get(at).into_iter().flatten();
-                    let earlier = changes.clone().rfind(|change| *change < since);
-                    let lacked = earlier.filter(|_| {
-                        trace.attached_behind.contains(since) && !centrifuge.contains(connection)
-                    });
-                    let change = lacked.or_else(|| changes.find(|change| *change > since));
-                    let changed_at = change.map(|change| trace.aging_since(*change));
-                    let others = changed_at
-                        .into_iter()
-                        .chain(trace.branched.get(at).copied());
+                    let is_behind =
+                        trace.attached_behind.contains(since) && !centrifuge.contains(connection);
+                    let lacked = others.oldest_lacked(trace, *connection, (*at, *since), is_behind);
                     let missed_at = placed_at
                         .get(&missed)
-                        .map(|at| others.fold(*at, Moment::min));
+                        .map(|at| lacked.unwrap_or(*at).min(*at));
                     cleared.get(&at.epoch) < Some(&at.offset)
                         && is_kept(*channel, *at, gap, missed_at, now)
                 });
@@ -112,6 +102,65 @@ pub fn check(trace: &Trace) -> Verdict {
         }
     }
     Ok(())
+}
+
+/// The joins, leaves and branches, by the position of the message before them.
+#[derive(Default)]
+struct OtherEntries {
+    gateways: HashMap<Connection, u8>,
+    /// Their offsets, and their indices in the trace.
+    member_changes: HashMap<Position, Vec<(Offset, usize)>>,
+    /// The index in the trace at which a gateway has passed one to its workers.
+    delivered: HashMap<(u8, Position, Offset), usize>,
+}
+
+impl OtherEntries {
+    fn track(&mut self, entry: usize, fact: &Fact) {
+        match *fact {
+            Fact::Connected {
+                connection,
+                gateway,
+                ..
+            } => {
+                self.gateways.insert(connection, gateway);
+            }
+            Fact::History(_, HistoryFact::MemberChanged(after, offset)) => {
+                let changes = self.member_changes.entry(after).or_default();
+                changes.push((offset, entry));
+            }
+            Fact::History(_, HistoryFact::EntryDelivered(gateway, after, offset)) => {
+                self.delivered.insert((gateway, after, offset), entry);
+            }
+            _ => {}
+        }
+    }
+
+    /// When the oldest one that a subscription lacks began to age. `is_behind`: the subscription
+    /// has begun before a join or leave that the owner already had.
+    fn oldest_lacked(
+        &self,
+        trace: &Trace,
+        connection: Connection,
+        (at, since): (Position, usize),
+        is_behind: bool,
+    ) -> Option<Moment> {
+        let changes = self.member_changes.get(&at).into_iter().flatten();
+        let earlier = changes
+            .clone()
+            .rfind(|(_, entry)| is_behind && *entry < since);
+        let delivered = |offset: Offset| {
+            self.delivered
+                .get(&(*self.gateways.get(&connection)?, at, offset))
+        };
+        changes
+            .filter(|(_, entry)| *entry > since)
+            .chain(earlier)
+            .map(|(offset, entry)| (*offset, trace.aging_since(*entry)))
+            .chain(trace.branched.get(&at).into_iter().flatten().copied())
+            .filter(|(offset, _)| delivered(*offset) < Some(&since))
+            .map(|(_, made)| made)
+            .min()
+    }
 }
 
 /// Whether the owner must still have the publications after `at`, although `gap` says
@@ -242,24 +291,33 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leave_that_expired_during_the_subscription_explains_a_gap() {
+    fn only_an_expired_leave_that_the_gateway_lacks_explains_a_gap() {
         let Fact::Attached { position, .. } = attached(1, 0) else {
             panic!("it is attached")
         };
-        let with_leave_at = |ms| {
+        let connected = Fact::Connected {
+            connection: 1,
+            gateway: 0,
+            protocol: Protocol::Pusher,
+        };
+        let with_leave_at = |ms, receiver| {
+            let received = HistoryFact::EntryDelivered(receiver, position, Offset(1));
             let mut facts = [
+                (1, connected),
                 (10, subscribed()),
                 (11, attached(1, 0)),
-                (ms, HistoryFact::MemberChanged(position).of(0)),
+                (ms, HistoryFact::MemberChanged(position, Offset(1)).of(0)),
+                (ms, received.of(0)),
                 (400_000, published(1, 1, 1)),
                 (400_001, gap(1, 1)),
             ];
             facts.sort_by_key(|(ms, _)| *ms);
             check(&Trace::timed(facts))
         };
-        assert_eq!(with_leave_at(12), Ok(()));
-        assert!(with_leave_at(9).is_err());
-        assert!(with_leave_at(399_000).is_err());
+        assert_eq!(with_leave_at(12, 1), Ok(()));
+        assert!(with_leave_at(12, 0).is_err());
+        assert!(with_leave_at(9, 1).is_err());
+        assert!(with_leave_at(399_000, 1).is_err());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Facts about histories: pages, rewinds and clearing.
 
-use proto::position::Position;
+use proto::position::{Offset, Position};
 
 use super::{Channel, Connection, Order};
 
@@ -15,8 +15,10 @@ pub enum HistoryFact {
     Message(Position, Order),
     /// A gateway has received a page.
     Page(Page),
-    /// An owner has put a join or a leave behind the message at this position.
-    MemberChanged(Position),
+    /// An owner has put a join or a leave with this offset behind the message at this position.
+    MemberChanged(Position, Offset),
+    /// The gateway with this number has passed such an entry, or a branch, to its workers.
+    EntryDelivered(u8, Position, Offset),
     /// An owner has cleared the messages up to this position.
     Cleared(Position),
     /// The backend has received the answer to its request to clear.
@@ -50,7 +52,8 @@ impl HistoryFact {
     pub(super) fn map_positions(&mut self, map: impl Fn(Position) -> Position) {
         match self {
             Self::Message(position, _)
-            | Self::MemberChanged(position)
+            | Self::MemberChanged(position, _)
+            | Self::EntryDelivered(_, position, _)
             | Self::Cleared(position)
             | Self::ClearAnswered(position)
             | Self::ClearDelivered(_, position) => *position = map(*position),
