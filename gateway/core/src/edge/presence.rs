@@ -90,20 +90,14 @@ impl Members {
         }
     }
 
-    pub(super) fn exit(&mut self, member: MemberKey, uplink: &mut Uplink) {
-        if self
-            .all
-            .remove(&member)
-            .is_some_and(|membership| membership.is_stated)
-        {
+    /// Removes a member. Returns the place of its client.
+    pub(super) fn exit(&mut self, member: MemberKey, uplink: &mut Uplink) -> Option<Place> {
+        let membership = self.all.remove(&member)?;
+        if membership.is_stated {
             let (key, connection) = member;
             uplink.state(Statement::Exit(key, connection));
         }
-    }
-
-    /// Removes a member that the owner has refused. Returns the place of its client.
-    pub(super) fn remove(&mut self, member: &MemberKey) -> Option<Place> {
-        self.all.remove(member).map(|membership| membership.place)
+        Some(membership.place)
     }
 
     /// Begins a restatement, unless the owner relies on the greeting for this shard.

@@ -281,11 +281,11 @@ impl Edge {
                     members.enter_again(&member, uplink)
                 });
             }
+            // The owner gets an exit, because it may accept a later join that is already on its way.
             Err(code) => {
-                let Some(place) = self
-                    .uplinks
-                    .change(now, route, effects, |_, members| members.remove(&member))
-                else {
+                let Some(place) = self.uplinks.change(now, route, effects, |uplink, members| {
+                    members.exit(member.clone(), uplink)
+                }) else {
                     return;
                 };
                 let (key, connection) = member;

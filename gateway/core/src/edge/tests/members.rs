@@ -101,6 +101,20 @@ fn a_new_owner_gets_all_members_after_the_unanswered_requests() {
     assert_eq!(told, ["+1@7", "all 1@7", "+2@7", "-1@7", "+2@7", "all 7@7"]);
 }
 
+#[test]
+fn a_refused_member_exits_because_its_second_join_may_be_accepted() {
+    let mut bench = greeted();
+    enter(&mut bench, 50, 1);
+    exit(&mut bench, 50, 1);
+    assert_eq!(enter(&mut bench, 50, 1), ["+1@1"]);
+    let refusal = Reply::Published {
+        shard: bench.edge.owners.sharding().shard_of(&key("presence-a")),
+        sequence: 1,
+        result: Err(Refusal::RosterFull),
+    };
+    assert_eq!(said(bench.reply(60, "a", refusal)), ["-1@1"]);
+}
+
 /// One message covers any number of shards.
 #[test]
 fn a_new_owner_of_shards_without_members_is_greeted_until_it_answers() {
