@@ -34,10 +34,12 @@ pub struct ShardCheckpoint {
 }
 
 /// One checkpoint for each shard. A worker may still have served a shard while the node became
-/// the standby of its next owner.
+/// the standby of its next owner. If that replica is not saved, and so has no records, nothing is kept:
+/// after an upgrade, the cluster would mistake the worker's outdated state for the replica.
 pub fn latest(mut kept: Vec<ShardCheckpoint>) -> Vec<ShardCheckpoint> {
-    kept.sort_by_key(|checkpoint| (checkpoint.shard, Reverse(checkpoint.fence)));
+    kept.sort_by_key(|it| (it.shard, Reverse(it.fence), it.records.is_empty()));
     kept.dedup_by_key(|checkpoint| checkpoint.shard);
+    kept.retain(|checkpoint| !checkpoint.records.is_empty());
     kept
 }
 

@@ -191,6 +191,7 @@ impl Replicas {
 
     /// Stops taking over shards, and returns the state of those that were still to begin. In format
     /// 2 it returns all replicas and confirms nothing any more, because their owners may be stopping too.
+    /// In format 1 it returns the others without records, for [`super::checkpoint::latest`].
     pub fn rest(&mut self, now: Timestamp) -> Vec<ShardCheckpoint> {
         self.rests = true;
         let coming = std::mem::take(&mut self.coming);
@@ -204,7 +205,14 @@ impl Replicas {
             waits: true,
             records: replica.shard.checkpoint(now),
         };
-        kept.map(checkpoint).collect()
+        let mut kept: Vec<_> = kept.map(checkpoint).collect();
+        kept.extend(self.replicas.iter().map(|(id, replica)| ShardCheckpoint {
+            shard: *id,
+            fence: replica.fence,
+            waits: true,
+            records: Vec::new(),
+        }));
+        kept
     }
 
     /// The cluster has agreed on other owners or standbys.

@@ -24,7 +24,7 @@ use super::*;
 use crate::cluster::agreed::Standbys;
 use crate::cluster::agreed::{Agreed, Replicas as AgreedReplicas};
 use crate::cluster::lease::{PAIR_LEASE_AT_STANDBY, may_serve_from};
-use crate::serving::checkpoint::ShardCheckpoint;
+use crate::serving::checkpoint::{ShardCheckpoint, latest};
 use crate::serving::pairs::{self, Pairs};
 use crate::serving::replicas::{self, Replicas};
 use crate::shard::channel::Channel;
@@ -522,6 +522,27 @@ fn a_standby_continues_from_the_last_position_of_the_owner() {
         })
         .collect();
     assert_eq!(effects, [(2, 9), (1, 9)]);
+}
+
+#[test]
+fn in_format_1_a_standby_saves_no_state_that_is_older_than_its_replica() {
+    let mut two = Two::new();
+    two.recruit();
+    two.settle();
+    let replicas = two.standby.rest(two.now);
+    for (fence, saved) in [(0, 0), (1, 1), (2, 1)] {
+        let served = ShardCheckpoint {
+            shard: SHARD,
+            fence: Fence(fence),
+            waits: false,
+            records: two.owner.checkpoint(two.now),
+        };
+        assert_eq!(
+            latest([replicas.clone(), vec![served]].concat()).len(),
+            saved
+        );
+    }
+    assert_eq!(latest(replicas), []);
 }
 
 #[test]
