@@ -37,7 +37,7 @@ pub use gaps::Cause;
 use gaps::{Coverage, Gaps};
 
 /// How long an old owner waits for a claim. A new owner makes claims for twice as long.
-const HOLD: Duration = Duration::from_secs(5);
+pub(crate) const HOLD: Duration = Duration::from_secs(5);
 /// How long a new owner waits for answers.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Most bytes that all channels hold. The source disconnects a subscriber for which 32 MiB wait.

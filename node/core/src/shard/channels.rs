@@ -313,8 +313,12 @@ impl Channels {
 
     /// Removes channels with their part of the repair log, and leaves no tombstones.
     pub(super) fn discard(&mut self, keys: &[ChannelKey]) {
+        let has_repairs = keys
+            .iter()
+            .filter_map(|key| self.get(key))
+            .any(|channel| channel.holds(channel.position().offset));
         let removed: HashSet<&ChannelKey> = keys.iter().filter(|key| self.remove(key)).collect();
-        if !removed.is_empty() {
+        if has_repairs {
             self.repair.drop_all(|key| removed.contains(key));
         }
     }

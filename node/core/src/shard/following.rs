@@ -17,6 +17,7 @@ use super::presence::Presence;
 use super::replication::Replication;
 use super::{Shard, Tenure};
 use crate::cluster::gone::Gone;
+use crate::feed;
 
 /// Changes the interest of gateways, and updates the parts that depend on it.
 pub(super) struct Following<'a> {
@@ -127,10 +128,16 @@ impl<'a> Following<'a> {
         join: &Join,
     ) -> Result<Option<Verdict>, Refusal> {
         let key = &join.key;
+        let had_epoch = self.channels.get(key).is_some() || self.channels.tombstones.contains(key);
         // A join implies at least one subscriber.
         let change = self.set_interest(from, key, join.count.max(1), join.version)?;
         if change == Change::Stale {
             return Ok(None);
+        }
+        // For a gateway that resumes, the feed decides about the gap.
+        let is_new = change == Change::Began && join.since == Since::Now;
+        if is_new && had_epoch && !self.may_take_over_feed() {
+            self.restart_if_fed(key, 1);
         }
         self.demand(key, Since::Now);
         if join.is_counted {
@@ -156,6 +163,7 @@ impl<'a> Following<'a> {
         if change != Change::Ended {
             return Ok(Verdict::Nothing);
         }
+        self.restart_if_fed(key, 0);
         self.demand(key, Since::Now);
         self.counting.unwatch(self.now, key, &from.id);
         self.channel_changes.push(ChangeKind::Unfollowed.of(key));
@@ -188,11 +196,29 @@ impl<'a> Following<'a> {
     ) -> Vec<ChannelKey> {
         let ended = self.channels.drop_interest(self.now, gateway, is_dropped);
         for key in &ended {
+            self.restart_if_fed(key, 0);
             self.demand(key, Since::Now);
             self.counting.unwatch(self.now, key, gateway);
             self.channel_changes.push(ChangeKind::FollowerLost.of(key));
         }
         ended
+    }
+
+    /// Whether the previous owner may still hold the messages that follow its last publications.
+    fn may_take_over_feed(&self) -> bool {
+        let began = self.gateways.census.began;
+        self.feeding.is_released && began.is_some_and(|at| self.now.since(at) < feed::HOLD)
+    }
+
+    /// Gives a fed channel with at most this many followers a new epoch. No node listens to a channel
+    /// without followers, and a later owner would let an absent gateway resume across that time.
+    fn restart_if_fed(&mut self, key: &ChannelKey, followers_max: usize) {
+        if self.channels.get(key).is_some_and(|channel| channel.is_fed)
+            && self.channels.followers(key).nth(followers_max).is_none()
+        {
+            self.channels.restart(key, self.tenure, self.replication);
+            self.channels.schedule(self.now, key);
+        }
     }
 
     fn demand(&mut self, key: &ChannelKey, since: Since) {

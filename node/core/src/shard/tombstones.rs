@@ -70,6 +70,11 @@ impl Tombstones {
         Some(stone.last)
     }
 
+    /// Whether a channel is remembered.
+    pub fn contains(&self, key: &ChannelKey) -> bool {
+        self.stones.contains_key(&key.fingerprint())
+    }
+
     /// Time has passed.
     pub fn expire(&mut self, now: Timestamp) {
         while self

@@ -12,12 +12,14 @@ fn follow(shard: &mut Shard, version: u64, since: Since) -> Joined {
     let Request::Join(join) = join_since("any", version, since) else {
         unreachable!()
     };
+    let fence = shard.fence();
     joined(ask(
         shard,
         0,
         gateway(1),
         Request::Join(Join {
             key: timeline(),
+            fence,
             ..join
         }),
     ))
@@ -103,7 +105,40 @@ fn only_a_gateway_that_begins_to_follow_resumes() {
     let position = follow(&mut shard, 1, Since::Now).position;
     follow(&mut shard, 2, Since::Delivered(position));
     assert_eq!(resumed(&mut shard), None);
-    shard.handle(Timestamp(0), Input::Forget(gateway(1)), &mut Vec::new());
+    let mut shard = next_owner(&shard, true);
     follow(&mut shard, 3, Since::Delivered(position));
     assert_eq!(resumed(&mut shard), Some(position.offset));
+}
+
+fn next_owner(previous: &Shard, is_released: bool) -> Shard {
+    let mut next = shard();
+    for record in previous.checkpoint(Timestamp(0)) {
+        next.replay(Timestamp(0), record);
+    }
+    let mut tenure = previous.tenure.clone();
+    tenure.fence.0 += 1;
+    next.succeed(Timestamp(0), tenure, None);
+    next.set_released(is_released);
+    next.listen(Timestamp(0), Arc::default());
+    next
+}
+
+#[test]
+fn a_later_owner_lets_no_gateway_resume_across_a_time_without_a_listener() {
+    for (is_dropped, is_released, has_gap) in [
+        (false, true, false),
+        (true, true, true),
+        (false, false, true),
+    ] {
+        let mut first = shard();
+        let position = follow(&mut first, 1, Since::Now).position;
+        if is_dropped {
+            first.handle(Timestamp(0), Input::Forget(gateway(1)), &mut Vec::new());
+        }
+        let mut second = next_owner(&first, is_released);
+        follow(&mut second, 2, Since::Now);
+        let mut third = next_owner(&second, true);
+        let missed = follow(&mut third, 3, Since::Delivered(position)).missed;
+        assert_eq!(matches!(missed, MissedPublications::Gap(_)), has_gap);
+    }
 }
