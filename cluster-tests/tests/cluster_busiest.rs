@@ -48,7 +48,7 @@ async fn every_process_lists_the_hot_channels_of_all_nodes_first() -> Result<()>
     for (gateway, channel) in [("g1", &many), ("g2", &many), ("g2", &many), ("g1", &large)] {
         let mut client = Pusher::connect_to(&cluster.gateway(gateway).clients).await?;
         client.subscribe(channel).await?;
-        clients.push(client);
+        clients.push((client, if *channel == many { MANY } else { LARGE }));
     }
     let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
     let hot = [(many.as_str(), MANY), (large.as_str(), LARGE)];
@@ -73,6 +73,12 @@ async fn every_process_lists_the_hot_channels_of_all_nodes_first() -> Result<()>
         }
         for _ in 0..MANY {
             publisher.publish(&many, "x").await?;
+        }
+        // A client that does not read would be disconnected by the third round.
+        for (client, count) in &mut clients {
+            for _ in 0..*count {
+                client.frame().await?;
+            }
         }
         let complete = async || {
             let list = Cluster::inspect(at, "busiest").await.ok()?;
