@@ -68,11 +68,11 @@ async fn every_process_lists_the_hot_channels_of_all_nodes_first() -> Result<()>
         for cold in 0..100 {
             publisher.publish(&format!("cold-{cold}"), "x").await?;
         }
-        for _ in 0..LARGE {
-            publisher.publish(&large, &"x".repeat(8_192)).await?;
-        }
-        for _ in 0..MANY {
-            publisher.publish(&many, "x").await?;
+        // On a busy machine, single requests would take most of a period.
+        for (channel, count, bytes) in [(&large, LARGE, 8_192), (&many, MANY, 1)] {
+            for batch in vec!["x".repeat(bytes); count].chunks(10) {
+                publisher.publish_batch(channel, batch).await?;
+            }
         }
         // A client that does not read would be disconnected by the third round.
         for (client, count) in &mut clients {
