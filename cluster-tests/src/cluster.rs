@@ -12,6 +12,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{get, metric_at, metric_in};
+use crate::log_kind::LogKind;
 use crate::nats::{Folder, NatsServer, free_address, free_port};
 use crate::process::{Dev, NodeProcess, binary, command_of, older_binary, run};
 use crate::proxy::UdpProxy;
@@ -42,6 +43,8 @@ pub struct Cluster {
     places: BTreeMap<String, String>,
     /// The binary for processes started from now on.
     pub binary: PathBuf,
+    /// For processes started from now on.
+    pub log: LogKind,
     folder: Folder,
 }
 
@@ -66,6 +69,7 @@ impl Cluster {
             buses: BTreeMap::new(),
             places: BTreeMap::new(),
             binary: binary().to_owned(),
+            log: LogKind::default(),
             folder,
         };
         let made = run(["certs", "init", cluster.certs_text()?]).await?;
@@ -93,6 +97,16 @@ impl Cluster {
     /// Starts three nodes and two gateways, and waits until they are ready.
     pub async fn start() -> Result<Self> {
         Self::start_on(NatsServer::start().await?).await
+    }
+
+    /// Starts three nodes and two gateways, and waits until all shards have a standby.
+    pub async fn start_with_log(log: LogKind) -> Result<Self> {
+        let mut cluster = Self::empty(&["n1", "n2", "n3"]).await?;
+        cluster.log = log;
+        cluster.add_all().await?;
+        cluster.ready().await;
+        cluster.protected().await;
+        Ok(cluster)
     }
 
     /// Starts three nodes and two gateways on the given bus, and waits until they are
@@ -198,6 +212,10 @@ impl Cluster {
         if let Some(detour) = self.detours.get(name) {
             command.args(["--quic-advertise", detour]);
         }
+        if let Some(text) = self.log.of_nodes() {
+            let file = self.folder.file(&format!("{name}.toml"), text)?;
+            command.arg("--config").arg(file);
+        }
         command.args(arguments);
         Ok(command)
     }
@@ -218,7 +236,16 @@ impl Cluster {
     /// The command that runs a gateway, with more arguments.
     pub fn gateway_command(&self, name: &str, arguments: &[&str]) -> Command {
         let mut command = self.gateway_without_apps(name);
-        command.args(["--app", APP]).args(arguments);
+        match self.log.of_gateways() {
+            Some(text) => {
+                let file = self.folder.file(&format!("{name}.toml"), text);
+                command
+                    .arg("--config")
+                    .arg(file.expect("the folder is writable"))
+            }
+            None => command.args(["--app", APP]),
+        };
+        command.args(arguments);
         command
     }
 

@@ -29,6 +29,7 @@ pub mod disturbed;
 pub mod durations;
 pub mod flood;
 pub mod in_process;
+pub mod log_kind;
 pub mod member;
 pub mod memory;
 mod namespace;
