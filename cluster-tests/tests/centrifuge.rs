@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use cluster_tests::cluster::Cluster;
+use cluster_tests::log_kind::LogKind;
 use cluster_tests::nats::{Folder, free_address};
 use cluster_tests::process::Dev;
 use tokio::net::{TcpListener, TcpStream};
@@ -42,12 +43,31 @@ async fn no_protocol_opens_what_another_protects() -> Result<()> {
 }
 
 #[tokio::test]
+async fn no_client_gets_more_than_it_is_granted() -> Result<()> {
+    against_dunlin("centrifuge/guards.test.mjs").await
+}
+
+#[tokio::test]
+async fn a_durable_restart_costs_no_publication_and_no_subscription() -> Result<()> {
+    crate::token_clients::with_own_servers("centrifuge/restart.test.mjs").await
+}
+
+#[tokio::test]
+async fn clients_stay_connected_while_durable_nodes_restart() -> Result<()> {
+    with_killer("centrifuge/power-cut.test.mjs", LogKind::AllDurable).await
+}
+
+#[tokio::test]
 async fn sdks_miss_nothing_while_gateway_owner_and_bus_are_killed() -> Result<()> {
-    let (mut cluster, mut places) = start().await?;
+    with_killer("centrifuge/faults.test.mjs", LogKind::NoLog).await
+}
+
+async fn with_killer(file: &str, log: LogKind) -> Result<()> {
+    let (mut cluster, mut places) = start(log).await?;
     let killer = TcpListener::bind("127.0.0.1:0").await?;
     places.push(("DUNLIN_KILLER", format!("http://{}", killer.local_addr()?)));
     let outcome = tokio::select! {
-        outcome = run_node_test("centrifuge/faults.test.mjs", &places, String::new) => outcome,
+        outcome = run_node_test(file, &places, String::new) => outcome,
         ended = kill_on_request(&killer, &mut cluster) => ended,
     };
     outcome.with_context(|| cluster.gateway("c2").log())
@@ -89,7 +109,7 @@ async fn against_either(file: &str) -> Result<()> {
 }
 
 async fn against_dunlin(file: &str) -> Result<()> {
-    let (cluster, places) = start().await?;
+    let (cluster, places) = start(LogKind::NoLog).await?;
     let log = || {
         ["c1", "c2"]
             .map(|name| cluster.gateway(name).log())
@@ -99,15 +119,21 @@ async fn against_dunlin(file: &str) -> Result<()> {
 }
 
 /// Starts three nodes and two gateways. Returns the variables that tell a test their addresses.
-async fn start() -> Result<(Cluster, Vec<(&'static str, String)>)> {
+async fn start(log: LogKind) -> Result<(Cluster, Vec<(&'static str, String)>)> {
     let (mut cluster, backend) = (Cluster::empty(&NODES).await?, free_address()?);
     let (folder, apps) = (Folder::new()?, APPS.replace("BACKEND", &backend));
     let (namespaces, _) = apps.split_once("[[apps]]").context("an app")?;
     let config = folder.file("node.toml", namespaces)?;
+    let arguments = ["--config", &config.to_string_lossy()];
+    // A kind of log brings its own file.
+    let arguments = if log == LogKind::NoLog {
+        &arguments[..]
+    } else {
+        &[]
+    };
+    cluster.log = log;
     for name in NODES {
-        cluster
-            .add_node(name, &["--config", &config.to_string_lossy()])
-            .await?;
+        cluster.add_node(name, arguments).await?;
     }
     cluster.add_gateways_of(&apps, &["c1", "c2"]).await?;
     cluster.protected().await;

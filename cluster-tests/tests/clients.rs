@@ -313,9 +313,8 @@ async fn requested_path(stream: &mut TcpStream) -> Result<String> {
     Ok(path.context("POST is expected")?.to_owned())
 }
 
-/// Kills `/gateway/NAME`, the node that owns `/owner/CHANNEL`, or `/bus`, which restarts. Only one process is
-/// dead at a time: before, processes that were killed earlier are restarted, and every
-/// shard must have a standby.
+/// Kills `/gateway/NAME`, the node that owns `/owner/CHANNEL`, or `/bus` or all `/nodes`, which restart.
+/// Before an owner is killed, earlier ones are restarted, and every shard must have a standby.
 async fn kill(cluster: &mut Cluster, what: &str) -> Result<()> {
     if let Some(gateway) = what.strip_prefix("/gateway/") {
         return cluster.kill_gateway(gateway).await;
@@ -323,6 +322,18 @@ async fn kill(cluster: &mut Cluster, what: &str) -> Result<()> {
     if what == "/bus" {
         cluster.nats.kill();
         return cluster.nats.restart().await;
+    }
+    if what == "/nodes" {
+        let names: Vec<String> = cluster.nodes.keys().cloned().collect();
+        for node in cluster.nodes.values() {
+            node.signal(rustix::process::Signal::KILL)?;
+        }
+        for name in &names {
+            cluster.kill_node(name).await?;
+            cluster.add_node(name, &[]).await?;
+        }
+        cluster.protected().await;
+        return Ok(());
     }
     let channel = what
         .strip_prefix("/owner/")

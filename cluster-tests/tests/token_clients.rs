@@ -30,7 +30,7 @@ async fn token_check_names_the_reason() -> Result<()> {
 }
 
 /// The shared scripts require an address, which these tests do not use.
-async fn with_own_servers(file: &str) -> Result<()> {
+pub(crate) async fn with_own_servers(file: &str) -> Result<()> {
     let places = [("DUNLIN_URL", "http://127.0.0.1:0".to_owned())];
     run_node_test(file, &places, String::new).await
 }

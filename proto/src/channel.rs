@@ -182,19 +182,34 @@ impl ChannelName {
         self.0.strip_prefix(USER)
     }
 
-    /// The name without the prefix of its kind, which namespaces match. For the channel of
-    /// a user it is the whole name, because operators do not choose user ids.
+    /// The name for logs, and for operators who may not read contents.
+    pub fn without_user(&self) -> &str {
+        without_user(&self.0)
+    }
+
+    /// The part of the name that namespaces match.
     pub(crate) fn base(&self) -> &str {
-        match self.kind() {
-            ChannelKind::User => &self.0,
-            kind => &self.0[kind.prefix().len()..],
-        }
+        base_of(&self.0)
     }
 
     /// Whether new subscribers receive the last event: the name has `cache-` directly after
     /// the prefix of its kind.
     pub(crate) fn is_cache(&self) -> bool {
         self.base().starts_with("cache-")
+    }
+}
+
+/// A name without the id of a user. The channel of a Centrifuge session has a secret in its place.
+pub(crate) fn without_user(name: &str) -> &str {
+    if name.starts_with(USER) { USER } else { name }
+}
+
+/// A name without the prefix of its kind. For the channel of a user it is the whole name, because
+/// operators do not choose user ids.
+pub(crate) fn base_of(name: &str) -> &str {
+    match ChannelKind::of(name) {
+        ChannelKind::User => name,
+        kind => &name[kind.prefix().len()..],
     }
 }
 

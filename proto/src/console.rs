@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::channel::{ChannelKey, ChannelKind};
+use crate::channel::{self, ChannelKey};
 use crate::content::{Content, Payload};
 use crate::id::{AppId, ConnectionId};
 use crate::mastodon;
@@ -339,9 +339,8 @@ impl Connection {
 
 /// Removes the user from the name of a user's own channel, and of a timeline of Mastodon.
 fn hide_user(app: &str, channel: &mut Arc<str>) {
-    if ChannelKind::of(channel) == ChannelKind::User {
-        *channel = ChannelKind::User.prefix().into();
-    } else if app == mastodon::app().as_str() {
+    *channel = channel::without_user(channel).into();
+    if app == mastodon::app().as_str() {
         *channel = channel.replace(|c: char| c.is_ascii_digit(), "").into();
     } else if let Some(mark) = channel.find('#') {
         // Centrifuge lists the users of a channel after this mark.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::channel::ChannelKey;
+use crate::channel::{self, ChannelKey};
 use crate::id::AppId;
 
 /// How much history an owner keeps of a channel. All three limits apply.
@@ -176,6 +176,19 @@ impl Namespaces {
         self.is_durable_by_default && self.rules.iter().all(|rule| self.makes_durable(rule))
     }
 
+    /// Whether a log has every channel that a standby has.
+    pub fn are_replicated_channels_durable(&self) -> bool {
+        for rule in &self.rules {
+            if !self.makes_durable(rule) && rule.standby != Standby::None {
+                return false;
+            }
+            if rule.app.is_none() && rule.pattern == "*" {
+                return true;
+            }
+        }
+        self.is_durable_by_default
+    }
+
     /// A hash that changes when other channels are durable.
     pub fn durable_digest(&self) -> u64 {
         let rules = self.rules.iter().map(|rule| rule.is_durable);
@@ -200,9 +213,19 @@ impl Namespaces {
         if crate::mastodon::is_app(&key.app) {
             return Some(&MASTODON);
         }
-        let base = key.channel.base();
+        self.first_match(&key.app, key.channel.base())
+    }
+
+    /// Whether `$x` has `client_history = "none"` from `x`. It keeps its own entry for all else.
+    pub(crate) fn inherits_hidden_history(&self, key: &ChannelKey) -> bool {
+        let plain = key.channel.as_str().strip_prefix('$');
+        let rule = plain.and_then(|name| self.first_match(&key.app, channel::base_of(name)));
+        rule.is_some_and(|rule| rule.client_history == ClientHistory::None)
+    }
+
+    fn first_match(&self, app: &AppId, base: &str) -> Option<&Namespace> {
         self.rules.iter().find(|rule| {
-            rule.app.as_ref().is_none_or(|app| *app == key.app) && matches(&rule.pattern, base)
+            rule.app.as_ref().is_none_or(|only| only == app) && matches(&rule.pattern, base)
         })
     }
 }
@@ -333,6 +356,69 @@ mod tests {
             let sent = rmp_serde::to_vec(&other).unwrap();
             let received: Namespaces = rmp_serde::from_slice(&sent).unwrap();
             assert_eq!(received, default);
+        }
+    }
+
+    fn entry(pattern: &str, publications: u32, client_history: ClientHistory) -> Namespace {
+        Namespace {
+            pattern: pattern.into(),
+            history: HistoryLimits {
+                publications,
+                ..HistoryLimits::default()
+            },
+            client_history,
+            ..MASTODON.clone()
+        }
+    }
+
+    #[test]
+    fn a_dollar_channel_keeps_its_entry_and_inherits_only_a_hidden_history() {
+        use ClientHistory::{All, None};
+        let namespaces = Namespaces::new(vec![
+            entry("chat:*", 1, None),
+            entry("$chat:own", 2, All),
+            entry("$news:*", 3, None),
+            entry("news:*", 4, All),
+        ]);
+        for (name, expected) in [
+            ("chat:a", (1, None)),
+            ("$chat:a", (256, None)),
+            ("$private-chat:a", (256, None)),
+            ("$chat:own", (2, None)),
+            ("$news:a", (3, None)),
+            ("news:a", (4, All)),
+            ("$other", (256, All)),
+        ] {
+            let rules = namespaces.rules(&ChannelKey {
+                app: "a".parse().unwrap(),
+                channel: channel::ChannelName::new(name, channel::Alphabet::Wide).unwrap(),
+            });
+            let found = (rules.history.publications, rules.client_history);
+            assert_eq!(found, expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_log_is_complete_only_if_it_has_every_replicated_channel() {
+        let rule = |pattern, is_durable, standby| Namespace {
+            is_durable,
+            standby,
+            ..entry(pattern, 1, ClientHistory::All)
+        };
+        let (plain, durable) = (
+            |pattern| rule(pattern, false, Standby::Prefer),
+            |pattern| rule(pattern, true, Standby::Prefer),
+        );
+        let cursors = || rule("cursor-*", false, Standby::None);
+        for (rules, by_default, expected) in [
+            (vec![], false, false),
+            (vec![durable("order-*")], false, false),
+            (vec![plain("chat-*"), durable("*")], false, false),
+            (vec![cursors(), durable("*")], false, true),
+            (vec![cursors(), plain("chat-*")], true, true),
+        ] {
+            let all = Namespaces::new(rules).durable_by_default(by_default);
+            assert_eq!(all.are_replicated_channels_durable(), expected, "{all:?}");
         }
     }
 

@@ -78,9 +78,11 @@ impl Namespaces {
                 self.makes_durable(namespace)
             }),
             slow: namespace.map_or(Slow::default(), |namespace| namespace.slow),
-            client_history: namespace.map_or(ClientHistory::default(), |namespace| {
-                namespace.client_history
-            }),
+            client_history: match namespace {
+                _ if self.inherits_hidden_history(key) => ClientHistory::None,
+                Some(namespace) => namespace.client_history,
+                None => ClientHistory::default(),
+            },
         }
     }
 }

@@ -23,6 +23,7 @@ export const [near, far] = [gateways[0], gateways.at(-1)];
 
 export const main = { path: "", apiKey: "api-key", secret: "the secret of the tokens of tests" };
 export const shared = { path: "/app/shared-key", apiKey: "shared-api-key", secret: "the secret of the tokens of shared" };
+export const open = { path: "/app/open-key", apiKey: "open-api-key", secret: "the secret of the tokens of open" };
 
 export const unique = (prefix = "") => prefix + randomBytes(6).toString("hex");
 export const inSeconds = (seconds) => Math.ceil(Date.now() / 1000) + seconds;
@@ -152,9 +153,9 @@ export class Client extends Watched {
 
 /** A WebSocket without an SDK. It answers pings unless it is `mute`. */
 export class Bare extends Inbox {
-  constructor(t, { path = "/connection/websocket", protocols, mute, ...options } = {}) {
+  constructor(t, { at = near, path = "/connection/websocket", protocols, mute, ...options } = {}) {
     super();
-    this.socket = new WebSocket(socketUrl(near, path), protocols, options);
+    this.socket = new WebSocket(socketUrl(at, path), protocols, options);
     this.socket.on("message", (data, isBinary) => {
       for (const line of isBinary ? [] : data.toString().split("\n")) {
         if (line === "{}" && !mute) this.socket.send("{}");

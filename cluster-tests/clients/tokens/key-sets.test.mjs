@@ -10,7 +10,7 @@ import { CHANNEL, ISSUER, PATIENCE_MS, appToken, config, connect, dunlin, expect
 async function start(t, fault) {
   const key = newKey();
   const provider = Object.assign(await keyServer(t, key), { fault });
-  const server = await dunlin(t, config({ ...ISSUER, jwks_url: `${provider.url}/keys?password=hidden` }));
+  const server = await dunlin(t, config({ ...ISSUER, jwks_url: `${provider.url}/certs/Hidden81?password=hidden` }));
   if (!fault) await expectAll(200, routes(t, server, await key.sign()));
   return { key, provider, server };
 }
@@ -44,19 +44,19 @@ describe("key sets", { concurrency: true }, () => {
     await frames.first("code 4100", ({ data }) => data.code === 4100, PATIENCE_MS);
     const outage = await status(server, "none of its tokens is accepted");
     assert.equal(outage.code, 1);
-    assert.ok(outage.stdout.includes(`${provider.url}/keys`), outage.stdout);
-    assert.doesNotMatch(outage.stdout + server.log, /hidden/);
+    assert.ok(outage.stdout.includes(`${provider.url}/certs/***`), outage.stdout);
+    assert.doesNotMatch(outage.stdout + server.log + (await (await fetch(`${server.admin}readyz`)).text()), /hidden/i);
 
     provider.fault = null;
     await subscribed;
     await status(server, "keys of an issuer", false);
   });
 
-  test("known keys outlast empty and slow answers, and status reports a risk", async (t) => {
+  test("known keys outlast answers that are no set, or slow, and status reports a risk", async (t) => {
     const { key, provider, server } = await start(t);
     const next = newKey();
     provider.fault = (response) => {
-      response.end('{"keys":[]}');
+      response.writeHead(202).end('{"keys":[]}');
       provider.fault = (later) => later.write("{");
     };
     const waiting = routes(t, server, await next.sign());
@@ -69,6 +69,21 @@ describe("key sets", { concurrency: true }, () => {
     Object.assign(provider, { fault: null, keys: [next] });
     await expectAll(200, waiting);
     await status(server, "keys of an issuer", false);
+  });
+
+  test("a set without keys revokes the last one, for as long as it is empty", async (t) => {
+    const { key, provider, server } = await start(t);
+    const [client, token] = [await connect(t, server.at), await key.sign()];
+    assert.equal(await client.join(CHANNEL, token), 200);
+    provider.keys = [];
+    assert.equal((await routes(t, server, await newKey().sign()).publish())[0], 503);
+    assert.match((await status(server, "none of its tokens is accepted")).stdout, /the set has no key/);
+    assert.equal((await routes(t, server, token).publish())[0], 503);
+    await routes(t, server, await appToken({ publish: ["*"] })).publish();
+    await client.frame("e");
+
+    provider.keys = [key];
+    await expectAll(200, routes(t, server, token));
   });
 
   test("forty subscriptions with an unknown key do not wait for forty fetches", async (t) => {

@@ -138,6 +138,7 @@ impl Follower {
             needs_apps: !clients.mastodon,
         };
         let first = follower.combine();
+        warn_about_issuers(&Apps::default(), &first);
         follower.apps.send_replace(Arc::new(first));
         follower
     }
@@ -256,6 +257,7 @@ known.cloned()
             tracing::info!("changes of apps: {changes}");
         }
         if *old != new {
+            warn_about_issuers(&old, &new);
             served.metrics.add_apps(&new);
             self.apps.send_replace(Arc::new(new));
         }
@@ -362,4 +364,18 @@ pub fn list<const N: usize>(sources: [(&'static str, &[AppConfig]); N]) -> Vec<L
         }
     }
     listed
+}
+
+/// Warns when an app gets issuers that could mix up their subjects.
+fn warn_about_issuers(old: &Apps, new: &Apps) {
+    for app in new.iter().filter(|app| app.issuers.len() > 1) {
+        if old
+            .by_id(app.id.as_str())
+            .is_none_or(|known| known.issuers != app.issuers)
+        {
+            for warning in proto::app::issuer::collisions(&app.issuers) {
+                tracing::warn!(app = %app.id, "{warning}");
+            }
+        }
+    }
 }

@@ -82,21 +82,7 @@ impl FromStr for SecretUrl {
 
 impl std::fmt::Debug for SecretUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let user = if self.0.authority().contains('@') {
-            "***@"
-        } else {
-            ""
-        };
-        let query = if self.0.query().is_some() { "?***" } else { "" };
-        let (scheme, host) = (
-            self.0.scheme(),
-            &self.0[Position::BeforeHost..Position::AfterPort],
-        );
-        let path = match scheme {
-            "http" | "https" => masking::path(self.0.path()),
-            _ => self.0.path().to_owned(),
-        };
-        write!(f, "{scheme}://{user}{host}{path}{query}")
+        f.write_str(&masking::url(self.0.as_str()))
     }
 }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hyper::Request;
 use hyper::header::ACCEPT;
+use hyper::{Request, StatusCode};
 use proto::app::Apps;
 use proto::app::issuer::Keys;
 use proto::time::UnixTime;
+use proto::webhook::masking;
 use proto_bus::conditions::{
     self,
     of_gateways::{KEYS_MISSING, KEYS_STALE},
@@ -20,7 +21,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::{Source, Tokens};
-use crate::core::token::key_set::{AGE_MAX, BYTES_MAX, KeySet, PAUSE, REFRESH};
+use crate::core::token::key_set::{AGE_MAX, BYTES_MAX, KeySet, PAUSE, REFRESH, SetError};
 use crate::metrics::Metrics;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,30 +31,33 @@ const FETCHES_MAX: usize = 64;
 /// Fetches a key set once.
 ///
 /// # Errors
-/// The reason for the operator.
-pub async fn fetch(client: &Client, url: &str) -> Result<KeySet, String> {
+/// [`SetError`].
+pub async fn fetch(client: &Client, url: &str) -> Result<KeySet, SetError> {
     let requested_at = UnixTime::now();
     let request = Request::get(url).header(ACCEPT, "application/jwk-set+json, application/json");
     let request = request.body(Bytes::new());
-    let answer = client.send(
-        request.map_err(|error| error.to_string())?,
-        TIMEOUT,
-        BYTES_MAX,
-    );
-    let answer = answer.await?;
-    match (answer.head.status, answer.cut) {
-        (status, _) if status.is_redirection() => Err(format!(
-            "status {status}; redirects are not followed, so use the final address"
-        )),
-        (status, _) if !status.is_success() => Err(format!("status {status}")),
-        (_, Some(why)) => Err(why),
-        (_, None) => KeySet::parse(&answer.body, requested_at),
-    }
+    let request = request.map_err(|error| SetError::Unavailable(error.to_string()))?;
+    let answer = client.send(request, TIMEOUT, BYTES_MAX).await;
+    let answer = answer.map_err(SetError::Unavailable)?;
+    let why = match (answer.head.status, answer.cut) {
+        (status, _) if status.is_redirection() => {
+            format!("status {status}; redirects are not followed, so use the final address")
+        }
+        (status, _) if !status.is_success() => format!("status {status}"),
+        (_, Some(why)) => why,
+        (status, None) => match KeySet::parse(&answer.body, requested_at) {
+            // Only a 200 is certain to be the issuer's whole set.
+            Err(SetError::Unusable(why)) if status != StatusCode::OK => why,
+            parsed => return parsed,
+        },
+    };
+    Err(SetError::Unavailable(why))
 }
 
 /// A running task, and when it began or last succeeded.
 struct Fetcher {
     task: AbortHandle,
+    subject: String,
     fetched_at: watch::Receiver<Instant>,
 }
 
@@ -72,20 +76,26 @@ impl Tokens {
             let urls: HashSet<_> = key_sets(&present).map(|(_, url)| url).collect();
             for (url, fetcher) in fetchers.extract_if(|url, _| !urls.contains(url)) {
                 fetcher.task.abort();
-                report(&url, None, true);
+                report(&fetcher.subject, None, true);
                 self.sources
                     .send_modify(|sources| drop(sources.remove(&url)));
             }
             while tasks.try_join_next().is_some() {}
-            for url in urls {
+            for (labels, url) in key_sets(&present) {
                 fetchers.entry(url.clone()).or_insert_with(|| {
                     let source = Arc::<Source>::default();
                     let entry = (url.clone(), Arc::clone(&source));
                     self.sources.send_modify(|sources| sources.extend([entry]));
                     let (sender, fetched_at) = watch::channel(Instant::now());
                     let turns = Arc::clone(&turns);
-                    let task = tasks.spawn(run(client.clone(), url.clone(), source, turns, sender));
-                    Fetcher { task, fetched_at }
+                    let subject = subject(labels, url);
+                    let address = (url.clone(), subject.clone());
+                    let task = tasks.spawn(run(client.clone(), address, source, turns, sender));
+                    Fetcher {
+                        task,
+                        subject,
+                        fetched_at,
+                    }
                 });
             }
             metrics.key_set_age.reset();
@@ -129,14 +139,14 @@ fn key_sets(apps: &Apps) -> impl Iterator<Item = ([&str; 2], &Arc<str>)> {
 
 async fn run(
     client: Client,
-    url: Arc<str>,
+    (url, subject): (Arc<str>, String),
     source: Arc<Source>,
     turns: Arc<Semaphore>,
     fetched_at: watch::Sender<Instant>,
 ) {
     if url.starts_with("http://") {
         tracing::warn!(
-            url = shown(&url),
+            url = masking::url(&url),
             "the keys of an issuer are fetched without TLS, so others in the network can forge tokens; use https://"
         );
     }
@@ -149,27 +159,31 @@ async fn run(
             Ok(set) => {
                 source.set.send_replace(Some(Arc::new(set)));
                 fetched_at.send_replace(Instant::now());
-                report(&url, None, true);
+                report(&subject, None, true);
                 let _ = timeout(REFRESH, source.wanted.notified()).await;
             }
             Err(why) => {
-                if fetched_at.borrow().elapsed() >= AGE_MAX {
+                let is_revoked = matches!(why, SetError::Unusable(_));
+                if is_revoked || fetched_at.borrow().elapsed() >= AGE_MAX {
                     source.set.send_replace(None);
                 }
                 let has_keys = source.set.borrow().is_some();
-                report(&url, Some(&why), has_keys);
+                report(&subject, Some(&why), has_keys);
             }
         }
         sleep_until(next.into()).await;
     }
 }
 
-fn report(url: &str, failure: Option<&str>, has_keys: bool) {
-    conditions::set(KEYS_STALE, shown(url), failure.filter(|_| has_keys));
-    conditions::set(KEYS_MISSING, shown(url), failure.filter(|_| !has_keys));
+fn report(subject: &str, failure: Option<&SetError>, has_keys: bool) {
+    conditions::set(KEYS_STALE, subject, failure.filter(|_| has_keys));
+    conditions::set(KEYS_MISSING, subject, failure.filter(|_| !has_keys));
 }
 
-/// A query can have a secret.
-fn shown(url: &str) -> &str {
-    url.split_once('?').map_or(url, |(address, _)| address)
+/// The address of a key set for conditions. If that hides a part, an issuer tells it from others.
+fn subject([app, issuer]: [&str; 2], url: &str) -> String {
+    match masking::url(url) {
+        shown if shown == url => shown,
+        shown => format!("{shown} (issuer \"{issuer}\" of app {app})"),
+    }
 }

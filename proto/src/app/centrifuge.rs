@@ -137,14 +137,43 @@ impl Settings {
     pub fn options<'a>(&self, channel: &'a ChannelName) -> Option<(&Options, &'a str)> {
         let name = channel.as_str();
         let name = name.strip_prefix('$').unwrap_or(name);
-        let (namespace, rest) = name
-            .split_once(self.namespace_boundary)
-            .unwrap_or(("", name));
+        // The id of a user may contain the boundary.
+        let id_bytes = self.personal_user(channel).map_or(0, str::len);
+        let boundary = self.namespace_boundary;
+        let (namespace, rest) = match name[..name.len() - id_bytes].find(boundary) {
+            Some(at) => (&name[..at], &name[at + boundary.len_utf8()..]),
+            None => ("", name),
+        };
         let options = self.namespaces.get(namespace);
         Some((
             options.or_else(|| self.namespaces.get(ANY_NAMESPACE))?,
             rest,
         ))
+    }
+
+    /// The user whose personal channel this is: all that follows the prefix and `#`.
+    pub fn personal_user<'a>(&self, channel: &'a ChannelName) -> Option<&'a str> {
+        let prefix = self.personal_prefix.as_deref()?;
+        channel.as_str().strip_prefix(prefix)?.strip_prefix('#')
+    }
+
+    /// Whether the name of a channel reserves it for users other than this one: it is a personal
+    /// channel, or lists its users as `dialog#42,43` does. `None`: the name reserves nothing.
+    pub fn is_for_others(
+        &self,
+        options: &Options,
+        channel: &ChannelName,
+        user: &str,
+    ) -> Option<bool> {
+        let is_listed = match self.personal_user(channel) {
+            Some(owner) => owner == user,
+            None if options.allow_user_limited_channels => {
+                let (_, users) = channel.as_str().rsplit_once('#')?;
+                users.split(',').any(|listed| listed == user)
+            }
+            None => return None,
+        };
+        Some(user.is_empty() || !is_listed)
     }
 
     /// The options of a channel to which everybody may subscribe.
@@ -154,7 +183,7 @@ impl Settings {
             && options.allow_subscribe_for_client
             && options.allow_subscribe_for_anonymous
             && options.subscribe_proxy.is_none()
-            && options.limited_to(channel).is_none()
+            && self.is_for_others(options, channel, "").is_none()
             && options.allows_name(rest);
         is_open.then_some(options)
     }
@@ -164,15 +193,6 @@ impl Options {
     pub fn allows_name(&self, rest: &str) -> bool {
         let pattern = self.channel_regex.as_ref();
         pattern.is_none_or(|pattern| pattern.0.is_match(rest))
-    }
-
-    /// The users of a channel such as `dialog#42,43`.
-    pub fn limited_to<'a>(
-        &self,
-        channel: &'a ChannelName,
-    ) -> Option<impl Iterator<Item = &'a str> + use<'a>> {
-        let (_, users) = channel.as_str().rsplit_once('#')?;
-        self.allow_user_limited_channels.then(|| users.split(','))
     }
 
     /// Whether a subscriber may get what was published before it subscribed.

@@ -1,5 +1,6 @@
 //! The identity providers whose tokens an app accepts, and what these tokens allow.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -33,6 +34,38 @@ pub struct Issuer {
     pub client_events: Vec<Template>,
     /// Whether the patterns in a token count as well.
     pub trusts_patterns: bool,
+}
+
+impl Issuer {
+    fn patterns(&self) -> impl Iterator<Item = &Template> {
+        let all = [&self.subscribe, &self.publish, &self.client_events];
+        all.into_iter().flatten()
+    }
+}
+
+/// Warnings about issuers whose subjects get the same user or channels if their ids are equal.
+pub fn collisions(issuers: &[Issuer]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (at, later) in issuers.iter().enumerate() {
+        for earlier in &issuers[..at] {
+            let user = (earlier.user.collides_with(&later.user))
+                .then(|| format!("the user {}", later.user));
+            let is_shared =
+                |own: &&Template| earlier.patterns().any(|other| other.collides_with(own));
+            let channels = later.patterns().filter(is_shared);
+            let channels: BTreeSet<_> = channels.map(|it| format!("the channel {it}")).collect();
+            let shared: Vec<String> = user.into_iter().chain(channels).collect();
+            if !shared.is_empty() {
+                warnings.push(format!(
+                    "the issuers {:?} and {:?} share {}: two people with the same id at these issuers get each other's messages; give each issuer its own prefix, such as staff-{{sub}}",
+                    earlier.name,
+                    later.name,
+                    shared.join(" and "),
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// Where the keys of an issuer come from.

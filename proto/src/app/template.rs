@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::namespace::matches;
+
 /// The characters that end a placeholder in a pattern. No escaped value has them.
 pub const SEPARATORS: [char; 2] = ['.', '/'];
 
@@ -33,6 +35,14 @@ impl Template {
             ));
         }
         Ok(())
+    }
+
+    /// Whether equal values of their placeholders give both the same text, whatever the claims are.
+    pub fn collides_with(&self, other: &Self) -> bool {
+        let (own, others) = (self.placeholders.iter(), other.placeholders.iter());
+        !self.placeholders.is_empty()
+            && own.map(|(text, _)| text).eq(others.map(|(text, _)| text))
+            && (matches(&self.rest, &other.rest) || matches(&other.rest, &self.rest))
     }
 }
 
@@ -70,6 +80,21 @@ impl fmt::Display for Template {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn templates_collide_if_only_their_claims_differ() {
+        for (this, other, expected) in [
+            ("user.{sub}", "user.{uid}", true),
+            ("org.{org}.*", "org.{org}.news", true),
+            ("staff.{sub}", "user.{sub}", false),
+            ("user.{sub}", "user.{sub}.*", false),
+            ("news", "news", false),
+        ] {
+            let [this, other] = [this, other].map(|text| text.parse::<Template>().unwrap());
+            let found = (this.collides_with(&other), other.collides_with(&this));
+            assert_eq!(found, (expected, expected), "{this} and {other}");
+        }
+    }
 
     #[test]
     fn a_placeholder_ends_at_a_separator() {

@@ -26,6 +26,27 @@ pub fn path(path: &str) -> String {
     }
 }
 
+/// A URL for operators, with `***` in place of its user, its query, and what may be a secret in the
+/// path of an HTTP address.
+pub fn url(url: &str) -> String {
+    let end = url.find(['?', '#']).unwrap_or(url.len());
+    let query = if url[end..].starts_with('?') {
+        "?***"
+    } else {
+        ""
+    };
+    let Some((scheme, rest)) = url[..end].split_once("://") else {
+        return "***".into();
+    };
+    let (authority, whole_path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (user, host) = (authority.rsplit_once('@')).map_or(("", authority), |it| ("***@", it.1));
+    let path = match scheme {
+        "http" | "https" => path(whole_path),
+        _ => whole_path.to_owned(),
+    };
+    format!("{scheme}://{user}{host}{path}{query}")
+}
+
 fn is_plain(segment: &str) -> bool {
     let is_word = |word: &str| {
         let number = word.strip_prefix('v').unwrap_or(word);
@@ -40,6 +61,25 @@ fn is_plain(segment: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_is_shown_without_its_secrets() {
+        for (whole, shown) in [
+            (
+                "https://a/.well-known/jwks.json",
+                "https://a/.well-known/jwks.json",
+            ),
+            (
+                "https://u:p@a:8/in/Zq81?t=/@#f",
+                "https://***@a:8/in/***?***",
+            ),
+            ("http://[::1]#x?y", "http://[::1]"),
+            ("mysql://u:p@a/Shop", "mysql://***@a/Shop"),
+            ("u:p@a", "***"),
+        ] {
+            assert_eq!(url(whole), shown);
+        }
+    }
 
     #[test]
     fn words_are_shown_and_everything_after_a_code_is_masked() {

@@ -9,7 +9,7 @@ use gateway_core::edge;
 use gateway_core::history::Rewound;
 use gateway_core::protocol::Opaque;
 use gateway_core::protocol::centrifuge::convert;
-use gateway_core::protocol::centrifuge::messages::{Error, PresenceResult, Reply};
+use gateway_core::protocol::centrifuge::messages::{Error, PresenceEntry, PresenceResult, Reply};
 use gateway_core::protocol::centrifuge::questions::{Answer, Found};
 use gateway_core::uplink::Ticket;
 use gateway_core::worker::{Input, Lookup, Rewinder};
@@ -160,7 +160,7 @@ fn presence(key: &ChannelKey, answer: QueryAnswer) -> Found {
         let (id, info) = (&member.user.id, member.user.info.as_deref());
         convert::client_info(&key.channel, Some(member.connection), id, info)
     });
-    let presence = infos.map(|info| (info.client.clone(), info)).collect();
+    let presence = infos.map(PresenceEntry::from).collect();
     Found::Reply(Box::new(Reply {
         presence: Some(PresenceResult { presence }),
         ..Reply::default()

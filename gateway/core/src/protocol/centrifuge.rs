@@ -14,8 +14,10 @@
 
 pub mod access;
 pub mod api;
+mod backend_json;
 mod broadcasts;
 pub mod codes;
+mod command;
 mod connecting;
 pub mod convert;
 mod delivering;

@@ -145,6 +145,16 @@ impl<'a> Frame<'a> {
             Self::Binary(bytes) => bytes,
         }
     }
+
+    /// What follows the first bytes. A length in a binary encoding can end inside a character, so
+    /// the rest of a text may be no text.
+    pub fn after(self, handled: usize) -> Self {
+        let text = match self {
+            Self::Text(text) => text.get(handled..),
+            Self::Binary(_) => None,
+        };
+        text.map_or_else(|| Self::Binary(&self.bytes()[handled..]), Self::Text)
+    }
 }
 
 /// The number that a client has given to a command. It returns with the result.

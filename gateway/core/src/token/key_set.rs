@@ -34,32 +34,44 @@ pub struct KeySet {
     requested_at: UnixTime,
 }
 
+/// Why an answer gives no keys. The texts are for the operator.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SetError {
+    /// The answer is no key set, so the known keys stay valid.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The answer is a key set that cannot be used. Like any other, it revokes the known keys.
+    #[error("{0}")]
+    Unusable(String),
+}
+
 impl KeySet {
     /// Reads a key set. Keys for other uses and of unknown types are left out.
     ///
     /// # Errors
-    /// The reason for the operator.
-    pub fn parse(json: &[u8], requested_at: UnixTime) -> Result<Self, String> {
+    /// [`SetError`].
+    pub fn parse(json: &[u8], requested_at: UnixTime) -> Result<Self, SetError> {
         #[derive(Deserialize)]
         struct Set {
             keys: Vec<Value>,
         }
         let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
         let set: Set = serde_json::from_slice(json).map_err(|_| {
-            match serde_json::from_slice::<Value>(json) {
+            let why = match serde_json::from_slice::<Value>(json) {
                 Ok(other) if other["jwks_uri"].is_string() => {
                     "the answer is a discovery document; use its jwks_uri as jwks_url"
                 }
                 _ => "the answer is not a JSON object with a list of keys",
-            }
+            };
+            SetError::Unavailable(why.into())
         })?;
         let with_id = |jwk: &Value| Some((jwk["kid"].as_str().map(str::to_owned), key(jwk)?));
         let keys: Vec<_> = set.keys.iter().filter_map(with_id).collect();
-        match keys.len() {
-            0 => Err("the set has no key for RS256 with 2048 bits or more, ES256 or EdDSA".into()),
-            1..=KEYS_MAX => Ok(Self { keys, requested_at }),
-            count => Err(format!("the set has {count} keys; {KEYS_MAX} are allowed")),
-        }
+        Err(SetError::Unusable(match keys.len() {
+            0 => "the set has no key for RS256 with 2048 bits or more, ES256 or EdDSA".into(),
+            1..=KEYS_MAX => return Ok(Self { keys, requested_at }),
+            count => format!("the set has {count} keys; {KEYS_MAX} are allowed"),
+        }))
     }
 
     /// Whether a key that this set lacks does not exist: the set was requested after the token had

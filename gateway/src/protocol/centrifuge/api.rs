@@ -6,13 +6,13 @@ use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use gateway_core::protocol::centrifuge::api::{self, Call, Invalid, Publish};
+use gateway_core::protocol::centrifuge::api::{self, Call, Invalid, Line, Publish};
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use sha2::{Digest, Sha256};
@@ -166,12 +166,6 @@ impl Api<'_> {
 
     /// The commands of older clients: one in each line, and an answer for each.
     async fn lines(&self, body: &str) -> Result<String, Problem> {
-        #[derive(Deserialize)]
-        struct Line {
-            id: Option<u32>,
-            method: String,
-            params: Option<Json>,
-        }
         #[derive(Serialize)]
         struct Answer {
             #[serde(skip_serializing_if = "Option::is_none")]
@@ -181,11 +175,10 @@ impl Api<'_> {
             #[serde(skip_serializing_if = "Option::is_none")]
             error: Option<Error>,
         }
-        let lines: Result<Vec<Line>, _> = serde_json::Deserializer::from_str(body)
-            .into_iter()
-            .collect();
         let mut answers = Vec::new();
-        for Line { id, method, params } in lines.map_err(|error| bad(error.to_string()))? {
+        for Line { id, method, params } in
+            api::lines(body).map_err(|error| bad(error.to_string()))?
+        {
             let (result, error) = match self
                 .call(&method, params.as_ref().map_or("{}", |params| params.get()))
                 .await
@@ -219,32 +212,10 @@ impl Api<'_> {
                     owners::publish(context, app, vec![order]).await.remove(0)?;
                     raw(&json!({}))
                 }
-                Call::Presence(key) => {
-                    #[derive(Serialize)]
-                    struct Present<T> {
-                        presence: T,
-                    }
-                    raw(&Present {
-                        presence: owners::presence(context, &key).await?.presence,
-                    })
-                }
-                Call::PresenceStats(key) => {
-                    let stats = owners::presence_stats(context, &key).await?;
-                    raw(&json!({ "num_clients": stats.num_clients, "num_users": stats.num_users }))
-                }
+                Call::Presence(key) => raw(&owners::presence(context, &key).await?),
+                Call::PresenceStats(key) => raw(&owners::presence_stats(context, &key).await?),
                 Call::History(key, request) => {
-                    #[derive(Serialize)]
-                    struct History<T> {
-                        publications: T,
-                        epoch: String,
-                        offset: u64,
-                    }
-                    let read = owners::history(context, &key, &request, usize::MAX, false).await?;
-                    raw(&History {
-                        publications: read.publications,
-                        epoch: read.epoch,
-                        offset: read.offset,
-                    })
+                    raw(&owners::history(context, &key, &request, usize::MAX, false).await?)
                 }
                 Call::RemoveHistory(key) => context
                     .histories

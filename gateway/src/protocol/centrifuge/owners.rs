@@ -18,7 +18,9 @@ use proto::shard::ShardId;
 use proto::time::UnixTime;
 
 use super::codes::error;
-use super::messages::{Error, HistoryRequest, HistoryResult, PresenceResult, PresenceStatsResult};
+use super::messages::{
+    Error, HistoryRequest, HistoryResult, PresenceEntry, PresenceResult, PresenceStatsResult,
+};
 use crate::context::Context;
 use crate::core::idempotency::Key;
 use crate::core::uplink::{Action, Order};
@@ -142,14 +144,14 @@ pub(super) async fn history(
 }
 
 pub(super) async fn presence(context: &Context, key: &ChannelKey) -> Result<PresenceResult, Error> {
-    let (mut presence, mut after) = (BTreeMap::new(), None);
+    let (mut presence, mut after) = (Vec::new(), None);
     loop {
         let page = members(context, key, after).await?;
         for member in &page.members {
             let (user, connection) = (&member.user, Some(member.connection));
             let info =
                 convert::client_info(&key.channel, connection, &user.id, user.info.as_deref());
-            presence.insert(info.client.clone(), info);
+            presence.push(PresenceEntry::from(info));
             after = connection;
         }
         if !page.has_more {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
+use proto::id::GatewayRef;
 use proto::message::{Entry, Refusal};
 use proto::position::{Offset, Position};
 use proto::publication::{Body, Publication};
@@ -110,6 +111,25 @@ impl<'a> Appender<'a> {
             is_unreplicated,
             is_unfollowed,
         })
+    }
+
+    /// Begins a new epoch before a gateway begins to follow a channel whose epoch is closed. Some
+    /// clients learn the epoch only when they subscribe. Without a history they do not resume.
+    pub(super) fn branch_before_join(
+        &mut self,
+        key: &ChannelKey,
+        gateway: &GatewayRef,
+    ) -> Result<(), Refusal> {
+        if self.channels.epochs.closed_count() == 0 {
+            return Ok(());
+        }
+        let rules = self.channels.namespaces.rules(key);
+        let is_resumable = rules.history.publications > 0 && !rules.is_of_user();
+        if is_resumable && self.channels.followers(key).all(|(of, _)| of != gateway) {
+            self.branch_if_closed(key)?;
+            self.channels.schedule(self.now, key);
+        }
+        Ok(())
     }
 
     /// Begins a new epoch if the channel's epoch is [closed](super::branching).

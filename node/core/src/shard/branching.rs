@@ -2,7 +2,7 @@
 //!
 //! A node cannot know that its disk has kept everything. The end of the log may be lost, or the
 //! whole directory may be an older copy. So an epoch that was read from disk is **closed**: the next
-//! publication of its channel begins a new one, after a blank entry that names the old one.
+//! publication or subscription of its channel begins a new one, with a blank entry that names the old one.
 //!
 //! ```text
 //!   epoch A   … 37  38 ┬ 39  40          lost; a client at A-40 gets a gap

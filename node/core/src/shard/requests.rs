@@ -11,6 +11,7 @@ use proto::publication::Body;
 use proto::time::Timestamp;
 
 use super::Shard;
+use super::appending::Appender;
 use super::change::ChangeKind;
 use super::effect::Decision;
 use super::following::Following;
@@ -222,9 +223,12 @@ impl Shard {
         let key = &join.key;
         self.tenure.check_fence(join.fence)?;
         // A gateway that has delivered something has clients that are subscribed already.
-        if !matches!(join.since, Since::Delivered(_)) && self.channels.get(key).is_none() {
-            self.capacity
-                .check_memory(&key.app, &self.replication, decisions)?;
+        if !matches!(join.since, Since::Delivered(_)) {
+            if self.channels.get(key).is_none() {
+                self.capacity
+                    .check_memory(&key.app, &self.replication, decisions)?;
+            }
+            Appender::new(self, now, decisions).branch_before_join(key, from)?;
         }
         let Some(verdict) = Following::new(self, now).join(from, join)? else {
             return Ok(None);

@@ -35,7 +35,7 @@ kinds! {
         "keys_missing",
         Impact::Outage,
         "The keys of an issuer cannot be fetched, so none of its tokens is accepted",
-        "Check `jwks_url`, and that the gateways reach it.",
+        "Check `jwks_url`, that the gateways reach it, and that it lists a key.",
     );
 
     /// The subject is the app and the name of the proxy.

@@ -10,6 +10,7 @@ use proto::rules::ChannelRules;
 
 use super::codes::error;
 use super::messages::Error;
+use super::subscription::Authorized;
 
 /// What decides about a subscription without a token.
 #[derive(Debug, PartialEq, Eq)]
@@ -59,15 +60,18 @@ pub fn has_members(rules: &ChannelRules<'_>, of_namespace: bool) -> bool {
 }
 
 pub(super) fn subscription<'a>(
+    settings: &Settings,
     options: &'a Options,
     channel: &ChannelName,
     user: &str,
 ) -> Verdict<'a> {
-    let is_allowed = match (options.limited_to(channel), &options.subscribe_proxy) {
+    let is_for_others = settings.is_for_others(options, channel, user);
+    let is_allowed = match (is_for_others, &options.subscribe_proxy) {
         _ if needs_token(channel) => false,
-        (Some(mut users), _) => !user.is_empty() && users.any(|listed| listed == user),
-        (None, Some(proxy)) => return Verdict::Ask(proxy),
-        (None, None) => {
+        (Some(is_for_others), _) if options.allow_user_limited_channels => !is_for_others,
+        (_, Some(proxy)) => return Verdict::Ask(proxy),
+        (Some(true), None) => false,
+        (_, None) => {
             options.allow_subscribe_for_client
                 && (options.allow_subscribe_for_anonymous || !user.is_empty())
         }
@@ -83,14 +87,14 @@ pub(super) fn subscription<'a>(
 /// to the users that the name lists.
 pub(super) fn has_right(
     right: Right,
-    options: &Options,
+    (settings, options): (&Settings, &Options),
     channel: &ChannelName,
     user: &str,
-    is_subscribed: bool,
+    subscription: Option<Authorized<'_>>,
 ) -> bool {
-    let is_protected = needs_token(channel)
-        || options.limited_to(channel).is_some()
-            && subscription(options, channel, user) != Verdict::Allowed;
+    let is_protected =
+        needs_token(channel) || settings.is_for_others(options, channel, user) == Some(true);
+    let is_subscribed = subscription.is_some();
     right.allows(user.is_empty(), is_subscribed) && (is_subscribed || !is_protected)
 }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
+use super::backend_json::{FLAT, REQUEST, normalize};
 use super::codes::error;
 use super::messages::{ChannelRequest, Error, HistoryRequest, nullable};
 use super::orders::Target;
@@ -70,17 +71,41 @@ pub fn batch(body: &str) -> Result<Vec<(String, String)>, Invalid> {
         #[serde(default, borrow)]
         commands: Option<Vec<BTreeMap<String, Option<&'a RawValue>>>>,
     }
+    let body = normalize(body, FLAT);
     let batch: Batch<'_> =
-        serde_json::from_str(body).map_err(|error| Invalid::Json(error.to_string()))?;
+        serde_json::from_str(&body).map_err(|error| Invalid::Json(error.to_string()))?;
     let command = |members: BTreeMap<String, Option<&RawValue>>| {
         let mut requests = members
             .into_iter()
-            .filter_map(|(name, json)| Some((name, json?.get().to_owned())));
+            .filter_map(|(name, json)| Some((name.to_ascii_lowercase(), json?.get().to_owned())));
         requests
             .find(|(_, json)| json.starts_with('{'))
             .unwrap_or_default()
     };
     Ok(batch.commands.into_iter().flatten().map(command).collect())
+}
+
+/// A command of the older route `/api`.
+#[derive(Debug, Deserialize)]
+pub struct Line {
+    pub id: Option<u32>,
+    /// In lower case.
+    pub method: String,
+    pub params: Option<Box<RawValue>>,
+}
+
+/// The commands of older clients, one in each line.
+///
+/// # Errors
+/// The body has anything else.
+pub fn lines(body: &str) -> Result<Vec<Line>, serde_json::Error> {
+    let line = |json: Result<&RawValue, _>| {
+        let mut line: Line = serde_json::from_str(&normalize(json?.get(), FLAT))?;
+        line.method.make_ascii_lowercase();
+        Ok(line)
+    };
+    let values = serde_json::Deserializer::from_str(body).into_iter();
+    values.map(line).collect()
 }
 
 /// Reads the request of a method.
@@ -94,6 +119,7 @@ pub fn call(
     settings: &Settings,
     namespaces: &Namespaces,
 ) -> Result<Call, Invalid> {
+    let body = &*normalize(body, REQUEST);
     let publish = |name: &str, terms: &Terms, content: Content| {
         let (channel, _) = access::channel(settings, name)?;
         Ok::<_, Error>(Publish {

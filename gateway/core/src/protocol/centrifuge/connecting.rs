@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::app::centrifuge::{Anonymous, Settings};
 use proto::channel::ChannelName;
+use proto::console::Operation;
 use proto::presence::INFO_BYTES_MAX;
 
 use super::access::{self, Verdict};
@@ -21,7 +22,7 @@ use super::requests::ProxyRequest;
 use super::session::{Centrifuge, Stage, Wait, ask};
 use super::subscription::Origin;
 use super::{Terms, session_channel};
-use crate::protocol::{Action, Context, Recover, RequestId, Subscription};
+use crate::protocol::{Action, Context, Metric, Recover, RequestId, Subscription};
 use crate::token::{Grant, Purpose};
 
 /// Most bytes of pushes that wait for the reply.
@@ -48,6 +49,8 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         context.note_library(&request.name, &request.version);
+        // Before 0.19.1 this SDK does not, and it sends no version of its own.
+        self.resubscribes = request.name != "dart";
         let channels: Vec<_> = request.subs.keys().cloned().collect();
         self.stage = Stage::Connecting(Box::new(Connecting {
             id,
@@ -168,12 +171,13 @@ impl Centrifuge {
                 ..Subscription::new(channel, CHOSEN)
             }));
         }
-        let mut granted = self.granted(terms, settings);
+        let mut granted = self.granted(terms, settings, context);
         for name in wishes.keys().filter(|_| may_wish) {
             let is_allowed =
                 access::channel_of_client(settings, name).is_ok_and(|(channel, options)| {
                     self.is_named(&channel)
-                        || access::subscription(options, &channel, &self.user) == Verdict::Allowed
+                        || access::subscription(settings, options, &channel, &self.user)
+                            == Verdict::Allowed
                 });
             if is_allowed {
                 granted
@@ -213,21 +217,33 @@ impl Centrifuge {
     }
 
     /// The subscriptions that terms and settings give a connection.
-    fn granted(&self, terms: &Terms, settings: &Settings) -> BTreeMap<String, (Origin, Terms)> {
-        let personal = settings
-            .personal_prefix
-            .as_ref()
-            .filter(|_| !self.user.is_empty());
-        let personal = personal.map(|prefix| {
-            (
-                format!("{prefix}#{}", self.user),
-                (Origin::Personal, Terms::default()),
-            )
-        });
+    fn granted(
+        &self,
+        terms: &Terms,
+        settings: &Settings,
+        context: &mut Context<'_>,
+    ) -> BTreeMap<String, (Origin, Terms)> {
+        let personal = self.personal_channel(settings, context);
+        let personal = personal.map(|name| (name, (Origin::Personal, Terms::default())));
         let of_terms = terms
             .subscriptions()
             .map(|(name, terms)| (name.clone(), (Origin::Terms, terms)));
         personal.into_iter().chain(of_terms).collect()
+    }
+
+    /// The name of its personal channel. A user whose id fits into no name connects without one.
+    fn personal_channel(&self, settings: &Settings, context: &mut Context<'_>) -> Option<String> {
+        let prefix = settings.personal_prefix.as_ref();
+        let prefix = prefix.filter(|_| !self.user.is_empty())?;
+        let name = format!("{prefix}#{}", self.user);
+        let Err(mut error) = access::channel(settings, &name) else {
+            return Some(name);
+        };
+        error.message = format!("the user gets no personal channel: {}", error.message);
+        let refusal = Refusal::Error(error);
+        context.count(Metric::SubscriptionRefused(refusal.outcome()));
+        refusal.note(Operation::Subscribe, None, context);
+        None
     }
 
     /// Whether the patterns of its token open a channel.

@@ -1,5 +1,6 @@
 //! Messages and members between Dunlin's form and that of this protocol.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -14,7 +15,7 @@ use serde::de::IgnoredAny;
 
 use super::Terms;
 use super::codes::error;
-use super::messages::{ClientInfo, Error, Publication};
+use super::messages::{ClientInfo, Error, Publication, Tag};
 use crate::protocol::pusher::event::event_name;
 
 /// The event of a backend's message without the tag `event`.
@@ -78,10 +79,8 @@ pub fn publication(
 ) -> Option<Publication> {
     let content = publication.content()?;
     let tags = content.tags().iter();
+    let mut tags: BTreeMap<&str, &str> = tags.map(|(name, value)| (&**name, &**value)).collect();
     let mut shown = Publication {
-        tags: tags
-            .map(|(name, value)| (name.to_string(), value.to_string()))
-            .collect(),
         version: content
             .keeping()
             .version
@@ -107,12 +106,12 @@ pub fn publication(
         shown.offset = publication.offset.0;
     }
     if let Some(event) = event_tag(content) {
-        shown.tags.insert("event".into(), event.into());
+        tags.insert("event", event);
     }
     shown.data = match &content.data {
         Payload::Binary(bytes) if is_protobuf => Bytes::clone(bytes),
         Payload::Binary(bytes) => {
-            shown.tags.insert("encoding".into(), "base64".into());
+            tags.insert("encoding", "base64");
             format!("\"{}\"", BASE64_STANDARD.encode(&**bytes)).into()
         }
         Payload::Text(text) => match surrogates::replaced(text) {
@@ -120,6 +119,11 @@ pub fn publication(
             text => serde_json::Value::from(text).to_string().into(),
         },
     };
+    let tag = |(key, value): (&str, &str)| Tag {
+        key: key.into(),
+        value: value.into(),
+    };
+    shown.tags = tags.into_iter().map(tag).collect();
     Some(shown)
 }
 

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use proto::channel::ChannelName;
 use proto::publication::Body;
 
 use super::codes::{disconnect, error, unsubscribe};
 use super::expiry::Expiry;
-use super::messages::{Membership, Push, Reply, SubscribePush, SubscribeResult};
+use super::messages::{Membership, Push, Reply, SubscribePush, SubscribeResult, SubscriptionEntry};
 use super::session::{self, Centrifuge};
-use super::subscription::{Pending, Subscription};
+use super::subscription::{Origin, Pending, Subscription};
 use super::{Form, broadcasts, convert};
 use crate::broadcast::Broadcast;
 use crate::protocol::{Acknowledgement, Context, Recover};
@@ -85,7 +86,11 @@ impl Centrifuge {
                 context,
             ),
             (None, session::Stage::Connecting(connecting)) => {
-                drop(connecting.result.subs.insert(channel.to_string(), result))
+                let (key, value) = (channel.to_string(), result);
+                connecting
+                    .result
+                    .subs
+                    .push(SubscriptionEntry { key, value });
             }
             (None, _) => {
                 let SubscribeResult {
@@ -136,15 +141,13 @@ impl Centrifuge {
                 subscription.wants_joins && change.connection() != context.connection.id()
             }
             // The reply has reported the gap at which it begins.
-            _ if broadcasts::ends_position(broadcast)
-                && subscription.position != Some(broadcast.position()) =>
-            {
-                return self.end_subscription(
-                    channel,
-                    unsubscribe::INSUFFICIENT_STATE,
-                    disconnect::INSUFFICIENT_STATE,
-                    context,
-                );
+            _ if subscription.position == Some(broadcast.position()) => false,
+            Some(Body::Branch(_)) if !subscription.needs_epoch => false,
+            Some(Body::Branch(_)) => {
+                return self.tell_epoch(subscription.origin, broadcast, context);
+            }
+            _ if broadcasts::ends_position(broadcast) => {
+                return self.end_position(channel, context);
             }
             _ => false,
         };
@@ -158,6 +161,39 @@ impl Centrifuge {
             (Some(frame), _) => self.send_push(frame.plain().clone(), context),
             (None, _) => {}
         }
+    }
+
+    /// Gives a client the epoch of a branch. Nothing is lost there, so this must not cost it a
+    /// publication in another channel, as a disconnect could.
+    fn tell_epoch(&mut self, origin: Origin, branch: &Broadcast, context: &mut Context<'_>) {
+        let (channel, position) = (&branch.key.channel, branch.position());
+        if origin != Origin::Client {
+            let subscribe = Some(SubscribePush {
+                recoverable: true,
+                positioned: true,
+                epoch: position.epoch.to_string(),
+                offset: position.offset.0,
+                ..SubscribePush::default()
+            });
+            let push = Push {
+                channel: channel.to_string(),
+                subscribe,
+                ..Push::default()
+            };
+            self.send_push(self.form.push(push), context);
+        } else if self.resubscribes || self.subscriptions.iter().all(|it| it.is_recoverable) {
+            self.end_position(channel, context);
+        }
+    }
+
+    /// Makes the client subscribe again.
+    fn end_position(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
+        self.end_subscription(
+            channel,
+            unsubscribe::INSUFFICIENT_STATE,
+            disconnect::INSUFFICIENT_STATE,
+            context,
+        );
     }
 }
 

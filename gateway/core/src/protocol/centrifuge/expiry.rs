@@ -216,7 +216,7 @@ impl Centrifuge {
             Origin::Terms => !names.iter().any(|name| *name == known.channel.as_str()),
             Origin::Wish => {
                 let is_open = |(options, _)| {
-                    access::subscription(options, &known.channel, &self.user)
+                    access::subscription(settings, options, &known.channel, &self.user)
                         == access::Verdict::Allowed
                 };
                 !self.is_named(&known.channel)
@@ -257,8 +257,9 @@ impl Centrifuge {
     ) -> Result<(), Refusal> {
         let subscription = self
             .subscriptions
-            .get(&request.channel)
-            .ok_or(error::PERMISSION_DENIED)?;
+            .authorized(&request.channel)
+            .ok_or(error::PERMISSION_DENIED)?
+            .subscription();
         if request.token.is_empty() {
             return Err(error::BAD_REQUEST.into());
         }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// Defines messages whose fields are `NUMBER name: kind,`. JSON leaves out empty values, and reads
-/// `null` as one.
+/// Defines messages whose fields are `NUMBER name: kind,`. JSON leaves out empty values, unless
+/// their kind begins with `always`, and reads `null` as one.
 macro_rules! messages {
     ($($(#[$doc:meta])* $name:ident { $($fields:tt)* })*) => {
         $(messages!(@ [$(#[$doc])* $name] [] $($fields)*);)*
@@ -24,6 +24,27 @@ macro_rules! messages {
             #[prost(bytes = "bytes", tag = $tag)]
             #[serde(with = "raw", skip_serializing_if = "is_empty")]
             pub $field: Bytes,
+        ] $($rest)*);
+    };
+    (@ $head:tt [$($done:tt)*] $tag:tt $field:ident: always ($($prost:tt)*) $type:ty, $($rest:tt)*) => {
+        messages!(@ $head [$($done)*
+            #[prost($($prost)*, tag = $tag)]
+            #[serde(deserialize_with = "nullable")]
+            pub $field: $type,
+        ] $($rest)*);
+    };
+    (@ $head:tt [$($done:tt)*] $tag:tt $field:ident: always entries $type:ident, $($rest:tt)*) => {
+        messages!(@ $head [$($done)*
+            #[prost(message, repeated, tag = $tag)]
+            #[serde(with = "entries")]
+            pub $field: Vec<$type>,
+        ] $($rest)*);
+    };
+    (@ $head:tt [$($done:tt)*] $tag:tt $field:ident: entries $type:ident, $($rest:tt)*) => {
+        messages!(@ $head [$($done)*
+            #[prost(message, repeated, tag = $tag)]
+            #[serde(with = "entries", skip_serializing_if = "is_empty")]
+            pub $field: Vec<$type>,
         ] $($rest)*);
     };
     (@ $head:tt [$($done:tt)*] $tag:tt $field:ident: ($($prost:tt)*) $type:ty, $($rest:tt)*) => {
@@ -120,7 +141,7 @@ messages! {
         3 expires: bool,
         4 ttl: u32,
         5 data: raw,
-        6 subs: {SubscribeResult},
+        6 subs: entries SubscriptionEntry,
         7 ping: u32,
         8 pong: bool,
         9 session: string,
@@ -156,19 +177,23 @@ messages! {
     UnsubscribePush { 2 code: u32, 3 reason: string, }
     ChannelRequest { 1 channel: string, }
     PublishRequest { 1 channel: string, 2 data: raw, 3 r#type: (int32) i32, }
-    PresenceResult { 1 presence: {ClientInfo}, }
-    PresenceStatsResult { 1 num_clients: u32, 2 num_users: u32, }
+    PresenceResult { 1 presence: always entries PresenceEntry, }
+    PresenceStatsResult { 1 num_clients: always (uint32) u32, 2 num_users: always (uint32) u32, }
     HistoryRequest { 1 channel: string, 7 limit: (int32) i32, 8 since: StreamPosition, 9 reverse: bool, }
-    HistoryResult { 1 publications: [Publication], 2 epoch: string, 3 offset: u64, }
+    HistoryResult {
+        1 publications: always (message, repeated) Vec<Publication>,
+        2 epoch: always (string) String,
+        3 offset: always (uint64) u64,
+    }
     RpcRequest { 1 data: raw, 2 method: string, }
     RpcResult { 1 data: raw, }
     RefreshRequest { 1 token: string, }
     RefreshResult { 3 expires: bool, 4 ttl: u32, }
     SubRefreshRequest { 1 channel: string, 2 token: string, }
     Lifetime { 1 expires: bool, 2 ttl: u32, }
-    Publication { 4 data: raw, 5 info: ClientInfo, 6 offset: u64, 7 tags: {string}, 16 version: u64, }
+    Publication { 4 data: raw, 5 info: ClientInfo, 6 offset: u64, 7 tags: entries Tag, 16 version: u64, }
     Membership { 1 info: ClientInfo, }
-    ClientInfo { 1 user: string, 2 client: string, 3 conn_info: raw, 4 chan_info: raw, }
+    ClientInfo { 1 user: always (string) String, 2 client: always (string) String, 3 conn_info: raw, 4 chan_info: raw, }
     StreamPosition { 1 offset: u64, 2 epoch: string, }
     FilterNode {
         1 op: string,
@@ -180,6 +205,45 @@ messages! {
     }
     /// Commands of a client whose transport only receives. In JSON, `data` is a string.
     EmulationRequest { 1 node: string, 2 session: string, 3 data: raw, }
+}
+
+/// Defines the entries of the maps that clients receive. A map of prost leaves out empty values, and
+/// centrifuge-js reads such an entry as `null`.
+macro_rules! entries {
+    ($($name:ident: $prost:ident $type:ty;)*) => {$(
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub struct $name {
+            #[prost(string, required, tag = 1)]
+            pub key: String,
+            #[prost($prost, required, tag = 2)]
+            pub value: $type,
+        }
+
+        impl entries::Entry for $name {
+            type Value = $type;
+
+            fn new(key: String, value: $type) -> Self {
+                Self { key, value }
+            }
+
+            fn parts(&self) -> (&str, &$type) {
+                (&self.key, &self.value)
+            }
+        }
+    )*};
+}
+
+entries! {
+    SubscriptionEntry: message SubscribeResult;
+    PresenceEntry: message ClientInfo;
+    Tag: string String;
+}
+
+impl From<ClientInfo> for PresenceEntry {
+    fn from(value: ClientInfo) -> Self {
+        let key = value.client.clone();
+        Self { key, value }
+    }
 }
 
 impl From<Push> for Reply {
@@ -202,6 +266,33 @@ where
     T: Default + Deserialize<'de>,
 {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+/// Entries that are an object in JSON.
+mod entries {
+    use serde::de::DeserializeOwned;
+
+    use super::{BTreeMap, Deserializer, Serialize, Serializer, nullable};
+
+    pub(super) trait Entry {
+        type Value: Serialize + DeserializeOwned;
+
+        fn new(key: String, value: Self::Value) -> Self;
+
+        fn parts(&self) -> (&str, &Self::Value);
+    }
+
+    pub(super) fn serialize<E: Entry, S: Serializer>(all: &[E], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_map(all.iter().map(E::parts))
+    }
+
+    pub(super) fn deserialize<'de, E: Entry, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Vec<E>, D::Error> {
+        let map: BTreeMap<String, E::Value> = nullable(from)?;
+        let entries = map.into_iter().map(|(key, value)| E::new(key, value));
+        Ok(entries.collect())
+    }
 }
 
 /// Bytes that are a JSON value within JSON. Other bytes become a string in base64.

@@ -9,6 +9,7 @@ use proto::content::{Content, Keeping, Payload};
 use proto::time::UnixTime;
 use serde::Deserialize;
 
+use super::backend_json::{REQUEST, normalize};
 use super::codes::{Refusal, disconnect, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::{Disconnect, Push, StreamPosition, SubscribeRequest, nullable};
@@ -91,6 +92,8 @@ impl Centrifuge {
         match (&content.data, content.tags().get(METHOD)) {
             (Payload::Binary(commands), _) => context.act(Action::Receive(Bytes::clone(commands))),
             (Payload::Text(json), Some(method)) => {
+                // A gateway of 0.2.0 passes the request on as the backend wrote it.
+                let json = &normalize(json, REQUEST);
                 self.attempt(None, context, |session, settings, context| {
                     match (serde_json::from_str(json), serde_json::from_str(json)) {
                         (Ok(target), Ok(terms)) => session.perform(

@@ -1,5 +1,6 @@
 //! What a session asks its shell, and what the shell answers.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use proto::time::UnixTime;
 use serde::Deserialize;
 
 use super::Terms;
+use super::backend_json::{PROXY_ANSWER, normalize};
 use super::codes::{Refusal, error};
 use super::messages::{Disconnect, Error, HistoryRequest, Reply};
 use crate::token::{Grant, Purpose};
@@ -143,7 +145,13 @@ pub fn parse_proxy_answer(json: &[u8]) -> Result<Result<Found, Failure>, String>
             error.column()
         )
     };
-    let said: Said = serde_json::from_slice(json).map_err(invalid)?;
+    // Invalid UTF-8 in an unknown field does no harm. It must neither hide a refusal nor change an id.
+    let text = String::from_utf8_lossy(json);
+    let said: Said = match normalize(&text, PROXY_ANSWER) {
+        Cow::Borrowed(_) => serde_json::from_slice(json).map_err(invalid)?,
+        Cow::Owned(_) if text.as_bytes() != json => return Err("the answer is not UTF-8".into()),
+        Cow::Owned(normal) => serde_json::from_str(&normal).map_err(invalid)?,
+    };
     Ok(match (said.disconnect, said.error) {
         (Some(disconnect), _) if !disconnect.is_valid() => {
             return Err("the code of a disconnect must be 3000 to 4999".into());

@@ -11,11 +11,12 @@ use proto::content::Publisher;
 use proto::namespace::ClientHistory;
 use serde::Serialize;
 
-use super::codes::{Refusal, disconnect, error};
-use super::messages::{Command, PublishRequest, Reply, RpcRequest, RpcResult, raw};
+use super::codes::{Refusal, error};
+use super::command::ShellRequest;
+use super::messages::{PublishRequest, Reply, RpcRequest, RpcResult, raw};
 use super::questions::{Answer, Ask, Found, Then};
 use super::session::{Centrifuge, Wait, ask};
-use super::subscription::Origin;
+use super::subscription::{Authorized, Origin};
 use super::{Terms, access, convert};
 use crate::limits::Limiter;
 use crate::protocol::{Context, Metric, RequestId};
@@ -60,77 +61,53 @@ impl Centrifuge {
     pub(super) fn request(
         &mut self,
         id: RequestId,
-        command: Command,
+        request: ShellRequest,
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         if self.requests >= REQUESTS_MAX {
             return Err(error::TOO_MANY_REQUESTS.into());
         }
-        let (question, then) = match command {
-            Command {
-                publish: Some(request),
-                ..
-            } => self.publish(request, settings, context)?,
-            Command {
-                rpc: Some(request), ..
-            } => (self.rpc(request, settings, context)?, Then::Rpc),
-            Command {
-                history: Some(request),
-                ..
-            } => {
+        let with_members = |name: &str| {
+            let (channel, options) = access::channel_of_client(settings, name)?;
+            let is_allowed = access::has_right(
+                options.read_presence,
+                (settings, options),
+                &channel,
+                &self.user,
+                self.subscriptions.authorized(name),
+            );
+            check(
+                access::has_members(&context.rules(&channel), options.presence),
+                is_allowed,
+            )?;
+            Ok::<_, Refusal>(context.connection.key(channel))
+        };
+        let (question, then) = match request {
+            ShellRequest::Presence(name) => (Ask::Presence(with_members(&name)?), Then::Reply),
+            ShellRequest::PresenceStats(name) => {
+                (Ask::PresenceStats(with_members(&name)?), Then::Reply)
+            }
+            ShellRequest::Publish(request) => self.publish(request, settings, context)?,
+            ShellRequest::Rpc(request) => (self.rpc(request, settings, context)?, Then::Rpc),
+            ShellRequest::History(request) => {
                 let (channel, options) = access::channel_of_client(settings, &request.channel)?;
                 let rules = context.rules(&channel);
                 let is_allowed = access::has_right(
                     options.history,
-                    options,
+                    (settings, options),
                     &channel,
                     &self.user,
-                    self.is_subscribed(&channel),
+                    self.subscriptions.authorized(&request.channel),
                 ) || self.is_named(&channel);
                 check(
                     rules.history.publications > 0,
                     is_allowed && rules.client_history == ClientHistory::All,
                 )?;
-                let key = context.connection.key(channel);
-                (
-                    Ask::History(
-                        key,
-                        request,
-                        settings.history_limit,
-                        self.form.is_protobuf(),
-                    ),
-                    Then::Reply,
-                )
+                let (key, most) = (context.connection.key(channel), settings.history_limit);
+                let question = Ask::History(key, request, most, self.form.is_protobuf());
+                (question, Then::Reply)
             }
-            Command {
-                presence: Some(ref request),
-                ..
-            }
-            | Command {
-                presence_stats: Some(ref request),
-                ..
-            } => {
-                let (channel, options) = access::channel_of_client(settings, &request.channel)?;
-                let is_allowed = access::has_right(
-                    options.read_presence,
-                    options,
-                    &channel,
-                    &self.user,
-                    self.is_subscribed(&channel),
-                );
-                check(
-                    access::has_members(&context.rules(&channel), options.presence),
-                    is_allowed,
-                )?;
-                let question = if command.presence.is_some() {
-                    Ask::Presence
-                } else {
-                    Ask::PresenceStats
-                };
-                (question(context.connection.key(channel)), Then::Reply)
-            }
-            _ => return Err(disconnect::BAD_REQUEST.into()),
         };
         self.requests += 1;
         ask(question, then, Some(id), context);
@@ -237,20 +214,22 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> Result<(Ask, Then), Refusal> {
         let (channel, options) = access::channel_of_client(settings, &request.channel)?;
-        let (is_subscribed, data) = (self.is_subscribed(&channel), request.data);
+        let (subscription, data) = (
+            self.subscriptions.authorized(channel.as_str()),
+            request.data,
+        );
         let is_granted = self.grant().is_some_and(|grant| {
-            grant.may_publish(&channel) || is_subscribed && grant.may_send_events(&channel)
+            grant.may_publish(&channel) || subscription.is_some() && grant.may_send_events(&channel)
         });
-        let subscription = self.subscriptions.get(channel.as_str());
-        let may_send = subscription
+        let may_send = (subscription.map(Authorized::subscription))
             .is_some_and(|known| is_granted || !known.is_named && known.origin != Origin::Wish);
         let is_allowed = options.publish_proxy.is_some()
             || access::has_right(
                 options.publish,
-                options,
+                (settings, options),
                 &channel,
                 &self.user,
-                is_subscribed,
+                subscription,
             )
             || is_granted;
         check(
@@ -290,8 +269,8 @@ impl Centrifuge {
     ) -> Result<Ask, Refusal> {
         let of_channel = self
             .subscriptions
-            .get(channel.as_str())
-            .map(|known| known.info.clone());
+            .authorized(channel.as_str())
+            .map(|known| known.subscription().info.clone());
         let publisher = Publisher {
             connection: Some(context.connection.id()),
             user: (!self.user.is_empty()).then(|| (*self.user).into()),
@@ -331,10 +310,6 @@ impl Centrifuge {
             },
             context,
         ))
-    }
-
-    fn is_subscribed(&self, channel: &ChannelName) -> bool {
-        self.subscriptions.get(channel.as_str()).is_some()
     }
 }
 

@@ -11,9 +11,10 @@ use proto::time::Timestamp;
 
 use super::Form;
 use super::codes::{self, Refusal, disconnect};
+use super::command::{Request, ShellRequest};
 use super::connecting::Connecting;
 use super::expiry::Expiry;
-use super::messages::{Command, Disconnect, Push, Reply};
+use super::messages::{Disconnect, Push, Reply};
 use super::questions::{Answer, Ask, Failure, Question, Then};
 use super::subscription::{Origin, Subscriptions};
 use crate::broadcast::Broadcast;
@@ -50,6 +51,8 @@ pub(super) struct Centrifuge {
     pub(super) wait: Wait,
     /// The number of unanswered requests.
     pub(super) requests: u16,
+    /// Whether its SDK subscribes again after an unsubscribe push that asks for it.
+    pub(super) resubscribes: bool,
     /// When the next ping is sent. Until the client is connected, when it is stale.
     pub(super) ping_at: Timestamp,
     /// When the answer to the last ping must have come.
@@ -106,6 +109,7 @@ pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
         }),
         wait: Wait::Nothing,
         requests: 0,
+        resubscribes: true,
         ping_at: Timestamp(0),
         pong_until: None,
         end: None,
@@ -152,28 +156,25 @@ impl Session for Centrifuge {
             return None;
         }
         let bytes = frame.bytes();
-        let Some((command, rest)) = self.form.decode(bytes) else {
+        let decoded = (self.form.decode(bytes))
+            .and_then(|(command, rest)| Some((RequestId(command.id), Request::of(command)?, rest)));
+        let Some((id, request, rest)) = decoded else {
             context.count(Metric::Malformed);
             self.disconnect(disconnect::BAD_REQUEST.into(), context);
             return None;
         };
         self.wait = Wait::Nothing;
-        if let Some(channel) = command
+        if let Some(channel) = request
             .channel()
             .and_then(|name| self.subscriptions.pending(name))
         {
             self.wait = Wait::Subscription(channel.clone());
             return Some(frame);
         }
-        self.attempt(
-            Some(RequestId(command.id)),
-            context,
-            |session, settings, context| session.handle(command, settings, context),
-        );
-        (rest > 0).then(|| match frame {
-            Frame::Text(text) => Frame::Text(&text[text.len() - rest..]),
-            Frame::Binary(_) => Frame::Binary(&bytes[bytes.len() - rest..]),
-        })
+        self.attempt(Some(id), context, |session, settings, context| {
+            session.handle(id, request, settings, context)
+        });
+        (rest > 0).then(|| frame.after(bytes.len() - rest))
     }
 
     fn is_waiting(&self) -> bool {
@@ -337,36 +338,24 @@ impl Centrifuge {
 
     fn handle(
         &mut self,
-        command: Command,
+        id: RequestId,
+        request: Request,
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        let (id, is_connected) = (
-            RequestId(command.id),
-            matches!(self.stage, Stage::Connected),
-        );
-        let Some(label) = command.label().filter(|_| command.channel() != Some("")) else {
-            context.count(Metric::Malformed);
-            return Err(disconnect::BAD_REQUEST.into());
-        };
-        context.count(Metric::Received(label));
-        match command {
-            Command {
-                connect: Some(connect),
-                ..
-            } if !is_connected => self.connect(id, connect, settings, context),
+        let is_connected = matches!(self.stage, Stage::Connected);
+        context.count(Metric::Received(request.label()));
+        match request {
+            Request::Connect(connect) if !is_connected => {
+                self.connect(id, connect, settings, context)
+            }
             _ if !is_connected => Err(disconnect::BAD_REQUEST.into()),
-            Command { send: Some(_), .. } => Err(disconnect::NOT_AVAILABLE.into()),
-            Command { id: 0, .. } if self.pong_until.take().is_some() => Ok(()),
-            Command {
-                subscribe: Some(request),
-                ..
-            } => self.subscribe(id, request, settings, context),
-            Command {
-                unsubscribe: Some(request),
-                ..
-            } => {
-                self.unsubscribe(&request.channel, context);
+            Request::Pong if self.pong_until.take().is_some() => Ok(()),
+            Request::Pong | Request::Connect(_) => Err(disconnect::BAD_REQUEST.into()),
+            Request::Send => Err(disconnect::NOT_AVAILABLE.into()),
+            Request::Subscribe(request) => self.subscribe(id, request, settings, context),
+            Request::Unsubscribe(channel) => {
+                self.unsubscribe(&channel, context);
                 self.reply(
                     id,
                     Reply {
@@ -377,21 +366,17 @@ impl Centrifuge {
                 );
                 Ok(())
             }
-            Command {
-                refresh: Some(request),
-                ..
-            } => self.refresh(id, request.token, context),
-            Command {
-                sub_refresh: Some(request),
-                ..
-            } => self.refresh_subscription(id, request, context),
-            command => {
-                let channel = command.channel().map(str::to_owned);
-                let operation = command
-                    .publish
-                    .as_ref()
-                    .map_or(Operation::Request, |_| Operation::Publish);
-                self.request(id, command, settings, context)
+            Request::Refresh(token) => self.refresh(id, token, context),
+            Request::RefreshSubscription(request) => {
+                self.refresh_subscription(id, request, context)
+            }
+            Request::Shell(request) => {
+                let channel = request.channel().map(str::to_owned);
+                let operation = match request {
+                    ShellRequest::Publish(_) => Operation::Publish,
+                    _ => Operation::Request,
+                };
+                self.request(id, request, settings, context)
                     .inspect_err(|refusal| refusal.note(operation, channel.as_deref(), context))
             }
         }
@@ -471,45 +456,4 @@ pub(super) fn ask(ask: Ask, then: Then, request: Option<RequestId>, context: &mu
     let app = Arc::clone(context.connection.app());
     let question = Opaque::new(Question { app, ask, then });
     context.act(Action::Lookup { question, request });
-}
-
-impl Command {
-    /// Its label in metrics. `None`: it is no command of this protocol.
-    fn label(&self) -> Option<&'static str> {
-        let requests = [
-            (self.connect.is_some(), "connect"),
-            (self.subscribe.is_some(), "subscribe"),
-            (self.unsubscribe.is_some(), "unsubscribe"),
-            (self.publish.is_some(), "client_event"),
-            (
-                self.presence.is_some() || self.presence_stats.is_some(),
-                "presence",
-            ),
-            (self.history.is_some(), "history"),
-            (self.rpc.is_some(), "rpc"),
-            (
-                self.refresh.is_some() || self.sub_refresh.is_some(),
-                "refresh",
-            ),
-        ];
-        match (requests.into_iter().find(|(has, _)| *has), self.id) {
-            _ if self.send.is_some() => Some("unsupported"),
-            (Some((_, label)), 1..) => Some(label),
-            (None, 0) if self.ping.is_none() => Some("pong"),
-            _ => None,
-        }
-    }
-
-    /// The channel that it is about.
-    fn channel(&self) -> Option<&str> {
-        let plain = [&self.unsubscribe, &self.presence, &self.presence_stats]
-            .into_iter()
-            .flatten();
-        let mut names = (self.subscribe.iter().map(|request| &request.channel))
-            .chain(plain.map(|request| &request.channel))
-            .chain(self.publish.iter().map(|request| &request.channel))
-            .chain(self.history.iter().map(|request| &request.channel))
-            .chain(self.sub_refresh.iter().map(|request| &request.channel));
-        names.next().map(String::as_str)
-    }
 }

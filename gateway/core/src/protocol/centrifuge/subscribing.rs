@@ -51,7 +51,7 @@ impl Centrifuge {
         let number = self
             .subscriptions
             .insert(channel.clone(), Origin::Client, Some(id), request);
-        let question = match access::subscription(options, &channel, &self.user) {
+        let question = match access::subscription(settings, options, &channel, &self.user) {
             _ if !token.is_empty() => Ask::Token(Purpose::Subscription, token),
             Verdict::Ask(proxy) if !self.is_named(&channel) => self.ask_proxy(
                 proxy,
@@ -216,6 +216,11 @@ impl Centrifuge {
                 || terms.option("force_push_join_leave", options.force_push_join_leave));
         (subscription.info, subscription.expiry) = (terms.info().clone(), expiry);
         subscription.is_recoverable = recoverable;
+        // In cache mode any epoch recovers. Nothing repeats a subscription of the server API.
+        subscription.needs_epoch = recoverable
+            && !options.is_cache
+            && !self.form.is_unidirectional()
+            && subscription.origin != Origin::Api;
         subscription.filter = request.tf.take().map(Box::new);
         let was_recovering =
             request.recover || recoverable && options.is_cache && options.auto_cache_recover;
@@ -316,8 +321,8 @@ impl Centrifuge {
         Some(subscription)
     }
 
-    /// Ends a subscription that has begun. The client can only repeat one of the server by connecting
-    /// again, so it gets the code `of_server` for that.
+    /// Ends a subscription that has begun. If the client can only repeat it by connecting again, it gets
+    /// the code `of_server` for that.
     pub(super) fn end_subscription(
         &mut self,
         channel: &ChannelName,
@@ -332,7 +337,10 @@ impl Centrifuge {
             .unsubscribe(channel.as_str(), context)
             .map(|ended| ended.origin)
         {
-            Some(origin) if origin == Origin::Client || code == unsubscribe::BY_SERVER.0 => {
+            Some(origin)
+                if origin == Origin::Client && self.resubscribes
+                    || code == unsubscribe::BY_SERVER.0 =>
+            {
                 let unsubscribe = Some(UnsubscribePush {
                     code,
                     reason: reason.into(),

@@ -33,6 +33,18 @@ pub(super) struct Subscription {
     /// Whether the patterns of the connection's token have opened it.
     pub(super) is_named: bool,
     pub(super) is_recoverable: bool,
+    /// Whether the client will resume it with the epoch that it was given.
+    pub(super) needs_epoch: bool,
+}
+
+/// A subscription that was authorized and has begun. Only such a one gives rights in its channel.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Authorized<'a>(&'a Subscription);
+
+impl<'a> Authorized<'a> {
+    pub(super) fn subscription(self) -> &'a Subscription {
+        self.0
+    }
 }
 
 /// Why a client is subscribed.
@@ -93,6 +105,11 @@ impl Subscriptions {
         self.all.get_mut(at)
     }
 
+    pub(super) fn authorized(&self, name: &str) -> Option<Authorized<'_>> {
+        let begun = self.get(name).filter(|known| known.pending.is_none());
+        begun.map(Authorized)
+    }
+
     /// The channel with this name, if its subscription has not begun.
     pub(super) fn pending(&self, name: &str) -> Option<&ChannelName> {
         let subscription = self.get(name)?;
@@ -139,6 +156,7 @@ impl Subscriptions {
                 wants_joins: false,
                 is_named: false,
                 is_recoverable: false,
+                needs_epoch: false,
             },
         );
         self.last_number

@@ -51,6 +51,30 @@ fn an_epoch_from_disk_is_valid_only_below_its_branch() {
 }
 
 #[test]
+fn the_first_subscription_begins_in_the_epoch_of_the_next_publication() {
+    let (mut shard, old) = restarted(Format::Two);
+    let mut decisions = ask(&mut shard, 0, gateway(1), join("c", 1, None));
+    decisions.retain(|decision| matches!(decision, Decision::Reply { .. }));
+    let first = joined(decisions).position;
+    assert_ne!(first.epoch, old.epoch);
+    let next = accepted(&ask(&mut shard, 0, gateway(1), publish("c", 3)));
+    assert_eq!(
+        (next.epoch, next.offset),
+        (first.epoch, first.offset.next())
+    );
+    assert_eq!(resume(&shard, old, 2), Ok(vec![3, 4]));
+}
+
+#[test]
+fn a_gateway_whose_subscribers_have_the_old_epoch_causes_no_branch() {
+    let (mut shard, old) = restarted(Format::Two);
+    for (version, since) in [(1, Since::Delivered(old)), (2, Since::Cursor(old))] {
+        let decisions = ask(&mut shard, 0, gateway(1), join_since("c", version, since));
+        assert_eq!(joined(decisions).position, old);
+    }
+}
+
+#[test]
 fn a_copy_of_the_shard_knows_the_closed_epochs() {
     let (owner, old) = restarted(Format::Two);
     let mut standby = shard();

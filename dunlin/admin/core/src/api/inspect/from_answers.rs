@@ -123,7 +123,7 @@ impl Shards {
 }
 
 impl BusiestChannels {
-    /// The list for all nodes that have answered, and why others have not.
+    /// The list for all nodes that have answered, and why others have not. It names no user.
     pub fn of(answers: Vec<(NodeId, Answer)>) -> Self {
         let (mut channels, mut nodes) = (Vec::new(), Vec::new());
         for (node, answer) in answers {
@@ -161,7 +161,7 @@ impl BusyChannel {
         };
         Self {
             app: channel.key.app.to_string(),
-            channel: channel.key.channel.to_string(),
+            channel: channel.key.channel.without_user().into(),
             shard: channel.shard.0,
             node: node.to_owned(),
             publications_per_s: rounded(channel.publications_per_s, 1),
