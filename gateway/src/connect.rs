@@ -30,9 +30,10 @@ use crate::admission::{ConnectionPermit, Denial};
 use crate::context::{Context, Handover, Slot};
 use crate::core::admission::Refusal;
 use crate::core::rebalance::SendOn;
-use crate::core::worker::Transport;
+use crate::core::worker::{GuardedSession, Transport};
 use crate::metrics::TYPES;
 use crate::problem::Problem;
+use crate::protocol::{Close, Farewell, Session};
 use crate::request::{is_websocket_stream, origin};
 use crate::server::{GoAway, PAIR_FILES};
 use crate::worker::Client;
@@ -183,6 +184,16 @@ impl Attempt {
             response.headers_mut().extend(agreed);
         }
         response
+    }
+
+    /// The last bytes for a client that is not admitted, in the protocol of its session.
+    pub(crate) fn farewell(&self, session: Box<dyn Session>, close: &Close) -> Farewell {
+        let session = GuardedSession::from(session);
+        let farewell = session.farewell(close);
+        if session.has_panicked() {
+            self.context.metrics.count_panic();
+        }
+        farewell
     }
 
     /// Counts the refusal that the client receives.

@@ -170,6 +170,12 @@ impl Metrics {
         self.auth_failures.with_label_values(&[reason]).inc();
     }
 
+    /// Counts and logs a panic that has ended one connection.
+    pub(crate) fn count_panic(&self) {
+        self.connections.panics.inc();
+        tracing::error!("a bug: a connection was closed after a panic; please report it");
+    }
+
     fn prime(&self) {
         for reason in token::Error::REASONS.into_iter().chain(["missing"]) {
             self.auth_failures.with_label_values(&[reason]);

@@ -86,7 +86,7 @@ impl Client {
         session: Box<dyn Session>,
     ) -> Self {
         assert!(permit.is_of(&app.id), "a client counts for its own app");
-        let opening = NewClient::Admitted(Arc::clone(app), session);
+        let opening = NewClient::Admitted(Arc::clone(app), session.into());
         Self {
             permit,
             compresses: false,
@@ -113,7 +113,11 @@ impl Client {
         {
             let message = "the server is restarting; connect again in a moment";
             let close = Close::new(CloseReason::Restarting, message);
-            self.opening = NewClient::Refused(session.farewell(&close));
+            let farewell = session.farewell(&close);
+            // Otherwise the worker closes it, and counts the panic.
+            if !session.has_panicked() {
+                self.opening = NewClient::Refused(farewell);
+            }
         }
     }
 }

@@ -142,9 +142,9 @@ impl Worker {
         let client = match handshake {
             Handshake::Centrifuge(_) => {
                 let opening = centrifuge::Opening::default();
-                NewClient::Admitted(app, centrifuge::session(Form::WebSocket, opening))
+                NewClient::Admitted(app, centrifuge::session(Form::WebSocket, opening).into())
             }
-            Handshake::Pusher(_) => NewClient::Admitted(app, pusher::session()),
+            Handshake::Pusher(_) => NewClient::Admitted(app, pusher::session().into()),
             Handshake::EventStream(subscriptions, rewind, bearer) => {
                 let error = u64::from(self.mistake == Some(Mistake::CursorMisread));
                 let read = |cursor: Position| Position {
@@ -166,13 +166,13 @@ impl Worker {
                         .map(|bearer| Tokens::new(connection, bearer).of_stream(now, trace)),
                     restores_retry: false,
                 };
-                NewClient::Admitted(app, sse::session(request))
+                NewClient::Admitted(app, sse::session(request).into())
             }
             Handshake::Mastodon(account) => {
                 let viewer = Arc::new(instance::viewer(*account));
                 let opening = session::Opening::websocket(viewer, &Parameters::default());
                 let app = Arc::new(App::new(proto::mastodon::app(), "", ""));
-                NewClient::Admitted(app, mastodon::session(opening))
+                NewClient::Admitted(app, mastodon::session(opening).into())
             }
         };
         // The worker holds an event stream back with its head. The client reads this one as a comment.
@@ -326,6 +326,9 @@ impl Worker {
         let mut has_answered = false;
         for effect in std::mem::take(&mut self.effects) {
             match effect {
+                Effect::Count(worker::Count::Panicked) => {
+                    panic!("a session or an encoder has panicked")
+                }
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
                 Effect::TooSlow(..) | Effect::Observed(_) => {}

@@ -80,6 +80,10 @@ pub(crate) fn all() -> BTreeMap<&'static str, Parser> {
             binary(centrifuge::protobuf, centrifuge::PROTOBUF),
         ),
         (
+            "centrifuge-frames",
+            parser(centrifuge::frames, centrifuge::FRAMES),
+        ),
+        (
             "centrifuge-filters",
             parser(centrifuge::filters, centrifuge::FILTERS),
         ),

@@ -1,6 +1,7 @@
 //! A step of a channel that concerns all its subscribers. It is encoded at most once per
 //! [`Encoding`], by the first worker that needs it, and the workers share the bytes.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -153,6 +154,14 @@ impl Broadcast {
             }
             encoded
         })
+    }
+
+    /// The step in one form, for callers outside a session. `None`: the encoder has panicked. Only
+    /// the first recipient calls the encoder, and with it the guard.
+    #[inline]
+    pub(crate) fn try_encoded(&self, encoding: Encoding) -> Option<&Encoded> {
+        let encode = || catch_unwind(AssertUnwindSafe(|| self.encoded(encoding))).ok();
+        self.encodings[encoding.index()].get().or_else(encode)
     }
 
     /// The uncompressed bytes of a form, if its subscribers receive the step.

@@ -57,6 +57,7 @@ mod client;
 mod clients;
 mod counting;
 mod delivery;
+mod guarded_session;
 mod held;
 mod inspecting;
 mod interface;
@@ -78,6 +79,7 @@ use channels::Channels;
 pub use clients::Remote;
 use clients::{Clients, Task};
 use delivery::Delivery;
+pub use guarded_session::GuardedSession;
 pub use inspecting::Selection;
 pub use interface::{
     Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher, Rewinder,
@@ -228,6 +230,11 @@ impl<S: io::Write> Worker<S> {
                     self.timers.schedule_session(clients, lookup.index);
                 }
             }
+            Input::LookupPanicked(lookup) => {
+                if clients.is_connected(lookup.index, lookup.connection) {
+                    clients.close_after_panic(lookup.index);
+                }
+            }
             Input::Rewound(rewinder, page) => {
                 let (channels, presence) = (&mut self.channels, &mut self.presence);
                 rewinding::take_page(clients, channels, presence, rewinder, page);
@@ -255,7 +262,7 @@ impl<S: io::Write> Worker<S> {
 
     /// Input of this client has made the worker panic.
     pub fn panicked(&mut self, client: ConnectionIndex, effects: &mut Vec<Effect>) {
-        self.clients.remove(client, "panic");
+        self.clients.close_after_panic(client);
         self.settle(effects);
     }
 
@@ -512,8 +519,13 @@ impl<S: io::Write> Worker<S> {
 
     /// Performs the queued tasks, and those that they cause. Then hands the effects out.
     fn settle(&mut self, effects: &mut Vec<Effect>) {
-        while let Some((client, task)) = self.clients.next_task() {
-            self.perform(client, task);
+        loop {
+            while let Some((client, task)) = self.clients.next_task() {
+                self.perform(client, task);
+            }
+            if !self.clients.close_panicked() {
+                break;
+            }
         }
         effects.append(&mut self.clients.effects);
     }

@@ -105,7 +105,13 @@ async fn close_with(
     attempt.count_refusal(app, cause);
     attempt.record_refusal(app, close.reason.label(), &close.message);
     match attempt.context.admission.permit_refused() {
-        Some(permit) => upgrade(attempt, Client::refused(permit, session.farewell(&close))).await,
+        Some(permit) => {
+            upgrade(
+                attempt,
+                Client::refused(permit, attempt.farewell(session, &close)),
+            )
+            .await
+        }
         None => Problem::new(ErrorCode::OverCapacity, close.message).into_response(),
     }
 }
@@ -119,7 +125,11 @@ async fn send_on(attempt: &Attempt, session: Box<dyn Session>, reason: SendOn) -
         // After this code, the library waits.
         close.reason = CloseReason::Full;
     }
-    upgrade(attempt, Client::refused(permit, session.farewell(&close))).await
+    upgrade(
+        attempt,
+        Client::refused(permit, attempt.farewell(session, &close)),
+    )
+    .await
 }
 
 async fn upgrade(attempt: &Attempt, client: Client) -> Response {

@@ -85,6 +85,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             metrics.delivery.slow_disconnected.inc();
             metrics.delivery.slow_dropped.inc();
         }
+        Count::Panicked => metrics.count_panic(),
         Count::Moved { resumes } => {
             let label = if resumes { "true" } else { "false" };
             metrics.connections.moved.with_label_values(&[label]).inc();
@@ -131,7 +132,7 @@ pub(super) fn log_slow(address: Option<IpAddr>, channels: &[ChannelKey]) {
         address.map(tracing::field::display),
         channels.first().map(|key| key.app.as_str()),
     );
-    let channels: Vec<&str> = channels.iter().map(|key| key.channel.as_str()).collect();
+    let channels = Vec::from_iter(channels.iter().map(|key| key.channel.without_user()));
     tracing::warn!(
         address,
         app,

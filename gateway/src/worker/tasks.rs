@@ -9,9 +9,11 @@ mod access;
 mod sockets;
 
 use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use proto::app::Apps;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
@@ -209,13 +211,20 @@ impl Worker {
     fn look_up(self: &Arc<Self>, lookup: Lookup) {
         let mut frontends = self.frontends.iter();
         let of_protocol = || frontends.find_map(|frontend| frontend.look_up(&lookup.question));
-        let answer = self.tokens.look_up(&lookup.question).or_else(of_protocol);
-        debug_assert!(
-            answer.is_some(),
-            "a protocol answers the questions of its sessions"
-        );
-        let Some(answer) = answer else { return };
-        self.answer(async move { Input::Answer(lookup, answer.await) });
+        let begin = || {
+            let answer = self.tokens.look_up(&lookup.question).or_else(of_protocol);
+            answer.expect("a protocol answers the questions of its sessions")
+        };
+        let answer = catch_unwind(AssertUnwindSafe(begin)).ok();
+        self.answer(async move {
+            let Some(answer) = answer else {
+                return Input::LookupPanicked(lookup);
+            };
+            match AssertUnwindSafe(answer).catch_unwind().await {
+                Ok(answer) => Input::Answer(lookup, answer),
+                Err(_) => Input::LookupPanicked(lookup),
+            }
+        });
     }
 
     /// Gives the core an input when it is ready.

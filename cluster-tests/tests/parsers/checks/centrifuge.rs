@@ -7,7 +7,7 @@ use gateway_core::protocol::centrifuge::api::{self, Call};
 use gateway_core::protocol::centrifuge::messages::EmulationRequest;
 use gateway_core::protocol::centrifuge::questions::{self, Answer, Ask, Failure, Found, Question};
 use gateway_core::protocol::centrifuge::{Form, Opening, session};
-use gateway_core::protocol::{Opaque, Transport};
+use gateway_core::protocol::{Frame, Opaque, Transport};
 use gateway_core::token;
 use proto::app::App;
 use proto::app::centrifuge::{Anonymous, Options, Right, Settings, TokenKeys};
@@ -37,6 +37,13 @@ pub(super) const PROTOBUF: &[&[u8]] = &[
       \x09\x08\x03\x52\x05\x0a\x01a\x38\x05",
 ];
 
+/// Commands that follow a connect. In the first, a length ends inside a character.
+pub(super) const FRAMES: &[&str] = &[
+    "\x0a\x08\x02\x3a\x06\x0a\x01a\x12\x01é\x07\x08\x03\x42\x03\x0a\x01a",
+    "\x0b\x08\x02\x2a\x07\x0a\x01a\x12\x02{}\x0b\x08\x03\x3a\x07\x0a\x01a\x12\x02é",
+    r#"{"id":2,"subscribe":{"channel":"a","token":"é"}} {"id":3,"publish":{"channel":"a","data":"é"}}é"#,
+];
+
 pub(super) const FILTERS: &[&str] = &[
     r#"{"key":"n","cmp":"gte","val":"-1.5e3"}"#,
     r#"{"op":"or","nodes":[{"key":"s","cmp":"sw","val":"é"},{"key":"x","cmp":"ex"}]}"#,
@@ -49,6 +56,7 @@ pub(super) const BODIES: &[&str] = &[
     r#"{"user":"u","disconnect":{"code":4000,"reason":"é\n"},"whitelist":["1.2"],"expired":true}"#,
     r#"{"commands":[{"history":{"channel":"a","limit":-1}},{"channels":{"pattern":"a*"}}]}"#,
     r#"{"result":{"user":"u","subs":{"a":{"info":1}}},"error":null}"#,
+    r#"{"User":"u","Channel":"a","Data":{"A":1},"Subs":{"B":{"Override":{"Presence":{"Value":true}}}}}"#,
     r#"{"node":"g","session":"s","data":"{\"id\":1}"}"#,
 ];
 
@@ -185,6 +193,35 @@ pub(super) fn protobuf(bytes: &[u8]) {
     }
 }
 
+/// Both encodings in both types of frame, while the connect waits for its token, and after it.
+pub(super) fn frames(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let connects = [
+        (
+            Form::WebSocket,
+            &br#"{"id":1,"connect":{"token":"{\"sub\":\"u\"}"}}"#[..],
+        ),
+        (
+            Form::WebSocketProtobuf,
+            b"\x11\x08\x01\x22\x0d\x0a\x0b{\"sub\":\"u\"}",
+        ),
+    ];
+    for (form, command) in connects {
+        for frame in [Frame::Text(&text), Frame::Binary(bytes)] {
+            let mut waiting = Driver::open(app(), session(form, Opening::default()), shell);
+            waiting.send_together(&[Frame::Binary(command), frame, frame]);
+            let mut connected = connect(form, command);
+            connected.send_together(&[frame, frame]);
+            for driver in [waiting, connected] {
+                assert!(
+                    contains(&driver.end(), "dunlin "),
+                    "the connect is answered"
+                );
+            }
+        }
+    }
+}
+
 /// A message passes either a filter or its negation.
 pub(super) fn filters(bytes: &[u8]) {
     let Ok(filter @ Value::Object(_)) = serde_json::from_slice(bytes) else {
@@ -208,6 +245,7 @@ pub(super) fn bodies(bytes: &[u8]) {
         presence_stats history history_remove channels info";
     let _ = questions::parse_proxy_answer(bytes);
     let _ = EmulationRequest::parse(bytes, false);
+    let _ = api::lines(&String::from_utf8_lossy(bytes));
     let (body, app) = (String::from_utf8_lossy(bytes), app());
     let settings = app.centrifuge.as_deref().unwrap();
     let calls = METHODS

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use gateway_core::broadcast::Broadcast;
 use gateway_core::history::Rewound;
-use gateway_core::protocol::{Opaque, Session};
+use gateway_core::protocol::{Frame, Opaque, Session};
 use gateway_core::step::{Resumption, Step};
-use gateway_core::worker::{self, Effect, Input, NewClient, Worker};
+use gateway_core::worker::{self, Count, Effect, Input, NewClient, Worker};
 use gateway_core::workers::{ConnectionIndex, WorkerId};
 use gateway_core::{connection, edge};
 use proto::app::App;
@@ -56,7 +56,7 @@ impl Driver {
         let opening = worker::Opening {
             socket: Vec::new(),
             head: Default::default(),
-            client: NewClient::Admitted(Arc::new(app), session),
+            client: NewClient::Admitted(Arc::new(app), session.into()),
             compresses: false,
         };
         let client = worker.open(now, opening, &mut effects);
@@ -74,17 +74,27 @@ impl Driver {
 
     /// Sends one WebSocket frame: as text, if it is UTF-8.
     pub(super) fn send(&mut self, payload: &[u8]) {
-        let first = if str::from_utf8(payload).is_ok() {
-            0x81
-        } else {
-            0x82
+        self.send_together(&[str::from_utf8(payload).map_or(Frame::Binary(payload), Frame::Text)]);
+    }
+
+    /// Sends frames before any question of the session is answered.
+    pub(super) fn send_together(&mut self, frames: &[Frame<'_>]) {
+        for frame in frames {
+            self.receive(*frame);
+        }
+        self.settle();
+    }
+
+    fn receive(&mut self, frame: Frame<'_>) {
+        let (first, payload) = match frame {
+            Frame::Text(text) => (0x81, text.as_bytes()),
+            Frame::Binary(bytes) => (0x82, bytes),
         };
         // The length has 64 bits, and the mask is zero.
         let length = (payload.len() as u64).to_be_bytes();
         let frame = [&[first, 0x80 | 127], &length[..], &[0; 4], payload].concat();
         self.worker
             .receive(self.now, self.client, &frame, &mut self.effects);
-        self.settle();
     }
 
     /// Delivers the one publication of a channel.
@@ -103,6 +113,7 @@ impl Driver {
             self.settle();
         }
         self.worker.lost(self.client, &mut self.effects);
+        self.settle();
         assert_eq!(self.worker.gauges().subscriptions, 0);
         self.received
     }
@@ -134,6 +145,7 @@ impl Driver {
 
     fn perform(&mut self, effect: Effect) {
         match effect {
+            Effect::Count(Count::Panicked) => panic!("the session has panicked"),
             Effect::Lookup(lookup) => {
                 if let Some(answer) = (self.shell)(&lookup.question) {
                     self.handle(Input::Answer(lookup, answer));

@@ -115,7 +115,8 @@ impl Channels {
             recover,
             request,
         } = subscription;
-        let open = clients.open_mut(index)?;
+        let client = clients.get_mut(index)?;
+        let open = client.open()?;
         let key = open.connection.key(channel.clone());
         let past = match recover {
             Recover::Rewind(_) => Past::Awaited(self.beginnings.number(), member.cloned()),
@@ -146,7 +147,7 @@ impl Channels {
         } else {
             // No client can resume the channel of a user.
             let is_plain = recover == Recover::No && !rules.is_of_user();
-            let becomes_plain = is_plain && !std::mem::replace(&mut open.is_plain, true);
+            let becomes_plain = is_plain && !std::mem::replace(&mut client.is_plain, true);
             clients.count(Count::Subscribed(key.app.clone()));
             if becomes_plain {
                 clients.count(Count::Plain);

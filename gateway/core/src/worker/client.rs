@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use proto::time::Timestamp;
 
+use super::GuardedSession;
 use super::held::Held;
 use crate::connection::Connection;
 use crate::output::Output;
-use crate::protocol::{Activity, Progress, Session, Transport};
+use crate::protocol::{Activity, Progress, Transport};
 use crate::websocket::WebSocket;
 use crate::wheel::Second;
 
@@ -26,6 +27,11 @@ pub(super) struct Client<S> {
     pub(super) counted: usize,
     /// Whether it is in the list of clients to be flushed.
     pub(super) is_dirty: bool,
+    /// Whether it has fallen behind in some channel.
+    pub(super) is_behind: bool,
+    /// Whether it has had a subscription that it cannot resume, so that it misses what is
+    /// published while it reconnects.
+    pub(super) is_plain: bool,
 }
 
 /// A client begins in either stage, and never returns to the first.
@@ -41,18 +47,13 @@ pub(super) enum Stage {
 #[derive(Debug)]
 pub(super) struct OpenClient {
     pub(super) connection: Connection,
-    pub(super) session: Box<dyn Session>,
+    pub(super) session: GuardedSession,
     pub(super) progress: Progress,
     /// Input that waits for the session.
     pub(super) held: Option<Box<Held>>,
     /// Since when a subscription may have waited for its acknowledgement. Only for WebSockets: a
     /// stream waits without a limit.
     pub(super) pending_since: Option<Timestamp>,
-    /// Whether it has fallen behind in some channel.
-    pub(super) is_behind: bool,
-    /// Whether it has had a subscription that it cannot resume, so that it misses what is
-    /// published while it reconnects.
-    pub(super) is_plain: bool,
 }
 
 impl<S> Client<S> {
@@ -74,6 +75,8 @@ impl<S> Client<S> {
             due_at: Second::NEVER,
             counted: 0,
             is_dirty: false,
+            is_behind: false,
+            is_plain: false,
         }
     }
 
@@ -109,15 +112,13 @@ impl<S> Client<S> {
 }
 
 impl OpenClient {
-    pub(super) fn new(connection: Connection, session: Box<dyn Session>) -> Self {
+    pub(super) fn new(connection: Connection, session: GuardedSession) -> Self {
         Self {
             connection,
             session,
             progress: Progress::Idle,
             held: None,
             pending_since: None,
-            is_behind: false,
-            is_plain: false,
         }
     }
 }

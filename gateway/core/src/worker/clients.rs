@@ -17,11 +17,13 @@ use proto::time::Timestamp;
 use slab::Slab;
 
 use super::client::{Client, OpenClient, Stage};
+use super::guarded_session::PanicWatch;
 use super::{Config, Count, Effect, NewClient, Opening};
+use crate::broadcast::Broadcast;
 use crate::budget::Budget;
 use crate::connection::Connection;
 use crate::hub::Hub;
-use crate::protocol::{Action, Encoding, Farewell, Subscription, Transport};
+use crate::protocol::{Action, Encoded, Encoding, Farewell, Subscription, Transport};
 use crate::websocket::{Deflater, Inflater};
 use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 
@@ -62,6 +64,7 @@ pub(super) struct Clients<S> {
     tasks: VecDeque<(ConnectionIndex, Task)>,
     /// Reused for each call of a session.
     actions: Vec<Action>,
+    panics: PanicWatch,
 }
 
 /// What another part must do for a client. The client may have left meanwhile.
@@ -123,6 +126,7 @@ impl<S: io::Write> Clients<S> {
             turns: Turns::among(1),
             tasks: VecDeque::new(),
             actions: Vec::new(),
+            panics: PanicWatch::default(),
             config,
         }
     }
@@ -247,6 +251,20 @@ impl<S: io::Write> Clients<S> {
         if let Some(client) = self.get_mut(index).filter(|_| !bytes.is_empty()) {
             client.output.push(bytes, now);
             self.mark_dirty(index);
+        }
+    }
+
+    /// Queues the frame of a broadcast, if its subscribers receive one.
+    pub(super) fn send_shared(
+        &mut self,
+        index: ConnectionIndex,
+        broadcast: &Broadcast,
+        encoding: Encoding,
+    ) {
+        match broadcast.try_encoded(encoding) {
+            Some(Encoded::Frame(frame)) => self.send(index, frame.plain().clone()),
+            Some(_) => {}
+            None => self.close_after_panic(index),
         }
     }
 

@@ -136,14 +136,17 @@ impl<S: io::Write> Delivery<'_, S> {
             if cause.postpones(broadcast, &client.output.outbox, room)
                 && view.encoding.encoder().is_replayable
             {
-                open.is_behind = true;
+                client.is_behind = true;
                 return self.fall_behind(recipient, &broadcasts[at..], cause, counts);
             }
             if broadcast.excludes(open.connection.id()) {
                 self.exclude(recipient, broadcast);
                 continue;
             }
-            let shared = (!view.is_filtered).then(|| broadcast.encoded(view.encoding));
+            let shared = match (!view.is_filtered).then(|| broadcast.try_encoded(view.encoding)) {
+                Some(None) => return self.clients.close_after_panic(index),
+                shared => shared.flatten(),
+            };
             if let Some(Encoded::Frame(frame)) = shared {
                 let (frame, saved) = frame.for_client(deflater);
                 if client
@@ -239,8 +242,8 @@ impl<S: io::Write> Delivery<'_, S> {
                 .deliver(self.clients, &self.channels.hub, recipient, broadcast);
         } else if view.is_filtered {
             self.filter(index, broadcast, false);
-        } else if let Some(frame) = broadcast.frame(view.encoding) {
-            self.clients.send(index, frame.clone());
+        } else {
+            self.clients.send_shared(index, broadcast, view.encoding);
         }
     }
 

@@ -65,9 +65,10 @@ impl Held {
 
 impl HeldFrame {
     pub(super) fn frame(&self) -> Frame<'_> {
-        match &self.content {
-            Content::Text(text) => Frame::Text(&text[self.handled..]),
-            Content::Binary(bytes) => Frame::Binary(&bytes[self.handled..]),
-        }
+        let whole = match &self.content {
+            Content::Text(text) => Frame::Text(text),
+            Content::Binary(bytes) => Frame::Binary(bytes),
+        };
+        whole.after(self.handled)
     }
 }

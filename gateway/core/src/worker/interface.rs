@@ -14,13 +14,13 @@ use proto::outcome::Outcome;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
-use super::MoveOrder;
+use super::{GuardedSession, MoveOrder};
 use crate::broadcast::{Broadcast, Content, Keeps};
 use crate::connection;
 use crate::history::Rewound;
 use crate::limits::Limiter;
 use crate::output::Sent;
-use crate::protocol::{Farewell, Opaque, RequestId, Session, Transport};
+use crate::protocol::{Farewell, Opaque, RequestId, Transport};
 use crate::step::Step;
 use crate::uplink::Order;
 use crate::workers::{ConnectionIndex, WorkerId};
@@ -62,7 +62,7 @@ pub struct Opening<S> {
 #[derive(Debug)]
 pub enum NewClient {
     /// The client belongs to this app, and speaks the protocol of this session.
-    Admitted(Arc<App>, Box<dyn Session>),
+    Admitted(Arc<App>, GuardedSession),
     /// The client only receives the reason for its end.
     Refused(Farewell),
 }
@@ -78,6 +78,8 @@ pub enum Input {
     NotPublished(Publisher, ErrorCode),
     /// The answer to a lookup. It is dropped if the connection has ended.
     Answer(Lookup, Opaque),
+    /// A lookup gets no answer because of a bug. Its connection is closed.
+    LookupPanicked(Lookup),
     /// The answer to a rewind. After an error, the worker may ask again at once.
     Rewound(Rewinder, Result<Arc<Rewound>, ErrorCode>),
     /// Something that the shell of a protocol tells all its sessions.
@@ -188,6 +190,8 @@ pub enum Count {
     Limited(Limiter),
     /// A client was disconnected because it reads too slowly.
     CutOff,
+    /// A connection has ended with a panic in its session, its lookup or its encoder.
+    Panicked,
     /// A client was disconnected so that it connects to another gateway.
     Moved {
         /// Whether it can resume all its channels. If not, it may miss publications.

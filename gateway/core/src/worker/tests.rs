@@ -20,6 +20,7 @@ mod compression;
 mod crowd;
 mod evidence;
 mod moving;
+mod panics;
 mod readers;
 
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
@@ -120,7 +121,7 @@ impl Bench {
         app: App,
         session: Box<dyn Session>,
     ) -> (ConnectionIndex, Socket) {
-        self.open(NewClient::Admitted(Arc::new(app), session))
+        self.open(NewClient::Admitted(Arc::new(app), session.into()))
     }
 
     fn connect(&mut self) -> (ConnectionIndex, Socket) {

@@ -102,8 +102,8 @@ impl Watchlists {
         if self.waiting.contains_key(&index) {
             let user = broadcast.key.channel.user().unwrap_or_default();
             self.set(clients, hub, index, user, is_online);
-        } else if let Some(frame) = broadcast.frame(watcher.view.encoding) {
-            clients.send(index, frame.clone());
+        } else {
+            clients.send_shared(index, broadcast, watcher.view.encoding);
         }
     }
 

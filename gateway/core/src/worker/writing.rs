@@ -67,10 +67,10 @@ impl<S: io::Write> Writer<'_, S> {
                 .as_ref()
                 .is_some_and(|websocket| websocket.awaits_close())
         };
-        match &mut client.stage {
+        match client.stage {
             // Behind a held head, the outbox is still as full as it was.
-            Stage::Open(open) if open.is_behind && !client.output.is_held() => {
-                open.is_behind = false;
+            Stage::Open(_) if client.is_behind && !client.output.is_held() => {
+                client.is_behind = false;
                 self.clients.queue(index, Task::CatchUp);
             }
             Stage::Closing { .. } if !awaits_close() => self.clients.remove(index, CLIENT_CLOSED),

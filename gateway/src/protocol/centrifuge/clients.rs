@@ -209,15 +209,17 @@ async fn open_stream(
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     allow_origin(headers, app, origin(&request.headers));
-    match (attempt.admit(app), session.farewell(&Close::rebalanced())) {
-        (Ok(permit), _) => Ok(attempt
+    match attempt.admit(app) {
+        Ok(permit) => Ok(attempt
             .hand_over(head, Client::admitted(permit, app, session))
             .await),
         // On the same connection, the next attempt would reach this gateway again.
-        (Err(Denial::SentOn(_)), Farewell::Stream(last) | Farewell::WebSocket { last, .. }) => {
+        Err(Denial::SentOn(_)) => {
+            let (Farewell::Stream(last) | Farewell::WebSocket { last, .. }) =
+                attempt.farewell(session, &Close::rebalanced());
             Ok((head, [(CONNECTION, "close")], last).into_response())
         }
-        (Err(Denial::Refused(refusal)), _) => Err(refusal.into()),
+        Err(Denial::Refused(refusal)) => Err(refusal.into()),
     }
 }
 

@@ -53,8 +53,8 @@ impl Worker {
         })
     }
 
-    /// Runs what the input of a client causes. A panic is a bug. It closes this connection,
-    /// but no other.
+    /// Reads from a client. A panic in TLS or in the framing closes only this connection, as one in
+    /// its session does.
     pub(super) fn guarded(
         self: &Arc<Self>,
         client: ConnectionIndex,
@@ -62,10 +62,6 @@ impl Worker {
     ) -> bool {
         catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| {
             self.state.clear_poison();
-            self.metrics.connections.panics.inc();
-            tracing::error!(
-                "a bug: reading a connection panicked, and it was closed; please report it"
-            );
             self.call(|state| state.core.panicked(client, &mut state.effects));
             false
         })

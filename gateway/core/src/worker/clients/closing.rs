@@ -15,6 +15,7 @@ use crate::workers::ConnectionIndex;
 pub(in crate::worker) const CLIENT_CLOSED: &str = "client_closed";
 const CLIENT_GONE: &str = "client_gone";
 const SHUTDOWN: &str = "shutdown";
+const PANIC: &str = "panic";
 
 /// Most channels of a slow client that the log names.
 const LOGGED_CHANNELS: usize = 8;
@@ -90,6 +91,30 @@ impl<S: io::Write> Clients<S> {
         self.remove(index, CLIENT_GONE);
     }
 
+    /// Drops a connection without a word, because its session cannot be trusted to write one. Clients
+    /// of all protocols then connect again.
+    pub(in crate::worker) fn close_after_panic(&mut self, index: ConnectionIndex) {
+        self.remove(index, PANIC);
+    }
+
+    /// Closes the connections whose sessions have panicked in a query. Returns whether there were any.
+    pub(in crate::worker) fn close_panicked(&mut self) -> bool {
+        if !self.panics.has_news() {
+            return false;
+        }
+        let open = self.iter_open();
+        let panicked = open.filter(|(_, client)| {
+            client
+                .open()
+                .is_some_and(|open| open.session.has_panicked())
+        });
+        let panicked: Vec<_> = panicked.map(|(index, _)| index).collect();
+        for index in &panicked {
+            self.close_after_panic(*index);
+        }
+        !panicked.is_empty()
+    }
+
     /// Removes a client and drops its socket.
     pub(in crate::worker) fn remove(&mut self, index: ConnectionIndex, label: &'static str) {
         self.end_session(index, label, "");
@@ -149,18 +174,20 @@ impl<S: io::Write> Clients<S> {
         else {
             return false;
         };
-        let transport = client.transport();
+        let (transport, is_plain) = (client.transport(), client.is_plain);
         let Stage::Open(OpenClient {
             connection,
             session,
-            is_plain,
             ..
         }) = std::mem::replace(&mut client.stage, Stage::Closing { since })
         else {
             unreachable!("the client is open");
         };
-        self.effects
-            .extend(session.end().into_iter().map(Effect::Report));
+        let (reports, has_panicked) = session.end();
+        self.effects.extend(reports.into_iter().map(Effect::Report));
+        if has_panicked || label == PANIC {
+            self.count(Count::Panicked);
+        }
         let app = Arc::clone(connection.app());
         self.count(Count::Disconnected {
             app: app.id.clone(),

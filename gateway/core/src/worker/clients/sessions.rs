@@ -60,7 +60,6 @@ impl<S: io::Write> Clients<S> {
         let Stage::Open(open) = &mut client.stage else {
             return None;
         };
-        // Taken, so that a panic in the session leaves no action for the next client.
         let mut actions = std::mem::take(&mut self.actions);
         let mut context = Context {
             now: self.now,
@@ -75,7 +74,7 @@ impl<S: io::Write> Clients<S> {
             actions: &mut actions,
             writes: Default::default(),
         };
-        let result = act(&mut *open.session, &mut context);
+        let result = open.session.call(&mut context, act);
         let (writes, has_held) = (context.writes, open.held.is_some());
         if writes.has_queued {
             self.mark_dirty(index);
@@ -84,12 +83,14 @@ impl<S: io::Write> Clients<S> {
             self.perform(index, action);
         }
         self.actions = actions;
-        if writes.is_gone {
+        if result.is_none() {
+            self.close_after_panic(index);
+        } else if writes.is_gone {
             self.lose(index);
         } else if has_held {
             self.continue_held(index);
         }
-        Some(result)
+        result
     }
 
     /// Keeps a frame for later, or disconnects a client that has sent too much.
