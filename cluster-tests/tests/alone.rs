@@ -18,6 +18,7 @@ mod outages;
 mod presence;
 mod pusher_bars;
 mod quiet;
+mod restarts;
 mod slow_clients;
 mod slow_disks;
 mod storm;

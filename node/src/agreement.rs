@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use proto::catalog::Catalog;
@@ -190,6 +191,12 @@ impl MapWatch {
         earlier.map_or(Cause::Silence, |node| {
             self.host.monitor.cause(&cluster, node)
         })
+    }
+
+    /// Counts shards that continue from a partial copy, for the journal.
+    pub(crate) fn count_partial(&self, shards: u32) {
+        let counted = &self.host.partial_shards;
+        counted.fetch_add(shards, Ordering::Relaxed);
     }
 
     /// Whether the previous owner of a shard is being drained.

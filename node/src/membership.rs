@@ -41,12 +41,11 @@ use tokio::sync::{mpsc, watch};
 
 use crate::View;
 use crate::agreement::{MapSnapshot, MapWatch};
-use crate::core::cluster::Claims;
 use crate::core::cluster::gossip::{GossipStates, NodeReport};
 use crate::core::cluster::placement::{self, FirstBalance, UnprotectedShards};
 use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, Command, Outcome, Registration};
-use crate::core::disk::recovery::Label;
+use crate::core::disk::claims::{Claimant, LivingStandbys};
 use crate::gossip::Gossip;
 use crate::metrics::ClusterMetrics;
 use crate::peers::Peers;
@@ -184,21 +183,15 @@ impl Membership {
         let (phase, phase_seen) = watch::channel(Phase::Starting("it has just begun".into()));
         let shown = StatePublisher { snapshot, phase };
         let (end, ended) = watch::channel(false);
+        let claimant = keep::claimant(&saved);
         let driver = Driver {
-            claims: keep::claims(&saved),
-            has_lost_end: saved.has_lost_end(),
             follows_planned_stop: saved.checkpoint.is_found && !is_forced,
-            labels: saved
-                .recovered
-                .iter()
-                .map(|recovered| recovered.label)
-                .collect(),
             host: Arc::clone(&host),
             peers,
             shown,
         };
         tokio::spawn(async move {
-            driver.run(heard, shutdown).await;
+            driver.run(claimant, heard, shutdown).await;
             end.send_replace(true);
         });
         Ok(Self {
@@ -311,12 +304,6 @@ impl Membership {
 
 /// The task that runs the membership.
 struct Driver {
-    /// The shards in the node's data directory.
-    claims: Claims,
-    /// The shards in its log.
-    labels: Vec<Label>,
-    /// Whether that log has lost its end.
-    has_lost_end: bool,
     /// Whether the previous process stopped as planned.
     follows_planned_stop: bool,
     host: Arc<Host>,
@@ -327,12 +314,13 @@ struct Driver {
 impl Driver {
     async fn run(
         self,
+        claimant: Claimant,
         datagrams: mpsc::Receiver<crate::peers::Datagram>,
         mut shutdown: watch::Receiver<bool>,
     ) {
         let mut stopped = shutdown.clone();
         let lived = tokio::select! {
-            lived = self.live(datagrams, shutdown.clone()) => lived,
+            lived = self.live(claimant, datagrams, shutdown.clone()) => lived,
             _ = shutdown.wait_for(|stop| *stop) => Ok(()),
         };
         if let Err(error) = lived {
@@ -348,6 +336,7 @@ impl Driver {
 
     async fn live(
         &self,
+        claimant: Claimant,
         datagrams: mpsc::Receiver<crate::peers::Datagram>,
         shutdown: watch::Receiver<bool>,
     ) -> Result<(), Error> {
@@ -356,7 +345,7 @@ impl Driver {
         // work as the leader must not be interrupted then.
         tokio::select! {
             failed = self.follow(&consensus) => Err(failed),
-            failed = self.begin(&consensus, datagrams, shutdown) => Err(failed),
+            failed = self.begin(&consensus, claimant, datagrams, shutdown) => Err(failed),
         }
     }
 
@@ -365,10 +354,11 @@ impl Driver {
     async fn begin(
         &self,
         consensus: &Consensus,
+        claimant: Claimant,
         datagrams: mpsc::Receiver<crate::peers::Datagram>,
         shutdown: watch::Receiver<bool>,
     ) -> Error {
-        let node = match self.register_and_claim(consensus).await {
+        let node = match self.register_and_claim(consensus, claimant).await {
             Ok(node) => node,
             Err(error) => return error,
         };
@@ -393,18 +383,26 @@ impl Driver {
         });
     }
 
-    /// Registers the node, and repeats the proposal until it is decided.
-    async fn register(&self, consensus: &Consensus, kept: Claims) -> Result<NodeRef, Error> {
-        let registration = Registration {
-            kept,
-            ..self.host.registration()
-        };
-        let name = registration.name.clone();
+    /// Registers the node, and repeats the proposal until it is decided. Also returns the standbys
+    /// that lived just before.
+    async fn register(
+        &self,
+        consensus: &Consensus,
+        claimant: &Claimant,
+    ) -> Result<(NodeRef, LivingStandbys), Error> {
+        let name = self.host.config.name.clone();
+        let mut living = LivingStandbys::default();
         let mut log = Pace::new(COMPLAIN);
         // The first attempts often fail because there is no leader yet.
         log.allows(Timestamp::now());
         let incarnation = loop {
-            let command = Command::Register(registration.clone());
+            if claimant.has_log() {
+                living = self.host.living_standbys(consensus).await;
+            }
+            let command = Command::Register(Registration {
+                kept: claimant.claims(&living),
+                ..self.host.registration()
+            });
             match self.host.propose(consensus, command).await {
                 Ok(Outcome::Registered(incarnation)) => break incarnation,
                 Ok(Outcome::Refused(why)) => return Err(Error::Refused(why)),
@@ -430,10 +428,11 @@ impl Driver {
         if known.wait_for(here).await.is_err() {
             return Err(Error::Failed("the Raft task has ended".into()));
         }
-        Ok(NodeRef {
+        let me = NodeRef {
             id: name,
             incarnation,
-        })
+        };
+        Ok((me, living))
     }
 
     fn spawn_gossip(

@@ -473,7 +473,7 @@ impl Replicator {
         self.write();
         // Before a worker gets a shard, so that it is not counted twice.
         self.balance_memory(false);
-        let (mut taken_over, mut moved) = (0, 0);
+        let (mut taken_over, mut moved, mut partial) = (0, 0, 0);
         for effect in effects {
             match effect {
                 replicas::Effect::Echo(mut echo) => {
@@ -482,7 +482,9 @@ impl Replicator {
                 }
                 replicas::Effect::Begin(succession) => {
                     let tenure = &succession.tenure;
-                    let counted = if succession.is_released {
+                    let counted = if succession.is_partial {
+                        &mut partial
+                    } else if succession.is_released {
                         &mut moved
                     } else {
                         &mut taken_over
@@ -500,6 +502,13 @@ impl Replicator {
                     self.send_to_worker(tenure.shard, Input::Begin(succession));
                 }
             }
+        }
+        if partial > 0 {
+            tracing::warn!(
+                shards = partial,
+                "shards continue from a partial copy, because no node has a complete one: channels that the log lacks have lost their history, and their subscribers receive a gap"
+            );
+            self.agreement.count_partial(partial);
         }
         if taken_over > 0 {
             tracing::info!(shards = taken_over, "takes over shards as their standby");

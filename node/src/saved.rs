@@ -88,6 +88,7 @@ impl SavedShards {
             recovered
                 .shard
                 .replace_epochs(now, format, random::number());
+            recovered.is_partial = true;
             if recovered.is_on_disk || log.is_awaited {
                 log.write(vec![recovered.rewrite(now)], || {});
             }

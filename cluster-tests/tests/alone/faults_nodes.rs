@@ -3,7 +3,8 @@
 //! when its owner fails.
 //!
 //! `make test` repeats each fault a few times, with a load that a busy machine can
-//! handle. `make soak` sets `SOAK`, for the load and the repetitions of the bars.
+//! handle. `make soak` sets `SOAK`, for the load and the repetitions of the bars. Each test
+//! draws what the nodes write to their logs.
 #![expect(
     clippy::disallowed_methods,
     reason = "shell: faults last for some time"
@@ -16,6 +17,7 @@ use anyhow::{Context, Result};
 use cluster_tests::client::{EventStream, metric_at};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
+use cluster_tests::log_kind::LogKind;
 use cluster_tests::nats::Folder;
 use cluster_tests::nats::NatsServer;
 use cluster_tests::probes::Probes;
@@ -104,7 +106,7 @@ async fn interruptions(
 
 /// Ends the load. Checks that every acknowledged publication arrived once and in order,
 /// and that no client was notified of a gap.
-async fn nothing_is_lost(what: &str, verify: Verify) -> Result<()> {
+pub(super) async fn nothing_is_lost(what: &str, verify: Verify) -> Result<()> {
     let verdict = verify.judge().await?;
     println!("{what}: {:#}", verdict.report);
     verdict.is_kept();
@@ -120,8 +122,7 @@ async fn harm_again_and_again(
     harm: impl AsyncFn(&mut Cluster, &str) -> Result<()>,
     mend: impl AsyncFn(&mut Cluster, &str) -> Result<()>,
 ) -> Result<()> {
-    let mut cluster = Cluster::start().await?;
-    cluster.protected().await;
+    let mut cluster = Cluster::start_with_log(LogKind::draw()).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let mut gaps = Durations::default();
     for turn in 0..times {
@@ -188,8 +189,11 @@ async fn owners_are_restarted_in_place() -> Result<()> {
 }
 
 /// Three nodes, each behind its own proxy.
-pub(super) async fn behind_proxies() -> Result<(Cluster, BTreeMap<&'static str, UdpProxy>)> {
+pub(super) async fn behind_proxies(
+    log: LogKind,
+) -> Result<(Cluster, BTreeMap<&'static str, UdpProxy>)> {
     let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
+    cluster.log = log;
     let mut proxies = BTreeMap::new();
     for node in ["n1", "n2", "n3"] {
         proxies.insert(node, cluster.reach_node_by_proxy(node).await?);
@@ -204,7 +208,7 @@ pub(super) async fn behind_proxies() -> Result<(Cluster, BTreeMap<&'static str, 
 /// declares the node dead although it lives, and its standbys take over.
 #[tokio::test]
 async fn living_nodes_are_declared_dead() -> Result<()> {
-    let (cluster, proxies) = behind_proxies().await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for _ in 0..times(2, 20) {
         let leader = cluster.leader().await?;
@@ -252,7 +256,7 @@ impl Random {
 /// until a node was declared dead.
 #[tokio::test]
 async fn beats_are_delayed_at_random() -> Result<()> {
-    let (cluster, proxies) = behind_proxies().await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let mut dice = Random(0x5eed);
     let (began, seconds) = (Instant::now(), times(5, 60) as u64);
@@ -347,8 +351,7 @@ async fn is_made_up_for(cluster: &Cluster) -> Duration {
 /// continue without it. Other channels are not affected.
 #[tokio::test]
 async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
-    let mut cluster = Cluster::start().await?;
-    cluster.protected().await;
+    let mut cluster = Cluster::start_with_log(LogKind::draw()).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let count = if is_soak() { 10 } else { 5 };
     let (mut acks, mut delays) = (Durations::default(), Durations::default());
@@ -401,7 +404,7 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
 /// Copying all shards takes seconds here, and a standby is dropped after 400 ms without an echo.
 #[tokio::test]
 async fn shards_get_new_standbys_over_a_slow_network() -> Result<()> {
-    let (mut cluster, proxies) = behind_proxies().await?;
+    let (mut cluster, proxies) = behind_proxies(LogKind::draw()).await?;
     let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
     let history = vec!["x".repeat(8_000); 3];
     for channel in 0..1_000 {
@@ -462,7 +465,7 @@ async fn cut_again_and_again(
     times: usize,
     cut: impl AsyncFn(&Cluster, &BTreeMap<&'static str, UdpProxy>, usize) -> Result<()>,
 ) -> Result<()> {
-    let (cluster, proxies) = behind_proxies().await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for turn in 0..times {
         cut(&cluster, &proxies, turn).await?;
@@ -486,7 +489,7 @@ async fn cut_again_and_again(
 /// although some of them have no standby.
 #[tokio::test]
 async fn node_that_returns_last_from_a_split_keeps_its_shards() -> Result<()> {
-    let (cluster, proxies) = behind_proxies().await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let leader = cluster.leader().await?;
     let followers: Vec<_> = proxies.keys().filter(|node| **node != leader).collect();

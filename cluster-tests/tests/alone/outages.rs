@@ -5,6 +5,8 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tests::client::post_event_to;
 use cluster_tests::cluster::Cluster;
+use cluster_tests::log_kind::LogKind;
+use cluster_tests::process::run;
 use cluster_tests::single::AbsentClient;
 use cluster_tests::{eventually, lasts};
 use rustix::process::Signal;
@@ -76,6 +78,45 @@ async fn durable_channels_survive_a_power_cut_that_destroys_one_disk() -> Result
         expect_no_gap(&mut cluster, &clients).await?;
     }
     Ok(())
+}
+
+/// Only the durable channels are left, and every process says so.
+#[tokio::test]
+async fn shards_that_continue_from_a_partial_log_are_reported_as_a_loss() -> Result<()> {
+    let mut cluster = Cluster::start_with_log(LogKind::SomeDurable).await?;
+    let clients = absent_clients(&cluster, "mixed").await?;
+    let is_durable = |(channel, _): &(String, _)| channel.ends_with(['0', '5']);
+    let (durable, others): (Vec<_>, Vec<_>) = clients.into_iter().partition(is_durable);
+    end_all_nodes(&mut cluster, Signal::KILL).await?;
+    std::fs::remove_dir_all(cluster.data("n3"))?;
+    for name in &NODES[..2] {
+        cluster.add_node(name, &[]).await?;
+    }
+    expect_no_gap(&mut cluster, &durable).await?;
+    assert!(!others[0].1.resumes(&cluster.gateway("g1").clients).await?);
+    for name in ["n1", "n2", "g2"] {
+        let admin = cluster.admins()[name];
+        eventually("the loss is an event, and in the status", async || {
+            let events = Cluster::inspect(admin, "events").await.ok()?.to_string();
+            let status = run(["status", "--admin", admin]).await.ok()?.stdout;
+            (events.contains("began_anew") && status.contains("Only a partial copy")).then_some(())
+        })
+        .await;
+    }
+    Ok(())
+}
+
+/// The rows list the standby as in sync, and the leader has not noticed its end.
+#[tokio::test]
+async fn an_owner_claims_its_log_if_its_standby_dies_during_its_restart() -> Result<()> {
+    let mut cluster = start(&["--durable"]).await?;
+    let clients = absent_clients(&cluster, "orphaned").await?;
+    cluster.node("n2").signal(Signal::STOP)?;
+    cluster.kill_node("n1").await?;
+    cluster.add_node("n1", &["--durable"]).await?;
+    cluster.kill_node("n2").await?;
+    std::fs::remove_dir_all(cluster.data("n2"))?;
+    expect_no_gap(&mut cluster, &clients).await
 }
 
 /// The last node returns after all leases have ended.

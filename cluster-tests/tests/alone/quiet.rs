@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use cluster_tests::log_kind::LogKind;
 use cluster_tests::proxy::UdpProxy;
 use cluster_tests::traffic::Publisher;
 use cluster_tests::{SETTLES, eventually, eventually_within, pace};
@@ -30,7 +31,7 @@ async fn becomes_quiet(proxies: &BTreeMap<&str, UdpProxy>) {
 
 #[tokio::test]
 async fn idle_cluster_sends_few_datagrams_and_replaces_a_dead_leader() -> Result<()> {
-    let (mut cluster, proxies) = behind_proxies().await?;
+    let (mut cluster, proxies) = behind_proxies(LogKind::NoLog).await?;
     let leader = cluster.leader().await?;
     let channel = cluster.channels_of(&leader, 1).await?.remove(0);
     let clients = cluster.gateway("g1").clients.clone();

@@ -41,10 +41,7 @@ pub(super) fn routes() -> Router<Admin> {
             "/admin/inspect/shards",
             get(async |State(admin): State<Admin>| shards(&admin).await),
         )
-        .route(
-            "/admin/inspect/events",
-            get(async |State(admin): State<Admin>| ask(&admin, Question::Events).await),
-        )
+        .route("/admin/inspect/events", get(events))
         .route("/admin/inspect/channel", get(channel))
         .route("/admin/inspect/shard", get(shard))
         .route("/admin/inspect/busiest", get(busiest))
@@ -82,6 +79,14 @@ async fn channel(State(admin): State<Admin>, Query(which): Query<ChannelQuery>) 
         Ok(key) => ask(&admin, Question::Channel { key }).await,
         Err(problem) => *problem,
     }
+}
+
+async fn events(State(admin): State<Admin>) -> Response {
+    let mut answer = answer(&admin, Question::Events).await;
+    if let Answer::Events(events) = &mut answer {
+        admin.journal.borrow().complete(events);
+    }
+    respond(answer)
 }
 
 #[derive(Debug, Deserialize)]

@@ -118,6 +118,14 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
                 },
             );
         }
+        // With the bus, so that the other processes learn of it too.
+        if has_bus && let shards @ 1.. = membership.take_partial_shards() {
+            let entry = Entry::partial_copy(UnixTime::now(), me.clone(), shards);
+            admin
+                .journal
+                .send_modify(|journal| journal.add(entry.clone()));
+            admin.relay.send(Address::Orders, &Order::Record(entry));
+        }
         let seen = Observation {
             events: &snapshot.events,
             leader: snapshot

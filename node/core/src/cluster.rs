@@ -313,6 +313,11 @@ impl Cluster {
         member.is_some_and(|m| (m.first..m.incarnation).contains(&node.incarnation))
     }
 
+    /// Whether a claim with this fence would give the shard of a row back to this node.
+    pub(crate) fn would_return(&self, row: &Row, node: &NodeRef, fence: Fence) -> bool {
+        rows::reclaimed(self, row, node, fence, u64::MAX).is_some()
+    }
+
     /// The gateways that were declared dead and are still remembered. The `Arc` is replaced
     /// only when there are more.
     pub fn gone(&self) -> &Arc<Gone> {

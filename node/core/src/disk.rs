@@ -8,9 +8,10 @@
 //! Only records of durable channels and of webhook jobs are written. Without durable channels,
 //! nothing waits for the log. The copy of a shard begins with
 //! [`Record::Begin`], which replaces any earlier copy. [`mod@format`] has the bytes,
-//! [`recovery`] turns them into shards again, and [`compaction`] decides when the log is
-//! rewritten.
+//! [`recovery`] turns them into shards again, [`claims`] decides which of these a node gets back,
+//! and [`compaction`] decides when the log is rewritten.
 
+pub mod claims;
 pub mod compaction;
 pub mod confirmations;
 pub mod format;

@@ -5,7 +5,7 @@ mod calls;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -60,6 +60,8 @@ pub(crate) struct Host {
     pub(super) leases: Leases,
     pub(crate) monitor: Monitor,
     pub(crate) disk_probe: DiskProbe,
+    /// Shards that have continued from a partial copy, and are not in the journal yet.
+    pub(crate) partial_shards: AtomicU32,
     identity: Identity,
     /// Random, one per start of the process.
     start: AtomicU64,
@@ -112,6 +114,7 @@ impl Host {
             monitor: Monitor::new(identity.raft_id),
             identity,
             start: random::number().into(),
+            partial_shards: 0.into(),
             has_bus: true.into(),
             address: OnceLock::new(),
             inspect: OnceLock::new(),

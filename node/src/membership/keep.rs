@@ -1,10 +1,13 @@
 //! The shards in a node's data directory, and how the node gets them back when it starts.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use proto::catalog::{self, Change};
 use proto::id::{ClusterUuid, NodeRef};
 use proto::shard::ShardId;
+use proto::time::Timestamp;
 
 use super::host::Host;
 use super::single::Origin;
@@ -12,12 +15,20 @@ use super::{Driver, Error, Membership};
 use crate::agreement::MapSnapshot;
 use crate::checkpoint::Writer;
 use crate::core::cluster::{Claims, Command};
-use crate::core::disk::recovery::Label;
-use crate::core::serving::checkpoint::{ShardCheckpoint, by_fence};
+use crate::core::disk::claims::{ClaimStep, Claimant};
+use crate::core::serving::checkpoint::{ShardCheckpoint, by_fence, claims};
 use crate::raft::Consensus;
 use crate::saved::{self, SavedShards};
 
+/// How often a node that waits for promotions asks whether the standbys still live.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+
 impl Membership {
+    /// The number of shards that have continued from a partial copy at this node since the last call.
+    pub fn take_partial_shards(&self) -> u32 {
+        self.host.partial_shards.swap(0, Ordering::Relaxed)
+    }
+
     /// The saved shards of this node. No later start uses the same checkpoint again. If the
     /// node stops before this call, the checkpoint remains valid.
     ///
@@ -42,32 +53,49 @@ impl Membership {
 }
 
 impl Driver {
-    /// Registers the node with its claims. The agreed state may then show that more shards in
-    /// the directory are the node's. Only a registration can claim them, so a second one follows.
-    pub(super) async fn register_and_claim(&self, consensus: &Consensus) -> Result<NodeRef, Error> {
-        let me = self.register(consensus, self.claims.clone()).await?;
+    /// Registers the node, as often as its [claims](crate::core::disk::claims) need it. Only a
+    /// registration can claim a shard.
+    pub(super) async fn register_and_claim(
+        &self,
+        consensus: &Consensus,
+        mut claimant: Claimant,
+    ) -> Result<NodeRef, Error> {
+        let (mut me, mut living) = self.register(consensus, &claimant).await?;
         let origin = *self.host.origin();
-        let more = if let Some(origin) = origin {
+        if let Some(origin) = origin {
             // Otherwise the members of the single server would stay for a minute.
             let gone = Command::GatewaysGone(vec![origin.gateway()]);
             let _ = self.host.propose(consensus, gone).await;
             self.import_apps(consensus).await?;
-            self.all_shards(&me).await?
-        } else {
-            let cluster = Arc::clone(&self.shown.snapshot.borrow().cluster);
-            let labels = self.labels.iter();
-            let fence = |label: &Label| match self.has_lost_end {
-                true => label.fence_of_last_copy(&cluster, &me),
-                false => label.unwritten_fence(&cluster, &me),
-            };
-            by_fence(labels.filter_map(|label| Some((label.shard, fence(label)?))))
-        };
-        if more.is_empty() {
-            return Ok(me);
+            claimant.add(self.all_shards(&me).await?);
+            self.host.start_again();
+            return Ok(self.register(consensus, &claimant).await?.0);
         }
-        self.host.start_again();
-        self.register(consensus, [self.claims.clone(), more].concat())
-            .await
+        let mut known = self.shown.snapshot.subscribe();
+        loop {
+            let cluster = Arc::clone(&known.borrow_and_update().cluster);
+            match claimant.next(Timestamp::now(), &cluster, &me, &living) {
+                ClaimStep::Serve => return Ok(me),
+                ClaimStep::Register => {
+                    self.host.start_again();
+                    (me, living) = self.register(consensus, &claimant).await?;
+                }
+                ClaimStep::Wait => {
+                    self.wait_for("it waits until the standbys of its shards are promoted".into());
+                    let asked_again = async {
+                        tokio::time::sleep(ASK_AGAIN).await;
+                        self.host.living_standbys(consensus).await
+                    };
+                    let is_later = |known: &Arc<MapSnapshot>| {
+                        known.cluster.rows_version() != cluster.rows_version()
+                    };
+                    tokio::select! {
+                        () = async { drop(known.wait_for(is_later).await) } => {}
+                        answered = asked_again => living = answered,
+                    }
+                }
+            }
+        }
     }
 
     /// Stores the apps of the single server in the cluster.
@@ -136,12 +164,11 @@ pub(super) fn open(host: &Host) -> Result<SavedShards, Error> {
     Ok(saved)
 }
 
-/// The claims of the first registration. A log that has lost its end waits for the second.
-pub(super) fn claims(saved: &SavedShards) -> Claims {
-    let kept = saved.checkpoint.shards.iter();
-    let kept = kept.map(|kept| (kept.shard, kept.fence));
-    let logged = saved.recovered.iter().filter(|_| !saved.has_lost_end());
-    by_fence(kept.chain(logged.map(|logged| (logged.label.shard, logged.label.fence))))
+/// What the node may claim of its data directory.
+pub(super) fn claimant(saved: &SavedShards) -> Claimant {
+    let labels = saved.recovered.iter().map(|recovered| recovered.label);
+    let checkpoint = claims(&saved.checkpoint.shards);
+    Claimant::new(checkpoint, labels.collect(), saved.has_lost_end())
 }
 
 fn writer(host: &Host) -> Writer {

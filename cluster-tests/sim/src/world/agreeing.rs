@@ -184,7 +184,7 @@ impl World {
     fn plan(&mut self, at: usize, cluster: &Cluster) -> placement::Plan {
         let now = self.timestamp(at);
         let Program::Node(node) = &self.slots[at].program else {
-            return placement::Plan::default();
+            return plan_of_starting_leader(cluster);
         };
         let out = self.out(at, node, cluster);
         let awaited = self.awaited(at, cluster, &out);
@@ -393,9 +393,9 @@ impl World {
             }
             return;
         }
-        let kept = [self.claims(at, &cluster), self.claims_of_log(at, &cluster)].concat();
-        let outcome = self.register_with_claims(
+        let served = self.register_with_claims(
             at,
+            &cluster,
             Registration {
                 raft_id,
                 name,
@@ -403,12 +403,12 @@ impl World {
                 address: String::new(),
                 zone: self.zones.name(at),
                 witness: false,
-                kept,
+                kept: Claims::new(),
             },
         );
         // The answer may be lost. The node is then registered, and asks again.
         let lost = self.random.chance(100);
-        if let Outcome::Registered(incarnation) = outcome
+        if let Some(incarnation) = served
             && !lost
             && let Program::Starting { registered, .. } = &mut self.slots[at].program
         {
@@ -417,7 +417,7 @@ impl World {
     }
 
     /// The shards that a node may claim from its checkpoint.
-    fn claims(&self, at: usize, cluster: &Cluster) -> Claims {
+    pub(super) fn claims(&self, at: usize, cluster: &Cluster) -> Claims {
         let slot = &self.slots[at];
         let Some((_, kept)) = &slot.checkpoint else {
             return Claims::new();
@@ -521,5 +521,19 @@ impl World {
         for ticker in NODE_TICKERS {
             self.schedule(self.now, Event::Tick(at, life, ticker));
         }
+    }
+}
+
+/// A leader that starts has no beats and no leases in this model. It still promotes the standbys in
+/// sync of owners that have restarted, because it may be waiting for that itself.
+fn plan_of_starting_leader(cluster: &Cluster) -> placement::Plan {
+    let mut promotions = placement::plan(cluster, &placement::LeaderView::nothing()).promotions;
+    promotions.retain(|promotion| {
+        let row = cluster.rows()[usize::from(promotion.shard.0)].as_ref();
+        row.is_some_and(|row| row.in_sync().any(|standby| *standby == promotion.owner))
+    });
+    placement::Plan {
+        promotions,
+        ..placement::Plan::default()
     }
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use node_core::cluster::detection::Unavailable;
 use node_core::cluster::detection::stalls::DiskReport;
-use node_core::cluster::placement::{AwaitedNodes, NodeObservations, WaitLimits};
-use node_core::cluster::{Claims, Cluster, Command, Outcome, Registration, Row};
+use node_core::cluster::placement::{AwaitedNodes, NodeObservations, Targets, WaitLimits};
+use node_core::cluster::{Cluster, Command, Outcome, Registration, Row, inspection};
+use node_core::disk::claims::{ClaimStep, Claimant, LivingStandbys};
 use node_core::disk::recovery::{Label, RecoveredShard};
-use node_core::serving::checkpoint::by_fence;
 use proto::format::Format;
-use proto::id::NodeRef;
+use proto::id::{Incarnation, NodeRef};
+use proto::inspection::Answer;
 use proto::shard::{Fence, ShardId};
 
 use super::{Program, World};
@@ -34,6 +35,8 @@ pub(super) struct Machine {
     pub(super) disk: Disk,
     /// The shards that the starting node has read from its log.
     recovered: Vec<RecoveredShard>,
+    /// Its claims, and how often it has registered as a further incarnation.
+    claimant: Option<(Claimant, u64)>,
     /// The first incarnation whose log is on this disk, without a lost end.
     intact_from: u64,
     /// The incarnation that has drained and stopped, and the copies that it had then.
@@ -175,6 +178,7 @@ impl World {
 
     /// A starting node reads its log.
     pub(super) fn read_log(&mut self, at: usize) {
+        self.slots[at].machine.claimant = None;
         if !self.machines.is_durable {
             return;
         }
@@ -191,56 +195,70 @@ impl World {
             .recover(name, Arc::clone(&self.namespaces), now);
     }
 
-    /// The claims of a first registration from the log.
-    pub(super) fn claims_of_log(&self, at: usize, cluster: &Cluster) -> Claims {
+    /// What a starting node may claim of its checkpoint and its log.
+    fn claimant(&self, at: usize, cluster: &Cluster) -> Claimant {
         let slot = &self.slots[at];
-        let owned = |label: &&Label| {
+        let owned = |label: &Label| {
             let row = cluster.rows()[usize::from(label.shard.0)].as_ref();
             row.is_some_and(|row| row.owner.id.as_str() == slot.process.to_string())
         };
-        let labels = slot
-            .machine
-            .recovered
-            .iter()
-            .map(|recovered| &recovered.label);
+        let labels = slot.machine.recovered.iter().map(|copy| copy.label);
         let labels = labels.filter(|label| {
             self.options.mistake != Some(Mistake::StandbyNotClaimed) || owned(label)
         });
-        by_fence(
-            labels
-                .filter(|_| !slot.machine.disk.has_lost_end)
-                .map(|label| (label.shard, label.fence)),
-        )
+        let has_lost_end = slot.machine.disk.has_lost_end;
+        Claimant::new(self.claims(at, cluster), labels.collect(), has_lost_end)
     }
 
-    /// Registers a node. If its log has lost its end, a second registration claims the shards of
-    /// which no other node has a copy.
+    /// The answers of the other nodes to a starting one.
+    fn living_standbys(&self, at: usize) -> LivingStandbys {
+        let answer = |other: usize| {
+            let slot = &self.slots[other];
+            let (Program::Node(node), None) = (&slot.program, &slot.pause) else {
+                return None;
+            };
+            let cluster = &self.agreement.state(slot.applied).cluster;
+            let is_reached = self.network.connected(at as u8, other as u8);
+            match inspection::standbys(cluster, &Targets::default()) {
+                Answer::Standbys(rows) if is_reached => Some((node.me.id.clone(), rows)),
+                _ => None,
+            }
+        };
+        LivingStandbys::of((0..self.nodes()).filter_map(answer).collect())
+    }
+
+    /// Registers a node as often as its claims need it. Returns its incarnation once it may serve.
     pub(super) fn register_with_claims(
         &mut self,
         at: usize,
+        cluster: &Cluster,
         mut registration: Registration,
-    ) -> Outcome {
-        let first = self.decide(Command::Register(registration.clone()));
-        let (Outcome::Registered(incarnation), true) =
-            (&first, self.slots[at].machine.disk.has_lost_end)
-        else {
-            return first;
+    ) -> Option<Incarnation> {
+        let (now, living) = (self.timestamp(at), self.living_standbys(at));
+        let earlier = self.slots[at].machine.claimant.take();
+        let (mut claimant, mut repeats) =
+            earlier.unwrap_or_else(|| (self.claimant(at, cluster), 0));
+        let first_start = registration.start;
+        let served = loop {
+            registration.start = first_start.wrapping_add(repeats);
+            registration.kept = claimant.claims(&living);
+            let Outcome::Registered(incarnation) =
+                self.decide(Command::Register(registration.clone()))
+            else {
+                break None;
+            };
+            let me = NodeRef {
+                id: registration.name.clone(),
+                incarnation,
+            };
+            match claimant.next(now, &self.agreement.last().cluster, &me, &living) {
+                ClaimStep::Serve => break Some(incarnation),
+                ClaimStep::Wait => break None,
+                ClaimStep::Register => repeats += 1,
+            }
         };
-        let me = NodeRef {
-            id: registration.name.clone(),
-            incarnation: *incarnation,
-        };
-        let cluster = &self.agreement.last().cluster;
-        let labels = self.slots[at]
-            .machine
-            .recovered
-            .iter()
-            .map(|recovered| recovered.label);
-        let last =
-            labels.filter_map(|label| Some((label.shard, label.fence_of_last_copy(cluster, &me)?)));
-        registration.kept.extend(by_fence(last));
-        registration.start = registration.start.wrapping_add(1);
-        self.decide(Command::Register(registration))
+        self.slots[at].machine.claimant = Some((claimant, repeats));
+        served
     }
 
     /// The shards of the log, for a node that begins to serve as this incarnation.

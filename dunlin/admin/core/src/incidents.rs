@@ -269,6 +269,9 @@ fn sentence(entries: &[&Entry]) -> String {
             EventKind::Assigned => format!("{to} received the first {number}."),
             EventKind::Moved => format!("{number} moved to {to}."),
             EventKind::FailedOver => format!("{to} took over {number}."),
+            EventKind::StateLost if entries[0].is_partial_copy() => format!(
+                "{to} had only a partial copy of {number}; subscribers of the lost channels received a gap."
+            ),
             EventKind::StateLost => {
                 format!("All copies of {number} were lost; subscribers received a gap.")
             }

@@ -113,6 +113,23 @@ impl Entry {
         Self { at, what }
     }
 
+    /// Shards have continued at a node from a partial copy. The agreed state does not show this, so
+    /// only that node can record it. It is the only loss without a previous owner.
+    pub fn partial_copy(at: UnixTime, node: NodeRef, shards: u32) -> Self {
+        let what = EventDetails::Cluster {
+            kind: EventKind::StateLost,
+            from: None,
+            to: Some(node),
+            shards,
+        };
+        Self { at, what }
+    }
+
+    pub(crate) fn is_partial_copy(&self) -> bool {
+        self.is(EventKind::StateLost)
+            && matches!(self.what, EventDetails::Cluster { from: None, .. })
+    }
+
     pub(crate) fn is(&self, wanted: EventKind) -> bool {
         matches!(self.what, EventDetails::Cluster { kind, .. } if kind == wanted)
     }
@@ -216,6 +233,27 @@ impl Journal {
             *shards = shards.saturating_add(self.0.remove(place).shards() as u32);
         }
         self.add(entry);
+    }
+
+    /// Inserts the [partial copies](Entry::partial_copy) into a node's events, the latest first.
+    pub fn complete(&self, events: &mut Vec<EventInfo>) {
+        for Entry { at, what } in self.0.iter().filter(|entry| entry.is_partial_copy()) {
+            if let EventDetails::Cluster {
+                kind, to, shards, ..
+            } = what.clone()
+            {
+                let place = events.partition_point(|event| event.at > *at);
+                let event = EventInfo {
+                    at: *at,
+                    version: events.get(place).map_or(0, |earlier| earlier.version),
+                    kind,
+                    from: None,
+                    to,
+                    shards,
+                };
+                events.insert(place, event);
+            }
+        }
     }
 
     /// The text of the file.

@@ -1,4 +1,4 @@
-//! Turns a log into shards, and decides which of them a node may claim.
+//! Turns a log into shards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use proto::time::{Timestamp, UnixTime};
 
 use super::Entry;
 use super::format::{EncodedEntry, Error};
-use crate::cluster::Cluster;
 use crate::shard::record::Record;
 use crate::shard::{Shard, Tenure};
 
@@ -33,6 +32,8 @@ pub struct RecoveredShard {
     /// Whether the copy in the log can be continued. It cannot if other channels are durable
     /// now.
     pub is_on_disk: bool,
+    /// Whether it may lack something that a standby would have.
+    pub is_partial: bool,
     /// The state.
     pub shard: Shard,
 }
@@ -104,6 +105,7 @@ impl Recovery {
                 RecoveredShard {
                     label,
                     is_on_disk,
+                    is_partial: false,
                     shard: empty,
                 },
             );
@@ -127,7 +129,9 @@ impl Recovery {
 
     /// The shards.
     pub fn finish(self) -> impl Iterator<Item = RecoveredShard> {
-        self.shards.into_values().map(|mut recovered| {
+        let has_all = self.namespaces.are_replicated_channels_durable();
+        self.shards.into_values().map(move |mut recovered| {
+            recovered.is_partial = !(has_all && recovered.is_on_disk);
             recovered.shard.end_recovery();
             recovered
         })
@@ -141,27 +145,5 @@ impl RecoveredShard {
             fence: self.label.fence,
             ..self.shard.durable_state(now)
         }
-    }
-}
-
-impl Label {
-    /// The fence to claim from a log that has lost its end: only where the shard has no standby,
-    /// whose copy would be complete.
-    pub fn fence_of_last_copy(&self, cluster: &Cluster, me: &NodeRef) -> Option<Fence> {
-        let row = cluster.rows().get(usize::from(self.shard.0))?.as_ref()?;
-        let was_mine = row.owner.id == me.id && cluster.has_ended(&row.owner);
-        let has_other_copy = !cluster.format().is_one() && row.copies().count() > 1;
-        (was_mine && !has_other_copy).then_some(row.fence)
-    }
-
-    /// The fence to claim if an earlier process of this node was made the owner, and ended
-    /// before it could write that down. It was in sync then, and a standby confirms only what
-    /// is on its disk, so this copy has everything that was acknowledged.
-    pub fn unwritten_fence(&self, cluster: &Cluster, me: &NodeRef) -> Option<Fence> {
-        let row = cluster.rows().get(usize::from(self.shard.0))?.as_ref()?;
-        let was_mine = row.owner.id == me.id && cluster.has_ended(&row.owner);
-        // A process that has only claimed the shard has not changed it.
-        let is_latest = row.owner.incarnation == self.incarnation || row.claimed.is_some();
-        (was_mine && row.promoted && is_latest).then_some(row.fence)
     }
 }

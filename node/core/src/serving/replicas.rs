@@ -64,6 +64,8 @@ pub struct Succession {
     pub after: Duration,
     /// Whether the log of this node has the state.
     pub is_on_disk: bool,
+    /// Whether channels are lost: the state is missing, or comes from a log that lacks some.
+    pub is_partial: bool,
 }
 
 /// The replicas of a node, and the shards that it is about to take over.
@@ -100,6 +102,7 @@ struct Replica {
     /// The node does not serve the shard before this time.
     waits_until: Option<Timestamp>,
     is_on_disk: bool,
+    is_partial: bool,
     shard: Shard,
     fragments: Fragments,
 }
@@ -276,6 +279,7 @@ impl Replicas {
         let replica = self.replicas.get(&id);
         let released = replica.and_then(|replica| Some((replica, replica.released.as_ref()?)));
         let is_on_disk = replica.is_some_and(|replica| replica.is_on_disk);
+        let is_partial = replica.is_none_or(|replica| replica.is_partial);
         let is_released = released.is_some();
         let by = released.map(|(replica, _)| &replica.owner);
         let mut others = coming.earlier.iter().filter(|(owner, _)| Some(owner) != by);
@@ -310,6 +314,7 @@ impl Replicas {
             is_released,
             after,
             is_on_disk,
+            is_partial,
         })));
     }
 
@@ -506,6 +511,7 @@ impl Replica {
             released: None,
             waits_until: None,
             is_on_disk: false,
+            is_partial: false,
             shard,
             fragments: Fragments::default(),
         }

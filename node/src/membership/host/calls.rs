@@ -313,7 +313,7 @@ impl Host {
             return Ok((consensus, cluster));
         }
         let leader = status.leader;
-        let leader = leader.and_then(|leader| self.leader_address(&consensus, leader));
+        let leader = leader.and_then(|leader| self.address_of(&consensus, leader));
         Err(Box::new(Reply::Elsewhere(leader)))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use proto::format::Format;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
@@ -14,6 +15,7 @@ use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::lease::{Grant, NODE_LEASE};
 use crate::core::cluster::placement::exchange::Work;
 use crate::core::cluster::{Cluster, Command, Outcome, RaftId};
+use crate::core::disk::claims::LivingStandbys;
 use crate::peers::Peers;
 use crate::peers::streams::Stream;
 use crate::peers::wire::{Beat, Call, Reply};
@@ -35,7 +37,7 @@ impl Host {
             Err(raft::Error::NotLeader(leader)) => leader,
         };
         let peers = self.peers().ok_or("the node does not listen yet")?;
-        let known = leader.and_then(|leader| self.leader_address(consensus, leader));
+        let known = leader.and_then(|leader| self.address_of(consensus, leader));
         let leader = match known {
             Some(leader) => leader,
             None => self.find_leader(&peers, consensus).await?,
@@ -176,16 +178,50 @@ impl Host {
         }
     }
 
+    /// Asks all other nodes for the standbys. A node that starts refuses this question: the replicas
+    /// of its earlier process are gone.
+    pub(in crate::membership) async fn living_standbys(
+        &self,
+        consensus: &Consensus,
+    ) -> LivingStandbys {
+        let ask = |address: String| async move {
+            let (peers, within) = (self.peers()?, 2 * ASK);
+            let question = Call::Inspect(Question::Standbys);
+            match tokio::join!(
+                peers.call(&address, &Call::Status, within),
+                peers.call(&address, &question, within)
+            ) {
+                (Ok(Reply::Status(status)), Ok(reply)) => Some((status, reply)),
+                _ => None,
+            }
+        };
+        let mut unheard = consensus.status().members;
+        unheard.remove(&self.raft_id());
+        // A node may have moved, and this one may not have applied that yet.
+        let mut addresses = self.others(consensus);
+        addresses.extend(unheard.iter().filter_map(|node| self.addresses.get(*node)));
+        let mut calls: FuturesUnordered<_> = addresses.into_iter().map(ask).collect();
+        let mut answers = Vec::new();
+        while !unheard.is_empty()
+            && let Some(called) = calls.next().await
+        {
+            if let Some((status, reply)) = called
+                && unheard.remove(&status.raft_id)
+                && let Reply::Inspected(Answer::Standbys(rows)) = reply
+            {
+                answers.push((status.name, rows));
+            }
+        }
+        LivingStandbys::of(answers)
+    }
+
     /// The format with which a node would found a cluster. `None`: it does not answer.
     pub(in crate::membership) async fn ask_format(
         &self,
         consensus: &Consensus,
         node: RaftId,
     ) -> Option<Format> {
-        let address = self
-            .addresses
-            .get(node)
-            .or_else(|| consensus.address_of(node))?;
+        let address = self.address_of(consensus, node)?;
         match self
             .peers()?
             .call(&address, &Call::Format, ASK)
@@ -206,12 +242,12 @@ impl Host {
     }
 
     fn address_of_leader(&self, consensus: &Consensus) -> Option<String> {
-        self.leader_address(consensus, consensus.status().leader?)
+        self.address_of(consensus, consensus.status().leader?)
     }
 
-    /// The last reported address of a leader, or else the one in Raft.
-    pub(super) fn leader_address(&self, consensus: &Consensus, leader: RaftId) -> Option<String> {
-        let address = self.addresses.get(leader);
-        address.or_else(|| consensus.address_of(leader))
+    /// The last reported address of a node, or else the one in Raft.
+    pub(super) fn address_of(&self, consensus: &Consensus, node: RaftId) -> Option<String> {
+        let address = self.addresses.get(node);
+        address.or_else(|| consensus.address_of(node))
     }
 }

@@ -87,19 +87,26 @@ fn state_lost(seen: &ClusterView<'_>) -> Option<Answer> {
         entries.filter(|entry| entry.is(EventKind::StateLost) && seen.now.since(entry.at) < RECENT);
     let latest = lost.clone().next()?;
     let together = lost.filter(|entry| latest.at.since(entry.at) < TOGETHER);
-    let why = format!(
-        "All copies of {} were lost {}. Subscribers received a gap.",
-        shards(together.map(|entry| entry.shards()).sum()),
-        ago(seen.now, latest.at),
-    );
+    let is_partial = together.clone().all(|entry| entry.is_partial_copy());
+    let number = shards(together.map(|entry| entry.shards()).sum());
+    let ago = ago(seen.now, latest.at);
+    let why = if is_partial {
+        format!(
+            "Only a partial copy of {number} was left {ago}. Subscribers of the lost channels received a gap."
+        )
+    } else {
+        format!("All copies of {number} were lost {ago}. Subscribers received a gap.")
+    };
     Some(Answer::new(State::Bad, DID, why).with_alert(alerts::HISTORY_LOST))
 }
 
 /// The gaps that the configuration does not explain, and those that it does: a failover resets
 /// the channels that are not replicated.
 fn gaps(seen: &ClusterView<'_>) -> [Option<Answer>; 2] {
-    let has_failover = (seen.journal.iter())
-        .any(|entry| entry.is(EventKind::FailedOver) && seen.now.since(entry.at) < RECENT);
+    let mut recent = (seen.journal.iter()).filter(|entry| seen.now.since(entry.at) < RECENT);
+    // A failover to a partial copy also resets channels that are replicated.
+    let has_failover = recent.clone().any(|entry| entry.is(EventKind::FailedOver))
+        && !recent.any(|entry| entry.is_partial_copy());
     let by_choice = |troubles: &ClientProblems| if has_failover { troubles.gaps_reset } else { 0 };
     let unexplained = |troubles: &ClientProblems| {
         (troubles.gaps_reset - by_choice(troubles)).saturating_add(troubles.gaps_expired)

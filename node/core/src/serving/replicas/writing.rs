@@ -18,6 +18,7 @@ impl Replicas {
         for RecoveredShard {
             label,
             is_on_disk,
+            is_partial,
             mut shard,
         } in recovered
         {
@@ -26,7 +27,7 @@ impl Replicas {
                 let mut replica = Replica::new(self.me.clone(), label.fence, 0, shard);
                 // An earlier incarnation of this node may have sent an echo until just now.
                 replica.waits_until = Some(may_serve_from(now));
-                replica.is_on_disk = is_on_disk;
+                (replica.is_on_disk, replica.is_partial) = (is_on_disk, is_partial);
                 self.replicas.insert(label.shard, replica);
             } else if shard.memory() > 0 {
                 self.end_log(label.shard, label.fence);
@@ -110,6 +111,7 @@ impl Succession {
             is_released: false,
             after: Duration::ZERO,
             is_on_disk,
+            is_partial: false,
         }
     }
 }

@@ -484,6 +484,7 @@ fn waiting_requests_of_a_dead_gateway_are_refused() {
     };
     let succession = Succession {
         is_on_disk: false,
+        is_partial: false,
         tenure,
         shard: None,
         is_released: false,
@@ -517,6 +518,7 @@ fn a_new_owner_waits_until_it_knows_its_standbys() {
         told(&mut shards, Input::Leases(Arc::new(leases)));
         let succession = Succession {
             is_on_disk: false,
+            is_partial: false,
             tenure: Tenure {
                 shard: ShardId(0),
                 fence: Fence(2),
