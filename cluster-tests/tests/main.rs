@@ -83,6 +83,7 @@ mod tidy;
 mod tls;
 mod token_clients;
 mod tools;
+mod unused_settings;
 mod upgrade;
 mod verify;
 mod webhooks;

@@ -74,6 +74,7 @@ mod single;
 mod tests;
 #[expect(clippy::disallowed_methods, reason = "shell: creates random tokens")]
 pub mod tokens;
+mod unused;
 pub mod values;
 pub mod webhook;
 mod written;
