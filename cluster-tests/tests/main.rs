@@ -74,6 +74,7 @@ mod reloading;
 mod rollouts;
 mod secrets;
 mod server_process;
+mod stalled_log;
 mod status;
 mod status_gateways;
 mod stored_apps;

@@ -129,7 +129,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    output::begin();
+    let _last_lines = output::begin();
     let mut parser = dunlin_config::environment::without_empty_variables(Cli::command());
     let parsed = parser.try_get_matches_from_mut(std::env::args_os());
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {

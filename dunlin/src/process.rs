@@ -12,7 +12,7 @@ use dunlin_config::tokens::{TokenFile, Tokens};
 use dunlin_config::values::LogFormat;
 use futures_util::FutureExt;
 use proto_bus::conditions::of_gateways::FEW_OPEN_FILES;
-use proto_bus::conditions::of_processes::MEMORY_NEAR_LIMIT;
+use proto_bus::conditions::of_processes::{MEMORY_NEAR_LIMIT, OUTPUT_STALLED};
 use proto_bus::{conditions, outgoing};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 /// Maximum time between a signal and the end of the process.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often files and memory are checked.
+/// How often files, memory and the log are checked.
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs a server until it stops. `threads` is the size of the main runtime; the server
@@ -47,7 +47,8 @@ where
             .instance
             .as_ref()
             .map_or("info", |instance| instance.log_level),
-    );
+    )
+    .map_err(|error| Exit::Software.with(error))?;
     for UnknownVariable { name, meant } in variables.unknown() {
         match meant {
             Some(meant) => {
@@ -101,6 +102,7 @@ async fn review() {
         let used = telemetry::process::resident_bytes() as usize;
         let pressure = dunlin_config::memory_limit().and_then(|limit| limit.pressure(used));
         conditions::set(MEMORY_NEAR_LIMIT, "", pressure);
+        conditions::set(OUTPUT_STALLED, "", telemetry::output::problem());
     };
     while tokio::task::spawn_blocking(review).await.is_ok() {
         tokio::time::sleep(REVIEW_EVERY).await;

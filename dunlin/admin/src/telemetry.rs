@@ -3,6 +3,7 @@
 mod aliases;
 mod conditions;
 mod lag;
+pub mod output;
 pub mod process;
 
 use std::collections::BTreeMap;
@@ -37,7 +38,14 @@ const DEFAULT_FILTER: &str = "async_nats=off,openraft=off,quinn=error,quinn_prot
 /// Two libraries are silent by default. The NATS client logs every attempt to
 /// connect, while the bus reports the loss of the connection once. The Raft library
 /// logs an error for every node that has not started yet.
-pub fn init(format: LogFormat, level: &str) {
+///
+/// # Errors
+/// The thread that writes the log cannot be created.
+pub fn init(format: LogFormat, level: &str) -> io::Result<()> {
+    output::start(match format {
+        LogFormat::Text => |message| format!("{}  WARN {message}\n", timestamp()),
+        LogFormat::Json => |message| json_line(tracing::Level::WARN, message),
+    })?;
     let default = || EnvFilter::new(format!("{level},{DEFAULT_FILTER}"));
     let (filter, problem) = match environment::log_filter().map(EnvFilter::try_new) {
         Some(Ok(filter)) => (filter, None),
@@ -51,8 +59,8 @@ pub fn init(format: LogFormat, level: &str) {
         .fold(filter, EnvFilter::add_directive);
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
-        // The report of a failed write would panic, as after a terminal is closed.
+        .with_writer(move || Lines(format))
+        // The report would be written to stderr directly.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     // A second call, as in tests, has no effect.
@@ -61,25 +69,30 @@ pub fn init(format: LogFormat, level: &str) {
             let fields = debug_fn(field).delimited(" ");
             builder.fmt_fields(fields).with_target(false).try_init()
         }
-        LogFormat::Json => builder.json().with_writer(JsonLines::default).try_init(),
+        LogFormat::Json => builder.json().try_init(),
     };
     if let Some(problem) = problem {
         tracing::warn!("RUST_LOG is ignored: {problem}");
     }
+    Ok(())
 }
 
 /// A line in the form of the JSON log, for what is printed whatever the filter is.
 pub fn json_line(level: tracing::Level, message: &str) -> String {
-    let mut timestamp = String::new();
-    // Writing to a string cannot fail.
-    let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
     let line = serde_json::json!({
-        "timestamp": timestamp,
+        "timestamp": timestamp(),
         "level": level.as_str(),
         "fields": { "message": message.trim() },
         "target": "dunlin",
     });
     format!("{}\n", escape::json(line.to_string()))
+}
+
+fn timestamp() -> String {
+    let mut timestamp = String::new();
+    // Writing to a string cannot fail.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+    timestamp
 }
 
 /// Writes a field of a text log line. Names and messages come from clients and other
@@ -95,15 +108,19 @@ fn field(writer: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Resu
     }
 }
 
-/// Writes JSON log lines to stderr, with control characters escaped.
-#[derive(Default)]
-struct JsonLines;
+/// Queues log lines for stderr. In JSON, it escapes control characters.
+struct Lines(LogFormat);
 
-impl Write for JsonLines {
+impl Write for Lines {
     /// Receives whole lines.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let safe = escape::json(String::from_utf8_lossy(line));
-        io::stderr().write_all(safe.as_bytes())?;
+        let safe = match self.0 {
+            LogFormat::Text => line.to_vec(),
+            LogFormat::Json => escape::json(String::from_utf8_lossy(line))
+                .as_bytes()
+                .to_vec(),
+        };
+        output::print(output::Stream::Stderr, safe);
         Ok(line.len())
     }
 
@@ -228,6 +245,7 @@ impl Exporter {
             Box::new(scrape_duration.clone()),
             Box::new(ready.clone()),
             Box::new(number),
+            Box::new(output::DROPPED.clone()),
             Box::new(conditions::Conditions::new()?),
         ] {
             registry.register(collector)?;

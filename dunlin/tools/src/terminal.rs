@@ -7,6 +7,10 @@ pub(crate) use admin_core::escape::{json, one_line, printable};
 
 /// Prints a message for people to stderr. A closed stderr is not an error.
 pub fn note(message: impl Display) {
-    let text = printable(&message.to_string());
-    let _ = writeln!(std::io::stderr(), "dunlin: {text}");
+    let _ = std::io::stderr().write_all(note_line(message).as_bytes());
+}
+
+/// The line that [`note`] prints.
+pub fn note_line(message: impl Display) -> String {
+    format!("dunlin: {}\n", printable(&message.to_string()))
 }

@@ -66,6 +66,14 @@ kinds! {
     )
     .grace_s(8);
 
+    /// Clients are served meanwhile.
+    OUTPUT_STALLED = Kind::new(
+        "output_stalled",
+        Impact::Risk,
+        "The log of a process is not read in time, so its lines wait or are dropped",
+        "Check what reads its stderr: journald, the log driver of the container, or a collector.",
+    );
+
     /// The subject is the file.
     CERTIFICATE_EXPIRES_SOON = Kind::new(
         "certificate_expires_soon",
