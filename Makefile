@@ -20,7 +20,7 @@ help:
 	@echo 'make test    install what the tests need, then run all checks and tests'
 	@echo 'make verify  run all checks and tests; installs nothing and changes no source file'
 	@echo 'make lint    run only the linters'
-	@echo 'make docs    build the manual as a site in target/docs; check its links and its length'
+	@echo 'make docs    build the manual as a site in target/docs; check its links'
 	@echo 'make audit   look for security advisories about the dependencies'
 	@echo 'make fix     format, apply lints, update the reference pages'
 	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
