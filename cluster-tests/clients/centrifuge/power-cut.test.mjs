@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { kill } from "../killer.mjs";
 import { Client, FORMS, open, publish, sign, unique, value } from "./support.mjs";
 
-test("no client is disconnected for a new epoch, and each recovers with it", async (t) => {
+test("a new epoch costs no publication, and clients recover with it", async (t) => {
   const [live, ofClient, ofServer] = [unique("live"), unique("chat:"), unique("chat:")];
   const signedIn = FORMS.map((form) => new Client(t, { ...form, claims: { channels: [ofServer] } }));
   const subscriptions = await Promise.all(signedIn.map((client) => client.subscribe(ofClient)));
@@ -14,6 +14,9 @@ test("no client is disconnected for a new epoch, and each recovers with it", asy
   const token = await sign({ sub: dart.user, channel: "$kept", override: { force_recovery: { value: true } } }, open);
   const ofDart = await dart.subscribe("$kept", { token });
   assert.equal((await ofDart.nth("subscribed")).recoverable, true);
+  // This one can recover all its subscriptions, so it is disconnected to learn the epoch.
+  const recovering = new Client(t, { name: "dart" });
+  subscriptions.push(await recovering.subscribe(ofClient));
 
   const publishAll = async (...numbers) => {
     for (const channel of [ofClient, ofServer, ...signedIn.map(({ user }) => `user:#${user}`)]) await publish(channel, numbers);
@@ -29,6 +32,7 @@ test("no client is disconnected for a new epoch, and each recovers with it", asy
   for (const watched of [...subscriptions, ofDart, dart]) assert.deepEqual(await watched.upTo(3), [1, 2, 3]);
   for (const client of signedIn) assert.deepEqual(await received(client, 3), [[1, 2, 3], [1, 2, 3]]);
   for (const client of [...signedIn, dart]) assert.equal(client.all("connected").length, 1);
+  assert.equal((await recovering.nth("connecting", 2)).code, 3010);
 
   for (const { sdk } of signedIn) sdk.disconnect();
   await publishAll(4);

@@ -254,6 +254,17 @@ fn gaps_are_expected_only_if_the_configuration_explains_them() {
 }
 
 #[test]
+fn gaps_after_a_failover_to_a_partial_copy_are_not_by_choice() {
+    let mut world = World::new(3, 2);
+    let failover = event(EventKind::FailedOver, "n3", "n1", 60);
+    world.journal.add_event(&failover);
+    let loss = crate::journal::Entry::partial_copy(failover.at, failover.to.unwrap(), 4);
+    world.journal.add(loss);
+    world.gateway("g2").last_hour.gaps_reset = 2;
+    world.expect(Missed, Bad, "Yes: Channels have lost their history. Only a partial copy of 4 shards was left 60 s ago. Subscribers of the lost channels received a gap. Subscribers have missed messages. g2 announced 2 gaps in the last hour.");
+}
+
+#[test]
 fn a_silent_gateway_is_named() {
     let mut world = World::new(3, 2);
     world.members.gateways[0].heard_ms = 2_500;
