@@ -91,7 +91,7 @@ pub fn is_queued() -> bool {
     queue().has_writer
 }
 
-/// Waits until all texts are written, but no longer than this.
+/// Waits until all texts are written, or the timeout has passed.
 pub fn flush(within: Duration) {
     let is_busy = |queue: &mut Queue| !queue.texts.is_empty() || queue.writing_since.is_some();
     drop(CHANGED.wait_timeout_while(queue(), within, is_busy));
