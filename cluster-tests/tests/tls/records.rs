@@ -93,6 +93,9 @@ async fn narrow(
 ) -> Result<Client> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(1)?;
+    // The window of this buffer can shrink to 392 bytes. If no whole segment fitted into it, the
+    // server's kernel would send only every 200 ms.
+    socket2::SockRef::from(&socket).set_tcp_mss(256)?;
     let socket = socket.connect(server.clients.parse()?).await?;
     follow(certificate.encrypt(socket, version).await?, "news").await
 }
