@@ -44,12 +44,13 @@ export async function startGateway(t, { at, admin }) {
 }
 
 /**
- * Starts HAProxy with round robin, and resolves to its address.
+ * Starts HAProxy with round robin, and resolves to its address. HAProxy takes each gateway for ready until its
+ * first check, and answers 503 if all attempts of a client reach gateways that do not run. So this waits for the checks.
  * @param {Test} t
  * @param {Gateway[]} gateways
  * @param {string[]} more Further lines of the backend.
  */
-export function balance(t, gateways, more = []) {
+export async function balance(t, gateways, more = []) {
   const backend = [...more, ...gateways.map(({ at }) => `server g${at.port} ${at.host}`)];
   const text = (/** @type {number} */ port) => `
 defaults
@@ -64,10 +65,15 @@ listen clients
     balance roundrobin
     option httpchk GET /ready
     option redispatch
+    http-request return status 200 content-type text/plain lf-string "%[nbsrv(clients)]" if { path /checked }
     default-server check inter 1s rise 1 fall 2
     ${backend.join("\n    ")}
 `;
-  return startWith(t, "haproxy", (port, folder) => [{ "haproxy.cfg": text(port) }, ["-db", "-f", `${folder}/haproxy.cfg`]]);
+  const at = await startWith(t, "haproxy", (port, folder) => [{ "haproxy.cfg": text(port) }, ["-db", "-f", `${folder}/haproxy.cfg`]]);
+  const answers = await Promise.allSettled(gateways.map((gateway) => fetch(new URL("/ready", gateway.at))));
+  const running = answers.filter(({ value }) => value?.ok).length;
+  await eventually(`HAProxy to use ${running} gateways`, async () => (await (await fetch(new URL("/checked", at))).json()) === running);
+  return at;
 }
 
 /**

@@ -52,10 +52,6 @@ scenario("growth", "two gateways become four, and clients that resume spread wit
   const gateways = [first, await place(), await place(), await place()];
   await startGateway(t, gateways[1]);
   const at = await balance(t, gateways);
-  await eventually("HAProxy to use two gateways", async () => {
-    const answers = await Promise.all(gateways.map(() => fetch(new URL("/ready", at))));
-    return answers.every(({ ok }) => ok);
-  });
 
   // This member does not resume, so it stays.
   const channelData = JSON.stringify({ user_id: "watcher" });
