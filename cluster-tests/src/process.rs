@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
+use std::fs::read_dir;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
@@ -162,9 +163,23 @@ impl ServerProcess {
         self.child.id().expect("the process is running")
     }
 
-    /// What the process has logged.
+    /// What the process has logged. A thread of the process writes the lines, so they can still be
+    /// on their way after a request was answered. This waits until that thread is idle.
     pub fn log(&self) -> String {
+        let began = Instant::now();
+        while self.is_writing_log() && began.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         std::fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    /// Whether the thread `log` can run, or waits for the disk.
+    fn is_writing_log(&self) -> bool {
+        let threads = (self.child.id()).and_then(|pid| read_dir(format!("/proc/{pid}/task")).ok());
+        threads.into_iter().flatten().flatten().any(|thread| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            stat.contains(" (log) R ") || stat.contains(" (log) D ")
+        })
     }
 
     /// Sends SIGTERM and waits until the process ends.
