@@ -55,7 +55,7 @@ function begin(path, options) {
 
 export async function request(path, options) {
   const response = await begin(path, options);
-  const streams = response.statusCode === 101 || response.headers["content-type"] === "text/event-stream";
+  const streams = response.statusCode === 101 || response.headers["content-type"]?.startsWith("text/event-stream");
   return { status: response.statusCode, headers: response.headers, body: streams ? void response.destroy() : await text(response) };
 }
 

@@ -41,7 +41,7 @@ test("idle clients connect", async () => {
   const stays = { after() {} };
   const [stream, { ws, frames }] = [await eventStream(stays, await user(), "user"), await socket(stays, await user())];
   heartbeats = Promise.all([stream.upTo(":thump\n\n", 40_000), once(ws, "ping").then(([data]) => data.length + frames.items.length)]).finally(() => (ws.terminate(), stream.response.destroy()));
-  has(stream.response.headers, { "content-type": "text/event-stream", "cache-control": "private, no-store", "transfer-encoding": "chunked", "access-control-allow-origin": "*" });
+  has(stream.response.headers, { "content-type": "text/event-stream; charset=utf-8", "cache-control": "private, no-store", "transfer-encoding": "chunked", "access-control-allow-origin": "*" });
 });
 
 test("routes without a token", async () => {
@@ -70,6 +70,18 @@ test("tokens come from the header, the query or the subprotocol, in this order",
     await refused(`${API}/user?access_token=${(await user(changes)).token}`, 401, "Invalid access token");
   }
   await refused(`${API}/user?access_token=${(await user({ token: "scopes = NULL" })).token}`, 500, UNEXPECTED);
+});
+
+test("a browser's EventSource gets a pause, and returns after an error of the server", async () => {
+  const headers = { accept: "text/event-stream", "cache-control": "no-cache", "sec-fetch-mode": "cors" };
+  const streamOf = ({ token }) => fetch(new URL(`${API}/user?access_token=${token}`, server), { headers });
+  const failed = await streamOf(await user({ token: "scopes = NULL" }));
+  assert.deepEqual([failed.status, failed.headers.get("access-control-allow-origin")], [200, "*"]);
+  assert.match(await failed.text(), /^retry: \d+\n: 500 .*\n$/);
+  const reader = (await streamOf(await user())).body.getReader();
+  assert.match(Buffer.from((await reader.read()).value).toString(), /^retry: \d+\n/);
+  await reader.cancel();
+  assert.equal((await streamOf({ token: "unknown" })).status, 401);
 });
 
 test("another method for a stream gets the page of Express", async () => {

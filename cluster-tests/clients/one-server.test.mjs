@@ -2,34 +2,17 @@
 // The tests start the server themselves, at DUNLIN_URL.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import http from "node:http";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { chromium } from "playwright-core";
 import { program, start as startProxy } from "./proxies.mjs";
+import { restartable } from "./restartable.mjs";
 import { app, bound, browser as executablePath, browserFlags, documented, publisher, pusherClient, reach, server, unless, within, withoutBrowser } from "./support.mjs";
 
 const withoutBinary = !process.env.DUNLIN && "DUNLIN is not set to the path of the binary";
 /** Well below the 15 s that pusher-js waits after it has found a closed port. */
 const SOON_MS = 8_000;
-
-/** A server that can be stopped and started with the same data. */
-function restartable(t, mode) {
-  const data = mkdtempSync(join(tmpdir(), "dunlin-one-server-"));
-  const env = { DUNLIN_DATA: data, DUNLIN_LISTEN: server.host, DUNLIN_ADMIN: "127.0.0.1:0", DUNLIN_APPS: Object.values(app).join(":") };
-  let child, ended;
-  const stop = (signal) => (child.kill(signal), ended);
-  t.after(() => stop("SIGKILL").then(() => rmSync(data, { recursive: true })));
-  const start = (...flags) => {
-    child = spawn(process.env.DUNLIN, [mode, ...flags], { env, stdio: ["ignore", "pipe", "inherit"] });
-    ended = once(child, "exit");
-    return within("the server", once(child.stdout, "data"));
-  };
-  return { start, stop };
-}
 
 /** A site with the example of the page. It records what its two connections receive. */
 async function site(t, at, order) {

@@ -103,7 +103,7 @@ async function hold(what, response, { headers: known = {}, content }, read = () 
     if (value !== null) assert.equal(faults(schema, value, ofText), "", `${what}: ${name}: ${value}`);
     headers.delete(name);
   }
-  for (const name of ["connection", "content-length", "content-type", "date", "keep-alive"]) headers.delete(name);
+  for (const name of ["connection", "content-length", "content-type", "date", "keep-alive", "transfer-encoding"]) headers.delete(name);
   assert.deepEqual([...headers], [], `${what}: undescribed headers`);
   const body = await read(response);
   if (content === undefined) return assert.equal(body, "", what);
@@ -311,8 +311,8 @@ test("[P92] event streams begin with the cached event, and with gaps", async () 
       headers,
       read: (response) => beginning(response, "event: gap", "news"),
     });
-    for (const [, gap, data] of result.matchAll(/^(event: gap\n)?data: (.*)$/gm)) {
-      assert.equal(faults(api.components.schemas[gap ? "Gap" : "Message"], JSON.parse(data)), "", data);
+    for (const [, event, data] of result.matchAll(/^(?:event: (.*)\n)?data: (.*)$/gm)) {
+      if (event !== "dunlin:position") assert.equal(faults(api.components.schemas[event === "gap" ? "Gap" : "Message"], JSON.parse(data)), "", data);
     }
   }
 });

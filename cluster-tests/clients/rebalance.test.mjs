@@ -32,7 +32,7 @@ scenario("full", "no client is refused while one gateway has room", async (t) =>
   const second = await place();
   const kill = await startGateway(t, second);
   await eventually("the code 4200", async () => (await new RawClient(t).closed()).code === 4200);
-  assert.match(await (await stream()).text(), /^retry: \d+\n\n$/);
+  assert.match(await (await stream()).text(), /^retry: \d+\n$/);
   const late = follow(t, { at: await balance(t, [first, second]), channel: "news", clients: 100 });
   await received(late);
   await missedNothing([...followers, ...late], await end());

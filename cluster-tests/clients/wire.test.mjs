@@ -136,7 +136,7 @@ const curl = (http) => async (t, { at, version, channel }) => {
   const { lines } = program(t, "curl", [...options, "--cacert", certificate, "--tls-max", version.slice(4), url]);
   const [all, frames] = [new Inbox(), new Inbox()];
   lines.on("line", (line) => {
-    if (line.startsWith("data: ")) frames.push({ event: all.items.at(-1).replace("event: ", ""), data: line.slice(6) });
+    if (line.startsWith("data: ") && all.items.at(-1) !== "event: dunlin:position") frames.push({ event: all.items.at(-1).replace("event: ", ""), data: line.slice(6) });
     all.push(line);
   });
   await all.first("the first position", (line) => line.startsWith("id: "));

@@ -4,13 +4,13 @@
 use std::future::ready;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::{SinkExt, StreamExt};
 use gateway::protocol::pusher::auth;
 use proto::app::Secret;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -320,7 +320,8 @@ impl Pusher {
 /// An event stream.
 #[derive(Debug)]
 pub struct EventStream {
-    stream: TcpStream,
+    stream: BufReader<TcpStream>,
+    /// The body, from the next block on.
     buffer: Vec<u8>,
     /// The status line and headers of the response, in lower case.
     pub head: String,
@@ -338,42 +339,54 @@ impl EventStream {
         let request =
             format!("GET /app/{KEY}/sse?{query} HTTP/1.1\r\nhost: {address}\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut opened = Self {
+        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        while !head.ends_with("\r\n\r\n") {
+            let read = timeout(PATIENCE, stream.read_line(&mut head)).await;
+            ensure!(read.context("nothing came")?? > 0, "the stream ended");
+        }
+        Ok(Self {
             stream,
             buffer: Vec::new(),
-            head: String::new(),
-        };
-        opened.head = opened.until(b"\r\n\r\n").await?.to_lowercase();
-        Ok(opened)
+            head: head.trim_end().to_lowercase(),
+        })
     }
 
-    /// The next event block. Comments are skipped.
+    /// The next block, without comments and `retry`. Of `dunlin:position` only the `id` is left, as
+    /// earlier versions send it.
     pub async fn block(&mut self) -> Result<String> {
         loop {
-            let block = self.until(b"\n\n").await?;
-            if !block.starts_with(':') {
-                return Ok(block);
+            let Some(at) = self.buffer.windows(2).position(|end| end == b"\n\n") else {
+                timeout(PATIENCE, self.read())
+                    .await
+                    .context("nothing came")??;
+                continue;
+            };
+            let rest = self.buffer.split_off(at + 2);
+            let text = String::from_utf8(std::mem::replace(&mut self.buffer, rest))?;
+            let is_field = |line: &&str| !line.starts_with(':') && !line.starts_with("retry: ");
+            let fields: Vec<_> = text[..at].split('\n').filter(is_field).collect();
+            match fields[..] {
+                [] => {}
+                ["event: dunlin:position", "data: {}", id] => return Ok(id.to_owned()),
+                _ => return Ok(fields.join("\n")),
             }
         }
     }
 
-    async fn until(&mut self, end: &[u8]) -> Result<String> {
-        loop {
-            if let Some(at) = self
-                .buffer
-                .windows(end.len())
-                .position(|window| window == end)
-            {
-                let rest = self.buffer.split_off(at + end.len());
-                let text = std::mem::replace(&mut self.buffer, rest);
-                return Ok(String::from_utf8_lossy(&text[..at]).into_owned());
-            }
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.buffer))
-                .await
-                .context("nothing came")??;
-            if read == 0 {
-                bail!("the stream ended");
-            }
+    /// Reads more of the body. Earlier versions send no chunks.
+    async fn read(&mut self) -> Result<()> {
+        if !self.head.contains("transfer-encoding: chunked") {
+            let read = self.stream.read_buf(&mut self.buffer).await?;
+            ensure!(read > 0, "the stream ended");
+            return Ok(());
         }
+        let mut line = String::new();
+        self.stream.read_line(&mut line).await?;
+        ensure!(!matches!(&*line, "" | "0\r\n"), "the stream ended");
+        let mut chunk = vec![0; usize::from_str_radix(line.trim_end(), 16)? + 2];
+        self.stream.read_exact(&mut chunk).await?;
+        let data = chunk.strip_suffix(b"\r\n").context("a chunk is too long")?;
+        self.buffer.extend_from_slice(data);
+        Ok(())
     }
 }

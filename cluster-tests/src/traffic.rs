@@ -184,7 +184,7 @@ impl Follower {
                         if let Some(waiting) = waiting.take_if(|_| whole) {
                             let _ = waiting.send(());
                         }
-                    } else if !line.starts_with("retry: ") {
+                    } else {
                         bail!("unexpected: {block}");
                     }
                 }

@@ -189,6 +189,29 @@ async fn eventsource() -> Result<()> {
     node_test("eventsource.test.mjs").await
 }
 
+#[tokio::test]
+async fn event_streams_end_and_refuse_as_their_readers_need() -> Result<()> {
+    let places = [("DUNLIN_URL", format!("http://{}", free_address()?))];
+    run_node_test("event-streams/wire.test.mjs", &places, String::new).await
+}
+
+/// The recipes of docs/protocol/sse.md. The test starts a server itself, and ends at this cluster.
+#[tokio::test]
+async fn readers_of_event_streams_receive_everything_once_or_a_gap() -> Result<()> {
+    let mut cluster = Cluster::empty(&["n1"]).await?;
+    cluster.add_node("n1", &[]).await?;
+    let apps = include_str!("../clients/rebalance.toml");
+    let small = format!("[limits]\nconnections_max = 100\n{apps}");
+    cluster.add_gateways_of(&small, &["g1"]).await?;
+    let gateway = cluster.gateway("g1");
+    let places = [
+        ("DUNLIN_URL", format!("http://{}", free_address()?)),
+        ("CLUSTER_URL", gateway.url()),
+        ("TESTED_BUS", cluster.nats.url()),
+    ];
+    run_node_test("event-streams/table.test.mjs", &places, || gateway.log()).await
+}
+
 /// Tests the configurations of docs/operating/proxies.md.
 #[tokio::test]
 async fn through_proxies() -> Result<()> {

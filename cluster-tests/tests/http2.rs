@@ -74,7 +74,7 @@ impl Client {
     async fn stream(&self, query: &str) -> Result<EventStream> {
         let answer = self.get(&format!("/app/{KEY}/sse?{query}")).await?;
         ensure!(answer.status() == 200, "{answer:?}");
-        ensure!(answer.headers()["content-type"] == "text/event-stream");
+        ensure!(answer.headers()["content-type"] == "text/event-stream; charset=utf-8");
         let seen = String::new();
         let body = answer.into_body();
         Ok(EventStream { body, seen })
@@ -186,8 +186,8 @@ async fn all_on_one_connection(server: &Dev, client: &Client) -> Result<()> {
     }
     assert_eq!(connected(server, "websocket").await?, 1.0);
     assert_eq!(connected(server, "eventsource").await?, 1.0);
-    // The same bytes as on a separate connection, after a comment.
-    let begun = stream.seen.strip_prefix(":\n\n").context("a comment")?;
+    let (first, begun) = stream.seen.split_once("\n\n").context("a block")?;
+    assert!(first.starts_with("retry: ") && first.contains("\nevent: dunlin:position\n"));
     let numbers = begun.lines().filter_map(|line| line.strip_prefix("data: "));
     assert!(numbers.eq((0..20).map(|n| n.to_string())), "{begun}");
     let cursor = begun.lines().rfind(|line| line.starts_with("id: "));

@@ -9,7 +9,7 @@
 //
 // For private channels: resume(url, { token: () => fetchTokenFromBackend() }).
 //
-// It uses fetch, because an EventSource does not show its position before the first event.
+// It uses fetch, because an EventSource does not show why it was refused.
 
 /** The server sends a comment every 25 s, so a longer silence is a lost connection. */
 const SILENCE_MS = 60_000;

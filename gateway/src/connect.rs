@@ -8,6 +8,7 @@
 //! A WebSocket protocol whose refusals are close codes calls only [`websocket`].
 
 mod compression;
+pub(crate) mod event_source;
 mod recording;
 pub(crate) mod websocket;
 
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::header::{ORIGIN, SEC_WEBSOCKET_PROTOCOL};
+use axum::http::header::{ORIGIN, SEC_WEBSOCKET_PROTOCOL, TRANSFER_ENCODING};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
@@ -37,6 +38,7 @@ use crate::protocol::{Close, Farewell, Session};
 use crate::request::{is_websocket_stream, origin};
 use crate::server::{GoAway, PAIR_FILES};
 use crate::worker::Client;
+use event_source::EventSource;
 
 /// A client that is stuck at a full gateway returns within this time.
 const STUCK: Duration = Duration::from_secs(5);
@@ -50,6 +52,9 @@ pub(crate) struct Attempt {
     pub(crate) request: Parts,
     /// The subprotocol of a WebSocket that the response accepts.
     pub(crate) subprotocol: Option<&'static str>,
+    /// Whether an event stream [begins with `retry`](event_source::first_bytes) for all clients, and
+    /// not only for an `EventSource`. The libraries of Centrifuge and Mastodon do not expect it.
+    pub(crate) always_sends_retry: bool,
     pub(crate) applicant: recording::Applicant,
     transport: Transport,
 }
@@ -83,6 +88,7 @@ impl Attempt {
             context,
             request: request.into_parts().0,
             subprotocol: None,
+            always_sends_retry: false,
             applicant: Default::default(),
             transport,
         }
@@ -174,8 +180,19 @@ impl Attempt {
             agreed.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
         }
         head.headers_mut().extend(agreed.clone());
+        client.has_chunks =
+            self.transport == Transport::Stream && self.request.version == Version::HTTP_11;
+        if client.has_chunks {
+            let chunked = HeaderValue::from_static("chunked");
+            head.headers_mut().insert(TRANSFER_ENCODING, chunked);
+        }
+        let sends_retry = event_source::is_stream(head.headers())
+            && (self.always_sends_retry || EventSource::of(&self.request).is_some());
         let handover = Handover {
             head,
+            first_bytes: sends_retry
+                .then(event_source::first_bytes)
+                .unwrap_or_default(),
             client,
             upgrade,
         };

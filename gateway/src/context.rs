@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use axum::http::request::Parts;
 use axum::response::Response;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use proto::app::{App, Apps};
@@ -107,6 +108,8 @@ impl Context {
 pub(crate) struct Handover {
     /// The head of the response, without `connection`.
     pub(crate) head: axum::http::Response<()>,
+    /// What the body of a stream begins with, before all that its session sends.
+    pub(crate) first_bytes: Bytes,
     pub(crate) client: Client,
     /// The stream of a WebSocket over HTTP/2.
     pub(crate) upgrade: Option<OnUpgrade>,

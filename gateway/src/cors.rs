@@ -70,6 +70,17 @@ pub(crate) fn allow_origin(headers: &mut HeaderMap, app: &App, origin: Option<&s
     }
 }
 
+/// The headers of a response that [`allow_origin`] has set.
+pub(crate) fn headers_of(response: &HeaderMap) -> HeaderMap {
+    let names = [
+        VARY,
+        ACCESS_CONTROL_ALLOW_ORIGIN,
+        ACCESS_CONTROL_ALLOW_CREDENTIALS,
+    ];
+    let with_value = |name: &HeaderName| Some((name.clone(), response.get(name)?.clone()));
+    names.iter().filter_map(with_value).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

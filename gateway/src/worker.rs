@@ -56,8 +56,8 @@ pub(crate) struct Takeover {
     pub(crate) stream: TcpStream,
     /// `None`: the worker writes plaintext to the socket.
     pub(crate) tls: Option<Encryption>,
-    /// The head of the response, to be written first. For a stream of HTTP/2 it is empty, or
-    /// a marker that the stream has begun.
+    /// The head of the response and the first bytes of its body, to be written first. A stream of
+    /// HTTP/2 has a marker in place of the head.
     pub(crate) head: Bytes,
     /// Bytes received after the request.
     pub(crate) leftover: Bytes,
@@ -75,6 +75,8 @@ pub(crate) struct Client {
     pub(crate) permit: ConnectionPermit,
     /// Whether its handshake has agreed on compression.
     pub(crate) compresses: bool,
+    /// Whether it is a stream of HTTP/1.1.
+    pub(crate) has_chunks: bool,
     pub(crate) remote: Remote,
     opening: NewClient,
 }
@@ -90,6 +92,7 @@ impl Client {
         Self {
             permit,
             compresses: false,
+            has_chunks: false,
             remote: Remote::default(),
             opening,
         }
@@ -101,6 +104,7 @@ impl Client {
         Self {
             permit,
             compresses: false,
+            has_chunks: false,
             remote: Remote::default(),
             opening,
         }

@@ -28,7 +28,8 @@ pub struct GatewayLoad {
     pub arrivals: u64,
     /// Whether it works normally.
     pub state: State,
-    /// Whether it may send clients to other gateways at the moment.
+    /// Whether it may send clients to other gateways at the moment. Gateways of 0.2.0 then give new event
+    /// streams their usual `retry`.
     pub sheds: bool,
 }
 

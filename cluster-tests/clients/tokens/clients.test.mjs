@@ -103,7 +103,7 @@ test("terminate_connections closes all that has shown a token of the user, and t
   assert.doesNotMatch(JSON.stringify(shown.frames.items), /personal|server-to-user/);
   for (const stream of streams) {
     assert.equal(stream.status, 200);
-    assert.doesNotMatch(await within("the end of the stream", stream.text()), /data:/);
+    assert.doesNotMatch(await within("the end of the stream", stream.text()), /data: (?!{}\n)/);
   }
 
   const returned = await connect(t);

@@ -164,7 +164,6 @@ impl Worker {
                     user: None,
                     valid_for: bearer
                         .map(|bearer| Tokens::new(connection, bearer).of_stream(now, trace)),
-                    restores_retry: false,
                 };
                 NewClient::Admitted(app, sse::session(request).into())
             }
@@ -177,7 +176,7 @@ impl Worker {
         };
         // The worker holds an event stream back with its head. The client reads this one as a comment.
         let head = match handshake {
-            Handshake::EventStream(..) => Bytes::from_static(b": head\n\n"),
+            Handshake::EventStream(..) => Bytes::from_static(b": head\n"),
             _ => Bytes::new(),
         };
         let (socket, peer) = Peer::pair();
@@ -188,6 +187,7 @@ impl Worker {
                 head,
                 client,
                 compresses: false,
+                has_chunks: false,
             },
             &mut self.effects,
         );

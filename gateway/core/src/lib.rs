@@ -24,6 +24,7 @@ pub mod attachment;
 mod branches;
 pub mod broadcast;
 pub mod budget;
+pub mod chunk;
 pub mod connection;
 pub mod database;
 pub mod deliveries;

@@ -10,7 +10,10 @@ use std::io::{self, IoSlice};
 use bytes::Bytes;
 use proto::time::Timestamp;
 
+use crate::chunk;
 use crate::outbox::{GATHER, Outbox};
+use crate::protocol::{Coding, SharedFrame};
+use crate::websocket::Deflater;
 
 /// Bytes that may wait while the head of a stream is held back.
 const HELD_BYTES_MAX: usize = 64 * 1_024;
@@ -21,6 +24,8 @@ pub(crate) struct Output {
     pub(crate) outbox: Outbox,
     /// Whether the socket is full, and the driver waits for room.
     pub(crate) is_blocked: bool,
+    /// Whether this is a stream of HTTP/1.1.
+    has_chunks: bool,
     /// The head of a response that has not begun. Nothing is written before it.
     head: Option<Box<Bytes>>,
     written_at: Timestamp,
@@ -54,10 +59,11 @@ impl Sent {
 }
 
 impl Output {
-    pub(crate) fn new(now: Timestamp) -> Self {
+    pub(crate) fn new(has_chunks: bool, now: Timestamp) -> Self {
         Self {
             outbox: Outbox::default(),
             is_blocked: false,
+            has_chunks,
             head: None,
             written_at: now,
         }
@@ -68,13 +74,47 @@ impl Output {
         self.written_at
     }
 
-    /// Queues bytes.
-    pub(crate) fn push(&mut self, bytes: Bytes, now: Timestamp) {
-        self.outbox.push(bytes);
+    /// How this client receives shared bytes. `deflater`: set if the client has compression.
+    #[inline]
+    pub(crate) fn coding<'a>(&self, deflater: Option<&'a mut Deflater>) -> Coding<'a> {
+        match deflater {
+            Some(deflater) => Coding::Deflate(deflater),
+            None if self.has_chunks => Coding::Chunks,
+            None => Coding::Plain,
+        }
+    }
+
+    /// Queues bytes that only this client receives.
+    pub(crate) fn push(&mut self, bytes: impl AsRef<[u8]> + Into<Bytes>, now: Timestamp) {
+        self.outbox.push(if self.has_chunks {
+            chunk::encode(bytes.as_ref())
+        } else {
+            bytes.into()
+        });
         self.written_at = now;
     }
 
-    /// Sends a frame. `is_direct`: writes it at once if nothing waits before it.
+    /// Queues bytes that many clients receive. `deflater`: set if they should be compressed.
+    pub(crate) fn push_shared(
+        &mut self,
+        frame: &SharedFrame,
+        deflater: Option<&mut Deflater>,
+        now: Timestamp,
+    ) {
+        let (bytes, _) = frame.for_client(self.coding(deflater));
+        self.outbox.push(bytes.clone());
+        self.written_at = now;
+    }
+
+    /// Shows the client of a stream that it has received everything.
+    pub(crate) fn complete(&mut self) {
+        if self.has_chunks {
+            self.outbox.push(chunk::LAST);
+        }
+    }
+
+    /// Sends a frame in the client's [coding](Self::coding). `is_direct`: writes it at once if nothing
+    /// waits before it.
     pub(crate) fn offer(
         &mut self,
         socket: &mut (impl io::Write + ?Sized),
@@ -185,7 +225,7 @@ mod tests {
 
     /// A full socket that has accepted the only frame.
     fn accepted(is_direct: bool) -> (Output, Buffered) {
-        let mut output = Output::new(Timestamp(0));
+        let mut output = Output::new(false, Timestamp(0));
         let mut socket = Buffered {
             is_full: true,
             ..Buffered::default()
@@ -217,7 +257,7 @@ mod tests {
         let (mut output, mut socket) = accepted(true);
         output.outbox.drop_unsent();
         assert_eq!(output.flush(&mut socket), Write::Blocked);
-        output.push("close".into(), Timestamp(0));
+        output.push("close", Timestamp(0));
         socket.is_full = false;
         assert_eq!(output.flush(&mut socket), Write::Done);
         assert_eq!(socket.sent, b"lastclose");
@@ -225,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_held_head_delays_all_frames_until_too_many_wait() {
-        let (mut output, mut socket) = (Output::new(Timestamp(0)), Vec::new());
+        let (mut output, mut socket) = (Output::new(false, Timestamp(0)), Vec::new());
         output.hold("head".into());
         for (bytes, written) in [(HELD_BYTES_MAX, 0), (1, HELD_BYTES_MAX + 5)] {
             output.offer(&mut socket, &vec![0; bytes].into(), true, Timestamp(0));

@@ -38,6 +38,7 @@ pub use note::Note;
 pub use notice::{Acknowledgement, Notice, Progress};
 pub use opaque::Opaque;
 pub use session::{Frame, Profile, RequestId, Session, Transport};
+pub(crate) use shared_frame::Coding;
 pub use shared_frame::SharedFrame;
 
 /// The encoders of all protocols. This is the only list of protocols in the core.

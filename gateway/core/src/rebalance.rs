@@ -53,8 +53,6 @@ const QUIET_AFTER_LOSS: Duration = Duration::from_secs(30);
 
 /// Clients per second that a full gateway sends on without delay, even if none arrive elsewhere.
 const PROMPT_PER_S: u64 = 5;
-/// How long clients may be on their way after a gateway has shed them.
-const ON_THEIR_WAY: Duration = Duration::from_secs(5);
 
 /// Which clients a gateway makes connect again. Each includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -171,8 +169,6 @@ pub struct Rebalancer {
     /// Until when a gateway counts as added to the clients of this one.
     added_until: Timestamp,
     quiet_until: Timestamp,
-    /// Until when new clients may have been shed by some gateway.
-    shed_until: Timestamp,
 }
 
 impl Rebalancer {
@@ -192,7 +188,6 @@ impl Rebalancer {
             prompt: (u64::MAX, 0),
             added_until: Timestamp(0),
             quiet_until: Timestamp(0),
-            shed_until: Timestamp(0),
         }
     }
 
@@ -239,11 +234,6 @@ impl Rebalancer {
         };
         self.prompt.1 = left;
         Some(SendOn::Full)
-    }
-
-    /// Whether a new client may have been sent on or moved by some gateway just before.
-    pub fn may_have_been_shed(&self, now: Timestamp) -> bool {
-        now < self.shed_until
     }
 
     /// Lets time pass.
@@ -304,9 +294,6 @@ impl Rebalancer {
     fn note(&mut self, now: Timestamp, load: &GatewayLoad) {
         if load.state != State::Serving {
             self.keep_quiet(now + QUIET_AFTER_LOSS);
-        }
-        if load.sheds {
-            self.shed_until = now + ON_THEIR_WAY;
         }
     }
 

@@ -89,11 +89,3 @@ impl SharedAdmission {
         Some(locked.unwrap_or_else(PoisonError::into_inner))
     }
 }
-
-impl ConnectionPermit {
-    /// Whether some gateway may have sent this client on, or moved it.
-    pub(crate) fn may_have_been_shed(&self) -> bool {
-        let rebalancer = self.admission.rebalancer();
-        rebalancer.is_some_and(|rebalancer| rebalancer.may_have_been_shed(Timestamp::now()))
-    }
-}

@@ -17,7 +17,7 @@ use proto::error::ErrorCode;
 
 use super::Frontend;
 use crate::admission::Denial;
-use crate::connect::{Attempt, RefusalCause};
+use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
 use crate::core::history;
 use crate::core::token::Grant;
@@ -31,7 +31,7 @@ use parameters::{Stream, stream_parameters};
 
 /// The headers of each stream.
 const STREAM_HEAD: [(HeaderName, HeaderValue); 3] = [
-    (CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
+    (CONTENT_TYPE, HeaderValue::from_static(event_source::TYPE)),
     (CACHE_CONTROL, HeaderValue::from_static("no-store")),
     (
         HeaderName::from_static("x-accel-buffering"),
@@ -61,7 +61,8 @@ async fn connect(
     if request.method() != Method::GET {
         return Problem::method_not_allowed("GET, OPTIONS").into_response();
     }
-    let attempt = Attempt::new(context, request, Transport::Stream);
+    let mut attempt = Attempt::new(context, request, Transport::Stream);
+    attempt.always_sends_retry = true;
     let opened = open(&attempt, app.as_ref()).await;
     opened.unwrap_or_else(|problem| refuse(&attempt, app.as_deref(), problem))
 }
@@ -97,7 +98,6 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
                 forbidden,
                 user: grant.as_ref().and_then(Grant::user_channel),
                 valid_for: grant.map(|grant| grant.valid_for),
-                restores_retry: permit.may_have_been_shed(),
             });
             let client = Client::admitted(permit, app, session);
             Ok(attempt.hand_over(head, client).await)

@@ -29,6 +29,7 @@ use super::idle_timer::{CountingStream, IdleTimer};
 use super::{HEAD_BYTES_MAX, Routes, SHUTDOWN_TIMEOUT};
 use crate::config::Config;
 use crate::context::{HandOver, Slot};
+use crate::core::chunk;
 use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::tls;
@@ -198,7 +199,11 @@ impl Connection {
         };
         let (socket, tls) = parts.io.into_inner().stream.into_parts();
         let socket = worker::tune(&socket, &self.config.outbox).and_then(|()| socket.into_std());
-        match socket.and_then(|socket| Ok((socket, encode(handover.head)?))) {
+        let first_bytes = match handover.first_bytes {
+            bytes if handover.client.has_chunks => chunk::encode(&bytes),
+            bytes => bytes,
+        };
+        match socket.and_then(|socket| Ok((socket, encode(handover.head, &first_bytes)?))) {
             Ok((stream, head)) => {
                 let takeover = Takeover {
                     stream,
@@ -218,14 +223,15 @@ impl Connection {
     }
 }
 
-/// Encodes the head of a response. The end of an event stream is the end of its connection,
-/// so that the same bytes serve clients and proxies of HTTP/1.0 and 1.1.
-fn encode(mut head: axum::http::Response<()>) -> io::Result<Bytes> {
+/// Encodes the beginning of a response. A worker does not return a connection to the HTTP server, so
+/// the end of a stream is the end of its connection.
+fn encode(mut head: axum::http::Response<()>, first_bytes: &[u8]) -> io::Result<Bytes> {
     if !head.headers().contains_key(CONNECTION) {
         let close = HeaderValue::from_static("close");
         head.headers_mut().insert(CONNECTION, close);
     }
     let mut bytes = Vec::with_capacity(256);
     write_response(&mut bytes, &head).map_err(io::Error::other)?;
+    bytes.extend_from_slice(first_bytes);
     Ok(bytes.into())
 }

@@ -30,6 +30,7 @@ use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
 use crate::bridge::{self, LINGER};
 use crate::config::{Config, Http2};
 use crate::context::Handover;
+use crate::cors;
 use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::problem::Problem;
@@ -48,8 +49,8 @@ const SEND_BYTES: usize = 64 * 1_024;
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Open files of a pair of sockets.
 pub(crate) const PAIR_FILES: usize = 2;
-/// The first bytes of an event stream from a worker: an empty comment.
-const EMPTY_COMMENT: Bytes = Bytes::from_static(b":\n\n");
+/// The byte that a worker writes in place of the head of a response. The client does not receive it.
+const HEAD_MARKER: [u8; 1] = [0];
 
 /// Whether client and server agreed on HTTP/2 during the TLS handshake (RFC 7301).
 pub(super) fn is_agreed(stream: &tls::Stream) -> bool {
@@ -160,9 +161,11 @@ pub(super) async fn serve(
 impl Streams {
     /// Gives a stream to a worker.
     pub(super) async fn hand_over(&self, mut handover: Handover, since: Instant) -> Response {
+        // Without these headers, a browser takes a refusal for final.
+        let cors = cors::headers_of(handover.head.headers());
         if let Err(refusal) = handover.client.permit.reserve_files(PAIR_FILES) {
             self.metrics.count_limited(refusal.limiter, 1);
-            return Problem::from(refusal).into_response();
+            return (cors, Problem::from(refusal)).into_response();
         }
         match self.try_hand_over(handover, since).await {
             Ok(response) => response,
@@ -170,7 +173,7 @@ impl Streams {
                 // Clients must not be able to fill the log.
                 tracing::debug!(%error, "could not give a stream to a worker");
                 let message = format!("this stream cannot be served: {error}");
-                Problem::new(ErrorCode::OverCapacity, message).into_response()
+                (cors, Problem::new(ErrorCode::OverCapacity, message)).into_response()
             }
         }
     }
@@ -178,6 +181,7 @@ impl Streams {
     async fn try_hand_over(&self, handover: Handover, since: Instant) -> io::Result<Response> {
         let Handover {
             head,
+            first_bytes,
             client,
             upgrade,
         } = handover;
@@ -187,7 +191,10 @@ impl Streams {
         let takeover = Takeover {
             stream: far,
             tls: None,
-            head: upgrade.as_ref().map_or(EMPTY_COMMENT, |_| Bytes::new()),
+            head: match upgrade {
+                Some(_) => Bytes::new(),
+                None => [&HEAD_MARKER, &*first_bytes].concat().into(),
+            },
             leftover: Bytes::new(),
             client,
             since,
@@ -227,12 +234,10 @@ async fn event_stream(
     if begun.is_empty() {
         return Err(io::Error::other("the gateway is shutting down"));
     }
+    let begun = begun.freeze().slice(HEAD_MARKER.len()..);
     let (pieces, mut taken) = mpsc::channel::<Option<Bytes>>(1);
     tokio::spawn(async move {
-        if pump(near, begun.freeze(), &pieces, time_limit)
-            .await
-            .is_err()
-        {
+        if pump(near, begun, &pieces, time_limit).await.is_err() {
             end.notify_one();
         }
     });

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use proto::error::ErrorCode;
 use tower_service::Service;
 
+use crate::connect::event_source::EventSource;
 use crate::context::{Context, Slot};
 use crate::metrics::Metrics;
 use crate::problem::Problem;
@@ -56,11 +57,14 @@ impl Routes {
             }
         }
         head.extensions.insert(slot);
+        let event_source = EventSource::of(&head);
         let mut router = self.router.clone();
-        router
-            .call(Request::from_parts(head, body))
-            .await
-            .into_response()
+        let response = router.call(Request::from_parts(head, body)).await;
+        // Metrics have counted the status that other clients receive.
+        match event_source {
+            Some(event_source) => event_source.adapt(response.into_response()).await,
+            None => response.into_response(),
+        }
     }
 }
 

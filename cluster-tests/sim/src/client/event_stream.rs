@@ -4,6 +4,7 @@
 //! block. A position that changes without a publication or a gap is recorded as a new attachment,
 //! which the invariants reject unless it has passed no message.
 
+use gateway_core::protocol::sse::POSITION;
 use proto::channel::ChannelKey;
 use proto::position::{Offset, Position};
 use serde_json::Value;
@@ -12,9 +13,13 @@ use super::{parse_gap, received_order};
 use crate::trace::{Channel, Connection, Fact, Order, Trace};
 use crate::workload::{CACHE, channel_number, channel_of};
 
-/// The subscriptions of a stream, in the order of their names.
 #[derive(Debug)]
-pub(super) struct EventStream(Vec<Subscription>);
+pub(super) struct EventStream {
+    /// In the order of their names.
+    subscriptions: Vec<Subscription>,
+    /// Whether the next block only repeats the cursor, as the first one does if several channels resume.
+    expects_own_cursor: bool,
+}
 
 #[derive(Debug)]
 struct Subscription {
@@ -45,28 +50,38 @@ impl EventStream {
             is_attached: false,
             rewinds,
         };
-        Self(channels.iter().map(subscription).collect())
+        let resumes = channels.iter().any(|(_, cursor)| cursor.is_some());
+        Self {
+            subscriptions: channels.iter().map(subscription).collect(),
+            expects_own_cursor: resumes && channels.len() > 1,
+        }
     }
 
     /// Records a block.
     pub(super) fn receive(&mut self, block: &str, trace: &mut Trace) {
         let field = |name| block.lines().find_map(|line| line.strip_prefix(name));
-        let Some(id) = field("id: ") else {
-            return assert!(field("data: ").is_none(), "data without an id: {block}");
-        };
+        let id = field("id: ").expect("each block has an id");
         let cursor: Vec<Option<Position>> = id.split(',').map(|part| part.parse().ok()).collect();
-        assert_eq!(cursor.len(), self.0.len(), "the id has all channels: {id}");
-        // A block without data announces a branch, or that all channels are attached.
+        assert_eq!(
+            cursor.len(),
+            self.subscriptions.len(),
+            "the id has all channels: {id}"
+        );
+        let data = field("data: ").expect("each block has data");
+        if std::mem::take(&mut self.expects_own_cursor) {
+            return assert_eq!(field("event: "), Some(POSITION), "the first block");
+        }
+        // A position announces a branch, or that channels are attached.
         let mut are_attached = false;
-        if let Some(data) = field("data: ") {
+        if field("event: ") != Some(POSITION) {
             self.receive_data(field("event: "), data, &cursor, trace);
         } else {
-            let mut known = self.0.iter().zip(&cursor);
+            let mut known = self.subscriptions.iter().zip(&cursor);
             are_attached = known.all(|(subscription, position)| {
                 position.is_some_and(|new| subscription.position.unwrap_or(new).epoch == new.epoch)
             });
         }
-        for (subscription, position) in self.0.iter_mut().zip(cursor) {
+        for (subscription, position) in self.subscriptions.iter_mut().zip(cursor) {
             if subscription.position != position || are_attached && !subscription.is_attached {
                 subscription.attach(position.expect("an id keeps its positions"), trace);
             }
@@ -87,8 +102,8 @@ impl EventStream {
         };
         let channel = message["channel"]
             .as_str()
-            .map_or(self.0[0].channel, channel_number);
-        let mut subscriptions = self.0.iter_mut().zip(cursor);
+            .map_or(self.subscriptions[0].channel, channel_number);
+        let mut subscriptions = self.subscriptions.iter_mut().zip(cursor);
         let found = subscriptions.find(|(subscription, _)| subscription.channel == channel);
         let (subscription, position) = found.expect("the stream has this channel");
         let text = |name| message[name].as_str().expect("envelopes have this field");

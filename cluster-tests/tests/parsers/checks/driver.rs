@@ -58,6 +58,7 @@ impl Driver {
             head: Default::default(),
             client: NewClient::Admitted(Arc::new(app), session.into()),
             compresses: false,
+            has_chunks: false,
         };
         let client = worker.open(now, opening, &mut effects);
         let mut driver = Self {

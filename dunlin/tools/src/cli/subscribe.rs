@@ -272,7 +272,7 @@ impl Stream {
         loop {
             let bytes = next_bytes(&mut response, SILENCE).await?;
             for block in parser.feed(&bytes) {
-                // The first block has only an `id`. It confirms the subscription.
+                // The first block confirms the subscription.
                 if !std::mem::replace(was_live, true) {
                     reports
                         .send(Report::Note(format!(

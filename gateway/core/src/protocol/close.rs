@@ -147,6 +147,8 @@ pub enum Farewell {
         /// The code and the reason in the close frame. `None`: it has neither.
         close: Option<(u16, String)>,
     },
-    /// The end of a stream.
+    /// The end of a stream whose response is complete.
     Stream(Bytes),
+    /// The end of a stream that a client of HTTP/1.1 sees as a lost connection.
+    BrokenStream(Bytes),
 }

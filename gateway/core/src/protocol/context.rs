@@ -192,7 +192,7 @@ pub enum Metric {
 }
 
 impl Context<'_> {
-    /// Queues bytes for the client. They must have the framing of its transport. They are never
+    /// Queues bytes for the client. For a WebSocket they must be whole frames. They are never
     /// compressed, because that would cost time for each client.
     pub fn send(&mut self, bytes: Bytes) {
         self.output.push(bytes, self.now);
@@ -208,14 +208,19 @@ impl Context<'_> {
     /// Queues the shared frame of a broadcast, if it has one. This does not count as a delivery.
     pub fn send_broadcast(&mut self, broadcast: &Broadcast, encoding: Encoding) {
         if let Encoded::Frame(frame) = broadcast.encoded(encoding) {
-            let (bytes, _) = frame.for_client(self.deflater.as_deref_mut());
-            self.send(bytes.clone());
+            self.send_shared(frame);
         }
+    }
+
+    fn send_shared(&mut self, frame: &SharedFrame) {
+        let deflater = self.deflater.as_deref_mut();
+        self.output.push_shared(frame, deflater, self.now);
+        self.writes.has_queued = true;
     }
 
     /// Sends a publication from a filter, and counts it.
     pub fn deliver(&mut self, frame: &SharedFrame) {
-        let (frame, saved) = frame.for_client(self.deflater.as_deref_mut());
+        let (frame, saved) = frame.for_client(self.output.coding(self.deflater.as_deref_mut()));
         match self
             .output
             .offer(self.socket, frame, self.writes.is_direct, self.now)
@@ -231,10 +236,10 @@ impl Context<'_> {
 
     /// Sends a publication from a filter as shared bytes and a trailer for this client, in one
     /// write. Only the shared bytes are counted.
-    pub fn deliver_with(&mut self, shared: &Bytes, trailer: Bytes) {
-        self.writes.delivered.add(shared);
-        self.send(shared.clone());
-        self.send(trailer);
+    pub fn deliver_with(&mut self, shared: &SharedFrame, trailer: String) {
+        self.writes.delivered.add(shared.plain());
+        self.send_shared(shared);
+        self.output.push(trailer, self.now);
     }
 
     /// Lets the response of a stream begin, with all that was queued so far.

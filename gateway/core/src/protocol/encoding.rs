@@ -1,8 +1,6 @@
 //! The forms in which subscribers receive a [`Broadcast`]. Each is computed once, and an
 //! [`Encoding`] is its index in the cache of the broadcast.
 
-use bytes::Bytes;
-
 use super::{Opaque, PROTOCOLS, SharedFrame};
 use crate::broadcast::Broadcast;
 
@@ -24,7 +22,7 @@ pub enum Encoded {
     /// Bytes for the socket, with their framing. They count as a delivery.
     Frame(SharedFrame),
     /// Bytes that only carry the new position, in place of a step that subscribers do not receive.
-    Position(Bytes),
+    Position(SharedFrame),
     /// Subscribers receive nothing.
     Nothing,
     /// A value from which the [filter](super::Session::filter) of each session chooses the bytes.

@@ -53,7 +53,7 @@ impl Harness {
         let mut harness = Self {
             session,
             connection: Connection::new(id, Arc::new(app), &Limits::default(), now),
-            output: Output::new(now),
+            output: Output::new(false, now),
             subscriptions: Channels(0),
             now,
         };

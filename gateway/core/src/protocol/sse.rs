@@ -6,6 +6,10 @@
 //! channels, the `id` contains all their positions in the order of their names, so it differs
 //! between connections.
 //!
+//! Each block has data: some libraries ignore the `id` of a block without data, and others pass such
+//! a block on as an empty message. So `retry` and comments stand before a block, or alone, and have
+//! no blank line of their own.
+//!
 //! Channel names have the [basic alphabet](proto::channel::Alphabet::Basic). Clients receive a
 //! binary payload as base64, and no tags.
 
@@ -24,15 +28,19 @@ pub(super) use broadcasts::ENCODERS;
 pub use session::{Request, session};
 
 /// A comment that prevents proxies from closing a quiet stream.
-pub const KEEP_ALIVE: &str = ":\n\n";
+pub const KEEP_ALIVE: &str = ":\n";
 
 /// How long a client waits before it connects to another gateway.
 pub const RETRY_SOON: Duration = Duration::from_millis(250);
 
-/// How long browsers wait by default.
-pub const RETRY_USUAL: Duration = Duration::from_secs(3);
+/// The shortest pause of a client that has lost its stream, or was refused.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The event that gives a client its position before it is moved.
+/// The time over which such clients are spread. They then wait 3 s on average, as browsers do by
+/// default.
+const PAUSE_SPREAD_MS: u64 = 4_000;
+
+/// The event that only gives a client its position.
 pub const POSITION: &str = "dunlin:position";
 
 /// Maximum number of channels of one stream. Each block contains the positions of all of them.
@@ -76,15 +84,35 @@ pub fn retry(pause: Duration) -> String {
     format!("retry: {}\n", pause.as_millis())
 }
 
-/// A whole stream that only makes its client connect again. It repeats the cursor, because by the
-/// standard a block without an `id` at the beginning of a stream resets it.
-pub fn send_on(delay: Option<Duration>, cursor: &[Option<Position>]) -> String {
-    let retry = retry(delay.unwrap_or(RETRY_SOON));
-    if cursor.iter().any(Option::is_some) {
-        retry + &tail(cursor)
-    } else {
-        retry + "\n"
+/// A block that only gives a client its position.
+pub fn position_block<'a>(cursor: impl IntoIterator<Item = &'a Option<Position>>) -> String {
+    body(POSITION, "{}") + &tail(cursor)
+}
+
+/// A pause of at least `wait`, which differs between clients.
+pub fn varied_pause(wait: Duration, random: u64) -> Duration {
+    wait.max(PAUSE_MIN) + Duration::from_millis(random % PAUSE_SPREAD_MS)
+}
+
+/// A whole stream that only makes its client connect again. It repeats the client's last `id`.
+pub fn return_later(pause: Duration, reason: &str, last_id: Option<&str>) -> String {
+    let mut stream = retry(pause);
+    push_field(&mut stream, "", &one_line(reason));
+    if let Some(id) = last_id.filter(|id| !id.is_empty()) {
+        stream += &body(POSITION, "{}");
+        push_field(&mut stream, "id", &one_line(id));
+        stream.push('\n');
     }
+    stream
+}
+
+/// A whole stream that makes its client connect to another gateway, after `delay` if there is one.
+pub fn send_on(delay: Option<Duration>, cursor: &[Option<Position>]) -> String {
+    let mut stream = retry(delay.unwrap_or(RETRY_SOON));
+    if cursor.iter().any(Option::is_some) {
+        stream += &position_block(cursor);
+    }
+    stream
 }
 
 /// Parses the last `id` of a stream with this number of channels.
@@ -190,6 +218,28 @@ mod tests {
             ),
             "event: gap\ndata: {\"channel\":\"room\",\"earliest\":1,\"latest\":\"000000000000000a-2\",\"reason\":\"epoch\"}\n"
         );
+    }
+
+    #[test]
+    fn a_stream_that_sends_its_client_away_has_no_block_without_data() {
+        let block = "event: dunlin:position\ndata: {}\nid: 000000000000000a-3\n\n";
+        let (second, cursor) = (Duration::from_secs(1), [Some(position(3))]);
+        assert_eq!(send_on(None, &[None]), "retry: 250\n");
+        assert_eq!(send_on(None, &cursor), format!("retry: 250\n{block}"));
+        let refused = |id| return_later(second, "full\n\ndata: x", id);
+        let first = "retry: 1000\n: full  data: x\n";
+        assert_eq!([refused(None), refused(Some(""))], [first; 2]);
+        assert_eq!(refused(Some("000000000000000a-3")), [first, block].concat());
+    }
+
+    #[test]
+    fn pauses_vary_over_four_seconds_after_the_wait() {
+        let pause = |secs, random| varied_pause(Duration::from_secs(secs), random).as_millis();
+        assert_eq!(
+            [pause(0, 0), pause(0, 3_999), pause(0, 4_000)],
+            [1_000, 4_999, 1_000]
+        );
+        assert_eq!(pause(30, 7), 30_007);
     }
 
     #[test]

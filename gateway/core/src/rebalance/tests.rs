@@ -130,7 +130,6 @@ fn a_gateway_with_room_never_sends_two_clients_on_in_a_row() {
     let mut pair = Pair::grown(Scope::New, 1_000);
     let sent_on = Some(SendOn::AboveShare);
     assert_eq!(pair.arrive(true), [sent_on, None, sent_on, None]);
-    assert!(pair.rebalancer.may_have_been_shed(pair.now));
     assert_eq!(pair.run(600), 0, "connected clients stay");
 }
 
@@ -140,7 +139,6 @@ fn nothing_happens_if_it_is_turned_off() {
     assert_eq!(pair.arrive(true), [None; 2]);
     assert_eq!(pair.arrive(false), [None; 2]);
     assert_eq!(pair.run(600), 0);
-    assert!(!pair.rebalancer.may_have_been_shed(pair.now));
 }
 
 #[test]

@@ -61,14 +61,14 @@ impl<S> Client<S> {
         socket: S,
         transport: Transport,
         compresses: bool,
+        output: Output,
         stage: Stage,
-        now: Timestamp,
     ) -> Self {
         let is_websocket = transport == Transport::WebSocket;
         assert!(is_websocket || !compresses, "only WebSockets compress");
         Self {
             socket,
-            output: Output::new(now),
+            output,
             websocket: is_websocket.then(|| Box::new(WebSocket::new(compresses))),
             compresses,
             stage,

@@ -23,6 +23,7 @@ use crate::broadcast::Broadcast;
 use crate::budget::Budget;
 use crate::connection::Connection;
 use crate::hub::Hub;
+use crate::output::Output;
 use crate::protocol::{Action, Encoded, Encoding, Farewell, Subscription, Transport};
 use crate::websocket::{Deflater, Inflater};
 use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
@@ -139,10 +140,12 @@ impl<S: io::Write> Clients<S> {
             head,
             client,
             compresses,
+            has_chunks,
         }: Opening<S>,
         remote: &Remote,
     ) -> ConnectionIndex {
         let now = self.now;
+        let output = Output::new(has_chunks, now);
         let index = match client {
             NewClient::Admitted(app, session) => {
                 let transport = session.profile().transport;
@@ -150,7 +153,7 @@ impl<S: io::Write> Clients<S> {
                 self.last_id.number += WORKERS_MAX as u64;
                 let connection = Connection::new(self.last_id, app, &self.config.limits, now);
                 let stage = Stage::Open(OpenClient::new(connection, session));
-                let client = Client::new(socket, transport, compresses, stage, now);
+                let client = Client::new(socket, transport, compresses, output, stage);
                 let index = self.insert(hub, client, head);
                 self.observe_open(index, remote);
                 self.call(hub, index, |session, context| session.open(context));
@@ -159,10 +162,10 @@ impl<S: io::Write> Clients<S> {
             NewClient::Refused(farewell) => {
                 let transport = match farewell {
                     Farewell::WebSocket { .. } => Transport::WebSocket,
-                    Farewell::Stream(_) => Transport::Stream,
+                    Farewell::Stream(_) | Farewell::BrokenStream(_) => Transport::Stream,
                 };
                 let stage = Stage::Closing { since: now };
-                let client = Client::new(socket, transport, compresses, stage, now);
+                let client = Client::new(socket, transport, compresses, output, stage);
                 let index = self.insert(hub, client, head);
                 self.send_farewell(index, farewell);
                 index
@@ -172,9 +175,12 @@ impl<S: io::Write> Clients<S> {
         index
     }
 
-    fn insert(&mut self, hub: &Hub, mut client: Client<S>, mut head: Bytes) -> ConnectionIndex {
-        if client.transport() == Transport::Stream && client.open().is_some() {
-            client.output.hold(std::mem::take(&mut head));
+    fn insert(&mut self, hub: &Hub, mut client: Client<S>, head: Bytes) -> ConnectionIndex {
+        let is_held = client.transport() == Transport::Stream && client.open().is_some();
+        if is_held {
+            client.output.hold(head);
+        } else if !head.is_empty() {
+            client.output.outbox.push(head);
         }
         let index = u32::try_from(self.table.insert(client))
             .expect("a worker has fewer than 2^32 connections");
@@ -188,7 +194,9 @@ impl<S: io::Write> Clients<S> {
             0,
             "a client leaves with its subscriptions"
         );
-        self.send(index, head);
+        if !is_held {
+            self.mark_dirty(index);
+        }
         index
     }
 
@@ -262,7 +270,13 @@ impl<S: io::Write> Clients<S> {
         encoding: Encoding,
     ) {
         match broadcast.try_encoded(encoding) {
-            Some(Encoded::Frame(frame)) => self.send(index, frame.plain().clone()),
+            Some(Encoded::Frame(frame)) => {
+                let now = self.now;
+                if let Some(client) = self.get_mut(index) {
+                    client.output.push_shared(frame, None, now);
+                    self.mark_dirty(index);
+                }
+            }
             Some(_) => {}
             None => self.close_after_panic(index),
         }

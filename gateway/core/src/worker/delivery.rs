@@ -2,8 +2,8 @@
 //!
 //! For a subscription without a filter, the loop over recipients reads the shared bytes of its
 //! encoding and writes them. It does not call the session, and takes no lock. It allocates only if
-//! an outbox must grow. The first recipient that needs the bytes encodes them, and the first with
-//! compression compresses them.
+//! an outbox must grow. The first recipient that needs the bytes encodes them. They are compressed,
+//! or put into a chunk, only once too.
 
 use std::io;
 use std::sync::Arc;
@@ -148,7 +148,7 @@ impl<S: io::Write> Delivery<'_, S> {
                 shared => shared.flatten(),
             };
             if let Some(Encoded::Frame(frame)) = shared {
-                let (frame, saved) = frame.for_client(deflater);
+                let (frame, saved) = frame.for_client(client.output.coding(deflater));
                 if client
                     .output
                     .offer(&mut client.socket, frame, is_direct, now)
@@ -168,8 +168,8 @@ impl<S: io::Write> Delivery<'_, S> {
                 counts.add(transport, sent, saved);
                 counts.gone += u64::from(self.clients.get(index).is_none());
             } else {
-                if let Some(Encoded::Position(bytes)) = shared {
-                    client.output.push(bytes.clone(), now);
+                if let Some(Encoded::Position(frame)) = shared {
+                    client.output.push_shared(frame, None, now);
                 }
                 open.progress.skip_to(broadcast.position());
             }

@@ -56,6 +56,8 @@ pub struct Opening<S> {
     pub client: NewClient,
     /// Whether it is a WebSocket whose handshake has agreed on compression.
     pub compresses: bool,
+    /// Whether it is a stream whose head announces chunks.
+    pub has_chunks: bool,
 }
 
 /// What a route has decided about a client.

@@ -82,8 +82,8 @@ impl MoveOrder {
             && self.readmits(open.connection.app())
     }
 
-    /// Whether the limits of an app let its clients in again. A browser gives up on a stream after a
-    /// refusal.
+    /// Whether the limits of an app let its clients in again. Otherwise they would stay away for longer
+    /// than the history lasts.
     fn readmits(&self, app: &App) -> bool {
         let connections = self.connections_of_apps.get(&app.id).copied();
         let connections = f64::from(connections.unwrap_or_default());

@@ -18,6 +18,7 @@ use crate::workers::Workers;
 
 mod compression;
 mod crowd;
+mod event_streams;
 mod evidence;
 mod moving;
 mod panics;
@@ -66,6 +67,8 @@ pub(crate) struct Bench {
     counts: bool,
     /// Whether new clients have compression.
     compresses: bool,
+    /// Whether new clients are streams of HTTP/1.1.
+    has_chunks: bool,
 }
 
 impl Bench {
@@ -101,6 +104,7 @@ impl Bench {
             effects: Vec::new(),
             counts: false,
             compresses: false,
+            has_chunks: false,
         }
     }
 
@@ -112,6 +116,7 @@ impl Bench {
             head: Bytes::new(),
             client,
             compresses: self.compresses,
+            has_chunks: self.has_chunks,
         };
         (self.worker.open(NOW, opening, &mut self.effects), socket)
     }
@@ -142,7 +147,6 @@ impl Bench {
             user: None,
             envelope: false,
             valid_for,
-            restores_retry: false,
         };
         self.admit(app, sse::session(request))
     }

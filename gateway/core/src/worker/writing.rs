@@ -148,7 +148,6 @@ mod tests {
             user: None,
             envelope: false,
             valid_for: None,
-            restores_retry: false,
         };
         let (_, socket) = bench.admit(app(), sse::session(request));
         let Some(edge::Input::Follow { worker, follow, .. }) = bench.worker.next_for_edge() else {

@@ -21,7 +21,7 @@ use super::messages::EmulationRequest;
 use super::{Form, Opening, Route, check_format, owners, session};
 use crate::admission::Denial;
 use crate::body::read_body;
-use crate::connect::{Attempt, RefusalCause, websocket};
+use crate::connect::{Attempt, RefusalCause, event_source, websocket};
 use crate::context::Context;
 use crate::core::token::keyed;
 use crate::core::websocket::MESSAGE_BYTES_MAX;
@@ -201,7 +201,7 @@ async fn open_stream(
     headers.insert(
         CONTENT_TYPE,
         HeaderValue::from_static(match form {
-            _ if is_events => "text/event-stream",
+            _ if is_events => event_source::TYPE,
             Form::StreamProtobuf => OCTETS,
             _ => "application/x-ndjson",
         }),
@@ -215,8 +215,9 @@ async fn open_stream(
             .await),
         // On the same connection, the next attempt would reach this gateway again.
         Err(Denial::SentOn(_)) => {
-            let (Farewell::Stream(last) | Farewell::WebSocket { last, .. }) =
-                attempt.farewell(session, &Close::rebalanced());
+            let (Farewell::Stream(last)
+            | Farewell::BrokenStream(last)
+            | Farewell::WebSocket { last, .. }) = attempt.farewell(session, &Close::rebalanced());
             Ok((head, [(CONNECTION, "close")], last).into_response())
         }
         Err(Denial::Refused(refusal)) => Err(refusal.into()),

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use proto::outcome::Outcome;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use super::Mastodon;
 use crate::admission::Denial;
-use crate::connect::{Attempt, RefusalCause};
+use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
 use crate::core::worker::Transport;
 use crate::protocol::mastodon::message::Format;
@@ -146,12 +146,7 @@ impl Call {
     }
 
     async fn event_stream(&self) -> Result<Response, Refusal> {
-        let Parts {
-            method,
-            uri,
-            version,
-            ..
-        } = &self.attempt.request;
+        let Parts { method, uri, .. } = &self.attempt.request;
         let name = self
             .query
             .stream_at(uri.path())
@@ -165,29 +160,19 @@ impl Call {
         if let Some(question) = stream.question {
             stream.allow(self.instance.ask(question).await?);
         }
-        let mut head = respond(
+        let head = respond(
             200,
-            &[
-                (TYPE, "text/event-stream"),
-                NOT_STORED,
-                COMMON[0],
-                COMMON[1],
-            ],
+            &[(TYPE, event_source::TYPE), NOT_STORED, COMMON[0], COMMON[1]],
             "",
         );
-        let format = match *version {
-            _ if method == Method::HEAD => return Ok(head),
-            Version::HTTP_11 => {
-                add(head.headers_mut(), &[("transfer-encoding", "chunked")]);
-                Format::Chunks
-            }
-            _ => Format::Lines,
-        };
+        if method == Method::HEAD {
+            return Ok(head);
+        }
         self.hand_over(
             head,
             Opening {
                 viewer,
-                format,
+                format: Format::EventStream,
                 stream: Some(Ok(stream)),
             },
         )

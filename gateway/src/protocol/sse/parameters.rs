@@ -33,10 +33,11 @@ fn is_last_event_id(name: &str) -> bool {
 }
 
 /// Combines all last event ids of a request: for each channel, the newest position counts. If
-/// two positions cannot be compared, the earlier id counts.
+/// two positions cannot be compared, the later id counts.
 fn newest_cursor(ids: &[Cow<'_, str>], channels: usize) -> Result<Vec<Option<Position>>, String> {
     let mut read = ids
         .iter()
+        .rev()
         .filter(|id| !id.is_empty())
         .map(|id| sse::cursor(id, channels));
     let Some(first) = read.next() else {
@@ -68,11 +69,7 @@ pub(super) fn stream_parameters(
     bounds: &Bounds,
 ) -> Result<Stream, (ErrorCode, String)> {
     let bad = |message: String| (ErrorCode::BadRequest, message);
-    // The header of an `EventSource` comes first.
-    let header = headers.get_all("last-event-id").iter();
-    let mut last_event_ids: Vec<Cow<'_, str>> = header
-        .map(|value| String::from_utf8_lossy(value.as_bytes()))
-        .collect();
+    let mut last_event_ids: Vec<Cow<'_, str>> = Vec::new();
     let mut channels: Vec<ChannelName> = Vec::new();
     let (mut envelope, mut rewind, mut token) = (false, None, None);
     for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
@@ -106,6 +103,9 @@ pub(super) fn stream_parameters(
             sse::CHANNELS_MAX
         )));
     }
+    // A URL can have a fixed start. Libraries append their own id to it, or send the header.
+    let header = headers.get_all("last-event-id").iter();
+    last_event_ids.extend(header.map(|value| String::from_utf8_lossy(value.as_bytes())));
     let cursor = newest_cursor(&last_event_ids, channels.len()).map_err(bad)?;
     Ok(Stream {
         channels,
@@ -165,7 +165,9 @@ mod tests {
         }
         // Positions of different epochs cannot be compared.
         let other = "last_event_id=0000000000000002-9";
-        assert_eq!(cursor(other, Some(one)), Ok(Some(1)));
+        assert_eq!(cursor(other, Some(one)), Ok(Some(1)), "the header");
+        let appended = format!("{other}&lastEventId={one}");
+        assert_eq!(cursor(&appended, None), Ok(Some(1)), "the last one");
         assert_eq!(cursor("last_event_id=x", Some(one)), Ok(Some(1)));
         assert_eq!(cursor("last_event_id=x", None), Err(ErrorCode::BadRequest));
     }

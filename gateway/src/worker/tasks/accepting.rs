@@ -66,6 +66,7 @@ impl Worker {
             head,
             client: client.opening,
             compresses: client.compresses,
+            has_chunks: client.has_chunks,
         };
         let client = self.call(|state| {
             let effects = &mut state.effects;

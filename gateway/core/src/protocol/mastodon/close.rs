@@ -13,9 +13,9 @@ pub(super) fn farewell(format: Format, close: &Close) -> Farewell {
             last: Bytes::new(),
             close: close_frame(close).map(|(code, reason)| (code, reason.to_owned())),
         },
-        _ if close.reason == CloseReason::Terminated => Farewell::Stream(format.encode("")),
+        _ if close.reason == CloseReason::Terminated => Farewell::Stream(Bytes::new()),
         // Without the last chunk, as from Mastodon: some clients reconnect only after an error.
-        Format::Chunks | Format::Lines => Farewell::Stream(Bytes::new()),
+        Format::EventStream => Farewell::BrokenStream(Bytes::new()),
     }
 }
 
@@ -24,9 +24,7 @@ pub(super) fn farewell(format: Format, close: &Close) -> Farewell {
 pub fn send_on(format: Format, delay: Option<Duration>) -> Farewell {
     match format {
         Format::WebSocket => farewell(format, &Close::rebalanced()),
-        Format::Chunks | Format::Lines => {
-            Farewell::Stream(format.encode(&sse::send_on(delay, &[])))
-        }
+        Format::EventStream => Farewell::BrokenStream(sse::send_on(delay, &[]).into()),
     }
 }
 

@@ -34,26 +34,22 @@ const FRAMES_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     WebSocket,
-    /// An event stream over HTTP/1.1.
-    Chunks,
-    /// An event stream over another version of HTTP.
-    Lines,
+    EventStream,
 }
 
 impl Format {
     pub(super) fn transport(self) -> Transport {
         match self {
             Self::WebSocket => Transport::WebSocket,
-            Self::Chunks | Self::Lines => Transport::Stream,
+            Self::EventStream => Transport::Stream,
         }
     }
 
-    /// Text as it is written. An empty text ends an event stream.
+    /// Text as it is written.
     pub fn encode(self, text: &str) -> Bytes {
         match self {
             Self::WebSocket => text_frame(text),
-            Self::Chunks => format!("{:x}\r\n{text}\r\n", text.len()).into(),
-            Self::Lines => text.to_owned().into(),
+            Self::EventStream => text.to_owned().into(),
         }
     }
 }

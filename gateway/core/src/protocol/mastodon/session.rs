@@ -195,7 +195,7 @@ impl Session for MastodonSession {
     fn due(&self, activity: &Activity) -> Duration {
         match self.format {
             Format::WebSocket => self.keepalive.due(ACTIVITY_TIMEOUT, activity),
-            Format::Chunks | Format::Lines => activity
+            Format::EventStream => activity
                 .until_head()
                 .unwrap_or_else(|| self.heartbeat_at.since(activity.now)),
         }

@@ -63,7 +63,8 @@ fn positioned(broadcast: &Broadcast) -> Encoded {
                 channel: channel.clone(),
                 position,
             }
-            .frame(),
+            .frame()
+            .into(),
         ),
         Content::Publication(publication) => {
             let text = encode::positioned(channel, publication, position);

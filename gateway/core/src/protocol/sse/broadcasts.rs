@@ -3,7 +3,7 @@
 use proto::publication::Body;
 use proto::surrogates;
 
-use super::{body, gap, tail};
+use super::{body, gap, position_block, tail};
 use crate::broadcast::{Broadcast, Content};
 use crate::protocol::{Encoded, Encoder, Encoding, pusher};
 
@@ -33,16 +33,16 @@ pub(in crate::protocol) const ENCODERS: &[Encoder] = &[
     },
 ];
 
-/// Whether a stream needs a new `id` although it receives no event: the epoch has changed.
+/// Whether a stream needs a new `id` although it receives no publication: the epoch has changed.
 pub(super) fn is_branch(broadcast: &Broadcast) -> bool {
     matches!(broadcast.body(), Some(Body::Branch(_)))
 }
 
 fn block(broadcast: &Broadcast) -> Encoded {
-    let id = tail([&Some(broadcast.position())]);
+    let cursor = [Some(broadcast.position())];
     match fields(broadcast) {
-        Some(fields) => Encoded::Frame((fields + &id).into()),
-        None if is_branch(broadcast) => Encoded::Position(id.into()),
+        Some(fields) => Encoded::Frame((fields + &tail(&cursor)).into()),
+        None if is_branch(broadcast) => Encoded::Position(position_block(&cursor).into()),
         None => Encoded::Nothing,
     }
 }

@@ -8,12 +8,12 @@ use proto::position::Position;
 use proto::time::Timestamp;
 
 use super::broadcasts::{BLOCK, BODY, ENVELOPE, is_branch};
-use super::{KEEP_ALIVE, POSITION, RETRY_SOON, RETRY_USUAL, body, retry, tail};
+use super::{KEEP_ALIVE, RETRY_SOON, position_block, retry, tail};
 use crate::broadcast::Broadcast;
 use crate::history::Rewind;
 use crate::protocol::{
-    Action, Activity, Close, CloseReason, Context, Encoding, Farewell, Notice, Profile, Progress,
-    Recover, Session, Subscription,
+    Action, Activity, Close, CloseReason, Context, Encoded, Encoding, Farewell, Notice, Profile,
+    Progress, Recover, Session, Subscription,
 };
 
 /// After how long without a write a stream receives a comment.
@@ -37,9 +37,6 @@ pub struct Request {
     pub envelope: bool,
     /// How long its token is valid.
     pub valid_for: Option<Duration>,
-    /// Whether the client may have been sent here with a short pause. It would keep that pause,
-    /// also during an outage.
-    pub restores_retry: bool,
 }
 
 #[derive(Debug)]
@@ -52,9 +49,8 @@ struct EventStream {
     /// Channels that are not acknowledged yet. The response begins after the last, so a client
     /// whose stream has opened misses nothing.
     pending: usize,
-    /// Whether the client has its position for certain. Some libraries ignore an `id` without data.
-    knows_cursor: bool,
-    restores_retry: bool,
+    /// Whether a channel has got its first position since the last [`position_block`].
+    has_new_position: bool,
     valid_for: Option<Duration>,
     rewind: Option<Rewind>,
     forbidden: Box<[ChannelName]>,
@@ -71,7 +67,6 @@ pub fn session(request: Request) -> Box<dyn Session> {
         user,
         envelope,
         valid_for,
-        restores_retry,
     } = request;
     assert_eq!(
         channels.len(),
@@ -87,11 +82,10 @@ pub fn session(request: Request) -> Box<dyn Session> {
         rewind,
         forbidden: forbidden.into(),
         user,
-        knows_cursor: cursor.iter().all(Option::is_some),
+        has_new_position: false,
         channels: channels.into(),
         cursor: cursor.into(),
         body: if envelope { ENVELOPE } else { BODY },
-        restores_retry,
         valid_for,
     })
 }
@@ -106,10 +100,12 @@ impl Session for EventStream {
     }
 
     fn open(&mut self, context: &mut Context<'_>) {
-        if self.restores_retry {
-            context.send(retry(RETRY_USUAL).into());
+        // One channel can replay before the last is attached. Some libraries add the rest of an event
+        // from their last connection to the first block, so that block must not be a publication.
+        if self.channels.len() > 1 && self.cursor.iter().any(Option::is_some) {
+            self.send_position(context);
         }
-        let is_filtered = self.channels.len() > 1 || self.body == ENVELOPE;
+        let is_filtered = self.is_filtered();
         let encoding = if is_filtered { self.body } else { BLOCK };
         if let Some(user) = self.user.take() {
             context.act(Action::Subscribe(Subscription {
@@ -136,22 +132,20 @@ impl Session for EventStream {
         match notice {
             Notice::Subscribed(acknowledgement) => {
                 self.set(acknowledgement.channel, acknowledgement.position);
-                self.pending = self.pending.saturating_sub(1);
-                // An `id` without data: a client that loses the connection before the first
-                // publication can still resume.
-                if self.pending == 0 {
-                    context.release_head();
-                    context.send(self.id());
+                // A client that resumes does not receive the retained publication. So it must not
+                // have a position before it has that publication.
+                let is_cached_next = acknowledgement.recovered.is_none()
+                    && context.rules(acknowledgement.channel).is_cache;
+                if !is_cached_next {
+                    self.attached(context);
                 }
             }
-            Notice::Cached {
-                broadcast: Some(broadcast),
-                ..
-            } => {
-                if let Some(body) = broadcast.frame(self.body) {
-                    context.send(body.clone());
-                    context.send(self.id());
+            Notice::Cached { broadcast, .. } => {
+                if let Some(broadcast) = broadcast.filter(|kept| kept.frame(self.body).is_some()) {
+                    context.send_broadcast(broadcast, self.body);
+                    context.send(tail(&self.cursor).into());
                 }
+                self.attached(context);
             }
             Notice::NotJoined { code, .. } => {
                 let close = Close::new(CloseReason::GoingAway, code.as_str());
@@ -169,11 +163,10 @@ impl Session for EventStream {
             return;
         }
         self.set(&broadcast.key.channel, Some(broadcast.position()));
-        if let Some(body) = broadcast.frame(self.body) {
-            self.knows_cursor = true;
-            context.deliver_with(body, self.id());
+        if let Encoded::Frame(body) = broadcast.encoded(self.body) {
+            context.deliver_with(body, tail(&self.cursor));
         } else if is_branch(broadcast) {
-            context.send(self.id());
+            self.send_position(context);
         }
     }
 
@@ -195,7 +188,11 @@ impl Session for EventStream {
             )));
         } else if until_comment(&activity).is_zero() {
             context.release_head();
-            context.send(Bytes::from_static(KEEP_ALIVE.as_bytes()));
+            if self.has_new_position {
+                self.send_position(context);
+            } else {
+                context.send(Bytes::from_static(KEEP_ALIVE.as_bytes()));
+            }
         }
     }
 
@@ -203,31 +200,54 @@ impl Session for EventStream {
         self.valid_for.map(|valid_for| opened_at + valid_for)
     }
 
-    fn farewell(&self, _close: &Close) -> Farewell {
+    fn farewell(&self, close: &Close) -> Farewell {
+        // What waited for a slow client is dropped, possibly between the data of a block and its
+        // `id`. At a complete end, some libraries would pass that part on as an event.
+        if close.reason == CloseReason::OverCapacity && self.is_filtered() {
+            return Farewell::BrokenStream(Bytes::new());
+        }
         Farewell::Stream(Bytes::new())
     }
 }
 
 impl EventStream {
+    /// Whether its blocks differ from those of other streams.
+    fn is_filtered(&self) -> bool {
+        self.channels.len() > 1 || self.body == ENVELOPE
+    }
+
     fn set(&mut self, channel: &ChannelName, position: Option<Position>) {
         if let Ok(at) = self.channels.binary_search(channel) {
+            self.has_new_position |= self.cursor[at].is_none();
             self.cursor[at] = position;
         }
     }
 
-    fn id(&self) -> Bytes {
-        tail(&self.cursor).into()
+    /// A channel is acknowledged. With its position, a client that loses the connection before the
+    /// first publication can resume.
+    fn attached(&mut self, context: &mut Context<'_>) {
+        self.pending = self.pending.saturating_sub(1);
+        if self.pending == 0 || self.has_new_position && !context.activity().is_held {
+            context.release_head();
+            self.send_position(context);
+        }
     }
 
-    /// Makes the client return soon, and with its position.
-    fn last_block(&mut self, progress: Progress) -> String {
-        if let (Progress::Skipped(position), [only]) = (progress, &mut *self.cursor) {
-            *only = Some(position);
-        }
-        if self.knows_cursor || progress == Progress::Delivered {
-            retry(RETRY_SOON) + "\n"
-        } else {
-            retry(RETRY_SOON) + &body(POSITION, "{}") + &tail(&self.cursor)
+    fn send_position(&mut self, context: &mut Context<'_>) {
+        self.has_new_position = false;
+        context.send(position_block(&self.cursor).into());
+    }
+
+    /// Makes the client return soon, and with its latest position.
+    fn last_block(&self, progress: Progress) -> String {
+        let soon = retry(RETRY_SOON);
+        match progress {
+            Progress::Skipped(position) if !self.is_filtered() => {
+                soon + &position_block(&[Some(position)])
+            }
+            // The session has not seen the positions of the shared blocks.
+            Progress::Delivered if !self.is_filtered() => soon,
+            _ => soon + &position_block(&self.cursor),
         }
     }
 }

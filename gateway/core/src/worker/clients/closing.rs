@@ -128,8 +128,9 @@ impl<S: io::Write> Clients<S> {
     }
 
     pub(super) fn send_farewell(&mut self, index: ConnectionIndex, farewell: Farewell) {
+        let is_complete = matches!(farewell, Farewell::Stream(_));
         let last = match farewell {
-            Farewell::Stream(last) => last,
+            Farewell::Stream(last) | Farewell::BrokenStream(last) => last,
             Farewell::WebSocket { last, close } => {
                 let mut output = last.to_vec();
                 if let Some(websocket) = self
@@ -145,6 +146,9 @@ impl<S: io::Write> Clients<S> {
             }
         };
         self.send(index, last);
+        if let Some(client) = self.get_mut(index).filter(|_| is_complete) {
+            client.output.complete();
+        }
         self.mark_dirty(index);
     }
 

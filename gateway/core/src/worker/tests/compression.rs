@@ -1,7 +1,7 @@
 //! Clients with permessage-deflate.
 
 use super::*;
-use crate::protocol::Encoded;
+use crate::protocol::{Coding, Encoded};
 use crate::websocket::MESSAGE_BYTES_MAX;
 use crate::websocket::tests::{deflated, masked_frame};
 
@@ -70,7 +70,10 @@ fn encrypted_channels_are_not_compressed() {
         let Encoded::Frame(frame) = broadcast.encoded(pusher::PLAIN) else {
             panic!("a message has a frame");
         };
-        assert_eq!(frame.for_client(Some(&mut Default::default())).0[0], first);
+        assert_eq!(
+            frame.for_client(Coding::Deflate(&mut Default::default())).0[0],
+            first
+        );
     }
 }
 

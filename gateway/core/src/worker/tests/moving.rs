@@ -80,7 +80,7 @@ fn a_stream_without_an_event_gets_its_position_as_one() {
     early.take(usize::MAX);
     let late = bench.stream(app(), None);
     assert_eq!(bench.moves(9, order(Scope::Resuming)), [true, true]);
-    assert_eq!(early.take(0), "retry: 250\n\n");
+    assert_eq!(early.take(0), "retry: 250\n");
     let position = format!("event: dunlin:position\ndata: {{}}\nid: {}\n\n", at(1));
     assert_eq!(late.take(0), format!("retry: 250\n{position}"));
 }
@@ -160,9 +160,11 @@ fn a_client_that_has_come_back_stays() {
 fn clients_of_mastodon_are_sent_on_in_their_own_protocol() {
     let mut bench = Bench::new(Slow::Disconnect);
     let delay = Some(Duration::from_secs(1));
-    let (_, stream) = bench.open(NewClient::Refused(send_on(Format::Chunks, delay)));
+    bench.has_chunks = true;
+    let (_, stream) = bench.open(NewClient::Refused(send_on(Format::EventStream, delay)));
+    bench.has_chunks = false;
     bench.run();
-    assert_eq!(stream.take(0), "d\r\nretry: 1000\n\n\r\n");
+    assert_eq!(stream.take(0), "c\r\nretry: 1000\n\r\n");
     assert_eq!(bench.worker.connections(), 0);
     let (_, socket) = bench.open(NewClient::Refused(send_on(Format::WebSocket, None)));
     bench.run();

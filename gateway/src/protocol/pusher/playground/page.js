@@ -255,7 +255,7 @@ function openWebSocket(key, channel, panel) {
 }
 
 /**
- * Connects by server-sent events. It reads the stream itself, because EventSource shows neither errors nor the first id.
+ * Connects by server-sent events. It reads the stream itself, because EventSource shows no errors.
  * @param {string} key @param {string} channel @param {Panel<string>} panel
  */
 function openEventStream(key, channel, panel) {

@@ -1,0 +1,142 @@
+//! The bytes of event streams, with and without chunks.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::retained::Retained;
+
+impl Bench {
+    /// Opens a stream without a cursor. The channels are ordered by name.
+    fn stream_of(&mut self, channels: &[&str]) -> (ConnectionIndex, Socket) {
+        let request = sse::Request {
+            channels: channels.iter().map(|name| name.parse().unwrap()).collect(),
+            cursor: vec![None; channels.len()],
+            rewind: None,
+            forbidden: Vec::new(),
+            user: None,
+            envelope: false,
+            valid_for: None,
+        };
+        self.admit(app(), sse::session(request))
+    }
+
+    /// The edge follows the next channel that the worker asks for.
+    fn attach_next(&mut self, now: Timestamp, kept: Option<Retained>) {
+        let Some(edge::Input::Follow {
+            worker,
+            follow,
+            key,
+            ..
+        }) = self.worker.next_for_edge()
+        else {
+            panic!("a channel waits");
+        };
+        let step = Step::Attached {
+            worker,
+            follow,
+            position: at(7),
+            kept,
+        };
+        let input = Input::Step(key, step);
+        self.worker.handle(now, input, &mut self.effects);
+        self.run();
+    }
+}
+
+fn position(id: &str) -> String {
+    format!("event: dunlin:position\ndata: {{}}\nid: {id}\n\n")
+}
+
+/// The body in whole chunks, and whether the last chunk follows them.
+fn decoded(mut chunks: &str) -> (String, bool) {
+    let mut body = String::new();
+    while let Some((length, rest)) = chunks.split_once("\r\n") {
+        let (data, rest) = rest.split_at(usize::from_str_radix(length, 16).unwrap());
+        chunks = rest.strip_prefix("\r\n").expect("a chunk ends with CRLF");
+        if data.is_empty() {
+            assert_eq!(chunks, "", "nothing follows the last chunk");
+            return (body, true);
+        }
+        body += data;
+    }
+    assert_eq!(chunks, "");
+    (body, false)
+}
+
+#[test]
+fn a_quiet_stream_has_its_position_and_then_only_comments() {
+    let mut bench = Bench::new(Slow::Disconnect);
+    let (_, socket) = bench.stream_of(&["room"]);
+    bench.attach_next(NOW, None);
+    assert_eq!(socket.take(usize::MAX), position(&at(7).to_string()));
+    bench.tick(NOW + Duration::from_secs(30));
+    bench.run();
+    assert_eq!(socket.take(usize::MAX), ":\n");
+}
+
+#[test]
+fn a_stream_that_opens_without_all_channels_gets_each_position() {
+    let mut bench = Bench::new(Slow::Disconnect);
+    let (_, socket) = bench.stream_of(&["a", "b", "c"]);
+    bench.attach_next(NOW, None);
+    assert_eq!(socket.take(usize::MAX), "");
+    let (later, known) = (NOW + Duration::from_secs(7), at(7));
+    bench.tick(later);
+    bench.run();
+    assert_eq!(socket.take(usize::MAX), position(&format!("{known},-,-")));
+    bench.attach_next(later, None);
+    let expected = position(&format!("{known},{known},-"));
+    assert_eq!(socket.take(usize::MAX), expected);
+}
+
+#[test]
+fn the_retained_publication_comes_before_the_first_position() {
+    let body = Body::Message(Content::new("e", "last"));
+    let kept = Retained {
+        since: NOW,
+        epoch: Epoch(1),
+        publication: Arc::new(Publication::of_owner(Offset(7), body)),
+    };
+    let retained = format!("event: e\ndata: last\nid: {}\n\n", at(7));
+    for (kept, first) in [(Some(kept), &*retained), (None, "")] {
+        let mut bench = Bench::new(Slow::Disconnect);
+        let (_, socket) = bench.stream_of(&["cache-room"]);
+        bench.attach_next(NOW, kept);
+        let expected = first.to_owned() + &position(&at(7).to_string());
+        assert_eq!(socket.take(usize::MAX), expected);
+    }
+}
+
+proptest! {
+    /// A client reads at any speed, and may be disconnected for that.
+    #[test]
+    fn a_complete_stream_ends_with_a_whole_block(
+        has_two_channels: bool,
+        rounds in prop::collection::vec((0_usize..700, 0_usize..900), 1..12),
+    ) {
+        let channels = &["room", "second"][..=usize::from(has_two_channels)];
+        let mut bench = Bench::new(Slow::Disconnect);
+        let (_, plain) = bench.stream_of(channels);
+        bench.has_chunks = true;
+        let (client, socket) = bench.stream_of(channels);
+        bench.attach_all(NOW);
+        let mut chunks = String::new();
+        for (offset, (bytes, room)) in (1..).zip(rounds) {
+            chunks += &socket.take(room);
+            bench.worker.writable(client, &mut bench.effects);
+            bench.publish(offset, &"x".repeat(bytes));
+        }
+        let is_cut_off = bench.worker.clients.connection(client).is_none();
+        bench.worker.leave_now(NOW, CloseReason::GoingAway, &mut bench.effects);
+        chunks += &socket.take(usize::MAX);
+        bench.worker.writable(client, &mut bench.effects);
+        bench.run();
+
+        let (body, is_complete) = decoded(&(chunks + &socket.take(0)));
+        let whole = plain.take(0);
+        prop_assert_eq!(is_complete, !(is_cut_off && has_two_channels));
+        prop_assert!(whole.starts_with(&body));
+        prop_assert!(is_cut_off || whole == body);
+        prop_assert!(!is_complete || body.ends_with("\n\n"));
+    }
+}
