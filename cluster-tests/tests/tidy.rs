@@ -31,6 +31,36 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
+/// A protocol is a `Session` and a `Frontend`. The parts that serve all protocols import none of them.
+#[test]
+fn shared_code_names_no_protocol() {
+    let is_of_protocol = |path: &Path| {
+        let parts = ["protocol", "protocol.rs", "tests", "tests.rs"];
+        path.iter()
+            .any(|part| parts.iter().any(|name| part == *name))
+    };
+    let mut shared = files("gateway/core/src/worker", ".rs");
+    for folder in ["core/src/hub", "core/src/edge", "src/worker", "src/server"] {
+        shared.extend(files(&format!("gateway/{folder}"), ".rs"));
+        shared.push(repository().join(format!("gateway/{folder}.rs")));
+    }
+    shared.push(repository().join("gateway/core/src/worker.rs"));
+    shared.retain(|path| !is_of_protocol(path.strip_prefix(repository()).unwrap_or(path)));
+    assert!(shared.len() > 50, "some code was not found: {shared:?}");
+    for path in shared {
+        let text = read(&path);
+        let product = text.split("#[cfg(test)]\nmod tests {").next();
+        let statements = product.unwrap_or_default().split(';');
+        for statement in statements.filter_map(|text| Some(text.split_once("protocol::")?.1)) {
+            let mut words =
+                statement.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            let named =
+                words.find(|word| ["pusher", "centrifuge", "mastodon", "sse"].contains(word));
+            assert_eq!(named, None, "{} names a protocol", path.display());
+        }
+    }
+}
+
 /// Clippy keeps clocks and tasks out of pure code. This test keeps out all other IO.
 #[test]
 fn pure_code_imports_no_io() {

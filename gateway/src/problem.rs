@@ -87,6 +87,16 @@ impl Problem {
     }
 }
 
+/// The response to a request that is refused. `is_unread`: its body was not read.
+pub(crate) fn refused(problem: Problem, is_unread: bool) -> Response {
+    let problem = if is_unread {
+        problem.closing()
+    } else {
+        problem
+    };
+    problem.into_response()
+}
+
 /// A path as it can be part of a message.
 pub(crate) fn shown_path(path: &str) -> String {
     let visible = path.chars().filter(|char| !char.is_control());

@@ -16,6 +16,8 @@ pub const CACHE_AGE: Duration = Duration::from_secs(30 * 60);
 
 /// Prefix of the channel of a user; the user's id follows.
 const USER: &str = "#server-to-user-";
+/// Follows [`USER`] in the channel of a session.
+const SESSION: &str = "session ";
 
 /// Longest channel name of [`Alphabet::Basic`], in bytes.
 pub const CHANNEL_BYTES_MAX: usize = 200;
@@ -177,6 +179,12 @@ impl ChannelName {
         format!("{USER}{id}").parse().map_err(|_| InvalidUserId)
     }
 
+    /// The channel by which commands reach the connection that has this secret. Like that of a user,
+    /// no client can name it. `None`: the secret does not fit into a name.
+    pub fn of_session(secret: &str) -> Option<Self> {
+        Self::of_user(&format!("{SESSION}{secret}")).ok()
+    }
+
     /// The id of the user, if this is the channel of a user.
     pub fn user(&self) -> Option<&str> {
         self.0.strip_prefix(USER)
@@ -197,6 +205,13 @@ impl ChannelName {
     pub(crate) fn is_cache(&self) -> bool {
         self.base().starts_with("cache-")
     }
+}
+
+/// Whether a name is that of [a session](ChannelName::of_session). It contains a secret, so operators
+/// do not see it.
+pub fn is_session_channel(name: &str) -> bool {
+    name.strip_prefix(USER)
+        .is_some_and(|user| user.starts_with(SESSION))
 }
 
 /// A name without the id of a user. The channel of a Centrifuge session has a secret in its place.

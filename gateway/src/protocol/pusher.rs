@@ -22,10 +22,9 @@ use crate::connect::{Attempt, websocket};
 use crate::context::Context;
 use crate::core::worker::Transport;
 use crate::metrics::Metrics;
-use crate::problem::{Problem, shown_path};
+use crate::problem::{Problem, refused, shown_path};
 use crate::request::wants_websocket;
 use crate::server::counted;
-pub(super) use api::refused;
 
 #[derive(Debug)]
 pub(super) struct PusherFrontend;

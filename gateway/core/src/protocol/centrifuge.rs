@@ -33,9 +33,11 @@ mod session;
 mod subscribing;
 mod subscription;
 mod terms;
+#[cfg(test)]
+mod tests;
 
 pub(super) use broadcasts::ENCODERS;
 pub use form::Form;
-pub use orders::{Order, is_session_channel, session_channel};
+pub use orders::Order;
 pub use session::{Opening, session};
 pub use terms::Terms;

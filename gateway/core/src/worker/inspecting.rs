@@ -4,7 +4,7 @@
 use std::io;
 use std::ops::Range;
 
-use proto::channel::{ChannelKey, ChannelKind};
+use proto::channel::{ChannelKey, ChannelKind, is_session_channel};
 use proto::console::{Connection, Event, Kind, Operation, Subject, Subscription};
 use proto::error::ErrorCode;
 use proto::id::AppId;
@@ -14,7 +14,6 @@ use super::channels::Channels;
 use super::clients::{Clients, Ending};
 use super::{Transport, Worker};
 use crate::hub::Start;
-use crate::protocol::centrifuge::is_session_channel;
 use crate::workers::ConnectionIndex;
 
 /// Most subscriptions that are listed in a close, and in a list of connections.

@@ -22,8 +22,7 @@ use super::messages::{Error, StreamPosition};
 use super::{Route, check_format, owners};
 use crate::body::read_body;
 use crate::context::Context;
-use crate::problem::Problem;
-use crate::protocol::pusher;
+use crate::problem::{Problem, refused};
 use crate::publishing::check_rate;
 use crate::request::parameter;
 
@@ -69,7 +68,7 @@ pub(super) async fn handle(
     };
     answered
         .await
-        .unwrap_or_else(|problem| pusher::refused(problem, !body.is_end_stream()))
+        .unwrap_or_else(|problem| refused(problem, !body.is_end_stream()))
 }
 
 impl Api<'_> {

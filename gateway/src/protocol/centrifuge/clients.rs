@@ -9,12 +9,13 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use gateway_core::protocol::centrifuge::Order;
 use gateway_core::protocol::centrifuge::api::Publish;
-use gateway_core::protocol::centrifuge::{Order, session_channel};
 use hmac::Mac;
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::app::centrifuge::Settings;
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 
 use super::messages::EmulationRequest;
@@ -27,7 +28,7 @@ use crate::core::token::keyed;
 use crate::core::websocket::MESSAGE_BYTES_MAX;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
-use crate::problem::Problem;
+use crate::problem::{Problem, refused};
 use crate::protocol::{Close, Farewell, pusher};
 use crate::request::{origin, parameter, wants_websocket};
 use crate::worker::Client;
@@ -66,7 +67,7 @@ pub(super) async fn connect(
         (Some(form), Ok((app, settings))) => (form, app, settings),
         (_, Err(problem)) if route.key.is_some() => {
             context.record_connect(&head, &problem);
-            return pusher::refused(problem, !body.is_end_stream());
+            return refused(problem, !body.is_end_stream());
         }
         _ => return pusher::unknown_path(State(context), Request::from_parts(head, body)).await,
     };
@@ -233,7 +234,7 @@ pub(super) async fn emulate(
     let (head, body) = request.into_parts();
     let app = match route.app(&context, &head) {
         Ok((app, _)) => app,
-        Err(problem) => return pusher::refused(problem, !body.is_end_stream()),
+        Err(problem) => return refused(problem, !body.is_end_stream()),
     };
     if head.method == Method::OPTIONS {
         return preflight(Some(&app), &head.headers, "POST", "content-type");
@@ -262,7 +263,7 @@ async fn forward(context: &Context, app: &App, head: &Parts, body: Body) -> Resu
         .ok_or_else(|| Problem::new(ErrorCode::BadRequest, "expected session, node and data"))?;
     // An invented session must not make an owner create a channel.
     let Some(channel) =
-        session_channel(&request.session).filter(|_| is_session(app, &request.session))
+        ChannelName::of_session(&request.session).filter(|_| is_session(app, &request.session))
     else {
         return Ok(());
     };

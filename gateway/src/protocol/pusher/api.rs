@@ -12,8 +12,6 @@ mod listing;
 pub(super) mod publishing;
 mod users;
 
-pub(crate) use access::refused;
-
 /// The label of publishes that come by the API.
 pub(super) const SOURCE: &str = "http";
 

@@ -12,6 +12,7 @@ use proto::channel::ChannelName;
 use proto::console::Operation;
 use proto::presence::INFO_BYTES_MAX;
 
+use super::Terms;
 use super::access::{self, Verdict};
 use super::broadcasts::CHOSEN;
 use super::codes::{Refusal, disconnect, error};
@@ -21,7 +22,6 @@ use super::questions::{Answer, Ask, Found, Then};
 use super::requests::ProxyRequest;
 use super::session::{Centrifuge, Stage, Wait, ask};
 use super::subscription::Origin;
-use super::{Terms, session_channel};
 use crate::protocol::{Action, Context, Metric, Recover, RequestId, Subscription};
 use crate::token::{Grant, Purpose};
 
@@ -157,7 +157,7 @@ impl Centrifuge {
         let session = self.extras.as_ref().map(|extras| &extras.opening.session);
         let session = session
             .filter(|_| self.form.is_emulated())
-            .and_then(|id| session_channel(id));
+            .and_then(|id| ChannelName::of_session(id));
         let Stage::Connecting(connecting) = &mut self.stage else {
             return Ok(());
         };

@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use proto::app::centrifuge::Settings;
-use proto::channel::ChannelName;
 use proto::content::{Content, Keeping, Payload};
 use proto::time::UnixTime;
 use serde::Deserialize;
@@ -43,17 +42,6 @@ pub(super) struct Target {
     whitelist: Vec<String>,
     pub(super) disconnect: Option<Disconnect>,
     recover_since: Option<StreamPosition>,
-}
-
-/// The channel by which commands reach a session. Like that of a user, no client can name it.
-pub fn session_channel(session: &str) -> Option<ChannelName> {
-    ChannelName::of_user(&format!("session {session}")).ok()
-}
-
-/// Whether a name is that of a [`session_channel`]. It contains a secret, so operators do not see it.
-pub fn is_session_channel(name: &str) -> bool {
-    let user = name.strip_prefix(proto::channel::ChannelKind::User.prefix());
-    user.is_some_and(|user| user.starts_with("session "))
 }
 
 impl Order<'_> {

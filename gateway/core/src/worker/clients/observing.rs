@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use proto::channel::{ChannelKey, ChannelName};
+use proto::channel::{ChannelKey, ChannelName, is_session_channel};
 use proto::console::{Event, Kind, Operation, Subject};
 
 use super::Clients;
-use crate::protocol::centrifuge::is_session_channel;
 use crate::protocol::{Action, Note, Notice};
 use crate::worker::Effect;
 use crate::workers::ConnectionIndex;

@@ -137,13 +137,13 @@ fn a_trace_shows_what_becomes_of_each_delivery_to_its_connection() {
 
 #[test]
 fn the_secret_of_an_emulated_session_is_no_user_and_no_channel() {
-    use crate::protocol::{Action, Subscription, centrifuge};
+    use crate::protocol::{Action, Subscription};
 
     let mut bench = Bench::new(Slow::Disconnect);
     bench.worker.set_traces(vec![Subject::All]);
     let (client, _) = bench.connect();
     let secret = Subscription::new(
-        centrifuge::session_channel("hidden").unwrap(),
+        proto::channel::ChannelName::of_session("hidden").unwrap(),
         Default::default(),
     );
     let Worker {

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
 use proto::app::App;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
@@ -14,12 +13,6 @@ use crate::context::Context;
 use crate::problem::Problem;
 use crate::protocol::pusher::auth;
 use crate::request::bearer;
-
-/// A refusal before the body was read.
-pub(crate) fn refused(problem: Problem, unread: bool) -> Response {
-    let problem = if unread { problem.closing() } else { problem };
-    problem.into_response()
-}
 
 /// Authenticates a signed request. The signature covers the path or its alias.
 pub(super) fn authenticate(

@@ -20,9 +20,9 @@ use proto::namespace::Presence;
 use proto::surrogates;
 use serde_json::{Map, Value, json};
 
-use super::access::{authenticate, refused};
+use super::access::authenticate;
 use crate::context::Context;
-use crate::problem::Problem;
+use crate::problem::{Problem, refused};
 use crate::protocol::pusher::info::Info;
 use crate::request::parameter;
 

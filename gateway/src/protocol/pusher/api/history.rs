@@ -18,13 +18,13 @@ use proto::message::Read;
 use serde_json::{Value, json};
 
 use super::BODY_OVERHEAD;
-use super::access::{authenticate, check_body, refused, unknown_app};
+use super::access::{authenticate, check_body, unknown_app};
 use super::channel::{answer, channel_name};
 use crate::body::read_body;
 use crate::context::Context;
 use crate::core::history;
 use crate::cors;
-use crate::problem::Problem;
+use crate::problem::{Problem, refused};
 use crate::protocol::pusher::page;
 use crate::request::{bearer, origin};
 

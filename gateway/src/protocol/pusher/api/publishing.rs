@@ -17,14 +17,14 @@ use proto::outcome::{Operation, Outcome};
 use proto::position::Position;
 use serde_json::{Map, Value, json};
 
-use super::access::{check_body, refused, signed, unknown_app};
+use super::access::{check_body, signed, unknown_app};
 use super::events::{self, RequestKey};
 use super::{BODY_OVERHEAD, POSITION, SOURCE, channel};
 use crate::body::read_body;
 use crate::context::Context;
 use crate::core::limits::Limiter;
 use crate::core::{idempotency, token};
-use crate::problem::Problem;
+use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
 use crate::protocol::pusher::event::{self, Item};
 use crate::request::{bearer, origin};

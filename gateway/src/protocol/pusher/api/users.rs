@@ -16,10 +16,10 @@ use proto::error::ErrorCode;
 use serde_json::json;
 
 use super::BODY_OVERHEAD;
-use super::access::{authenticate, check_body, refused};
+use super::access::{authenticate, check_body};
 use crate::body::read_body;
 use crate::context::Context;
-use crate::problem::Problem;
+use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
 
 pub(super) fn routes() -> Router<Context> {
