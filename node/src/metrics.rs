@@ -16,6 +16,7 @@ use prometheus::{
     Counter, CounterVec, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec,
     IntGauge, IntGaugeVec, Opts, Registry, core::Collector,
 };
+use proto::node_state::Liveness;
 use proto::shard::ShardId;
 
 use crate::core::cluster::Row;
@@ -553,13 +554,16 @@ impl ClusterMetrics {
         let members = cluster.members();
         let stalled = members.values().filter(|member| member.is_stalled);
         self.stalled.set(stalled.count() as i64);
-        let state_of = |raft_id: &u64| gossip.get(raft_id).map_or("unknown", |r| r.state);
-        let alive = status.voters.iter().filter(|id| state_of(id) == "alive");
+        let state_of = |raft_id: &u64| gossip.get(raft_id).map_or(&Liveness::Unknown, |r| &r.state);
+        let alive = status
+            .voters
+            .iter()
+            .filter(|id| *state_of(id) == Liveness::Alive);
         self.voters_alive.set(alive.count() as i64);
         for state in GOSSIP_STATES {
             let count = members
                 .values()
-                .filter(|member| state_of(&member.registration.raft_id) == state);
+                .filter(|member| state_of(&member.registration.raft_id).as_str() == state);
             self.gossip
                 .with_label_values(&[state])
                 .set(count.count() as i64);

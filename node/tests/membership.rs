@@ -13,6 +13,7 @@ use prometheus::Registry;
 use proto::format::Format;
 use proto::id::NodeRef;
 use proto::namespace::Namespaces;
+use proto::node_state::{Liveness, RaftRole};
 use proto::shard::{ShardId, ShardMap};
 use proto_bus::{BusHandle, MemoryBus};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -221,10 +222,12 @@ async fn three_nodes_found_a_cluster_and_share_its_shards() {
     let complete = |snapshot: &MapSnapshot| {
         let members = &snapshot.members;
         members.len() == 4
-            && members.iter().all(|member| member.gossip == "alive")
             && members
                 .iter()
-                .filter(|member| member.role == "voter")
+                .all(|member| member.gossip == Liveness::Alive)
+            && members
+                .iter()
+                .filter(|member| member.role.raft == RaftRole::Voter)
                 .count()
                 == 2
             && members.iter().all(|member| member.version == "test")
@@ -328,7 +331,9 @@ async fn six_nodes_that_expect_three_found_one_cluster() {
     assert!(uuids.iter().all(|uuid| *uuid == uuids[0]), "{uuids:?}");
     let five_vote = |snapshot: &MapSnapshot| {
         let members = &snapshot.members;
-        let learners = members.iter().filter(|member| member.role == "learner");
+        let learners = members
+            .iter()
+            .filter(|member| member.role.raft == RaftRole::Learner);
         members.len() == 6 && learners.count() == 1
     };
     nodes[0].wait_for(five_vote).await;
@@ -458,7 +463,7 @@ async fn a_node_that_lost_its_disk_takes_its_old_place_as_a_new_node() {
         .await;
     let three_vote = |snapshot: &MapSnapshot| {
         let members = &snapshot.members;
-        members.len() == 3 && members.iter().all(|member| member.role != "learner")
+        members.len() == 3 && members.iter().all(|member| member.role.votes())
     };
     a.wait_for(three_vote).await;
     for node in [a, b, c] {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::channel::ChannelKey;
 use crate::compat::TERMINATE;
 use crate::id::{GatewayId, GatewayRef, Incarnation, NodeId, NodeRef};
+use crate::node_state::{Liveness, NodeRole};
 use crate::position::{Offset, Position};
 use crate::publication::{Body, Publication};
 use crate::shard::{Fence, MapUpdate, ShardId};
@@ -106,12 +107,10 @@ pub struct NodeInfo {
     pub zone: String,
     /// Whether it votes without owning shards.
     pub witness: bool,
-    /// `leader`, `voter` or `learner`, followed by `, drains`, `, off the bus` or
-    /// `, disk stalled` if the node gives its shards away.
-    pub role: String,
-    /// `alive`, `suspect` or `down`, according to gossip. Not used for decisions about
-    /// owners.
-    pub gossip: String,
+    /// What it does.
+    pub role: NodeRole,
+    /// Whether it runs.
+    pub gossip: Liveness,
     /// Number of shards that it owns.
     pub shards: u32,
     /// The version of the program, from gossip.

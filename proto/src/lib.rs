@@ -32,6 +32,7 @@ pub mod load;
 pub mod mastodon;
 pub mod message;
 pub mod namespace;
+pub mod node_state;
 pub mod outcome;
 pub mod pace;
 pub mod position;

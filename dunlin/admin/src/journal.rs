@@ -12,6 +12,7 @@ use admin_core::seen::leads;
 use node::Membership;
 use proto::id::NodeId;
 use proto::id::NodeRef;
+use proto::node_state::Liveness;
 use proto::subject::Address;
 use proto::time::UnixTime;
 use proto_bus::conditions::{self, of_processes::EVENTS_NOT_STORED};
@@ -102,7 +103,7 @@ pub async fn record(admin: Admin, membership: Arc<Membership>, me: NodeRef) {
         let others = snapshot
             .members
             .iter()
-            .filter(|node| node.name != me.id && node.gossip == "alive");
+            .filter(|node| node.name != me.id && node.gossip == Liveness::Alive);
         if let Some(oldest) = others.min_by_key(|node| node.incarnation)
             && let Some(after) = absence.take_if(|_| has_bus)
         {

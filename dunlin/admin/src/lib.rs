@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use access::guard;
 use actions::Change;
+use admin_core::api::NO_MEMBER;
 use admin_core::escape::one_line;
 use admin_core::journal::Journal;
 use admin_core::plans::Action;
@@ -439,7 +440,11 @@ fn decided(decided: Result<NodeRef, MemberError>, done: StatusCode) -> Response 
         Err(error) => error,
     };
     let status = match &error {
-        MemberError::NoMember(_) => StatusCode::NOT_FOUND,
+        // A process that is no node answers 404 too.
+        MemberError::NoMember(_) => {
+            let body = json!({ "code": NO_MEMBER, "error": error.to_string(), "status": 404 });
+            return (StatusCode::NOT_FOUND, Json(body)).into_response();
+        }
         MemberError::Refused(_) => StatusCode::CONFLICT,
         MemberError::Undecided(..) => StatusCode::SERVICE_UNAVAILABLE,
     };

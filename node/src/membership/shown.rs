@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::NodeInfo;
+use proto::node_state::{Liveness, NodeRole, RaftRole, Withdrawal};
 use proto::time::UnixTime;
 use tokio::sync::watch;
 
@@ -92,24 +93,24 @@ fn agreed(before: &MapSnapshot, cluster: &Cluster) -> Arc<Agreed> {
     Arc::new(Agreed::of(cluster, map))
 }
 
-/// The role of a member, in words.
-fn role(member: &Member, status: &RaftStatus) -> String {
+fn role(member: &Member, status: &RaftStatus) -> NodeRole {
     let raft_id = member.registration.raft_id;
-    let role = if status.leader == Some(raft_id) {
-        "leader"
+    let raft = if status.leader == Some(raft_id) {
+        RaftRole::Leader
     } else if status.voters.contains(&raft_id) {
-        "voter"
+        RaftRole::Voter
     } else {
-        "learner"
+        RaftRole::Learner
     };
-    let drains = if member.drains { ", drains" } else { "" };
-    let off_bus = if member.off_bus { ", off the bus" } else { "" };
-    let disk = if member.is_stalled {
-        ", disk stalled"
-    } else {
-        ""
-    };
-    format!("{role}{drains}{off_bus}{disk}")
+    let withdrawals = [
+        member.drains.then_some(Withdrawal::Drains),
+        member.off_bus.then_some(Withdrawal::OffBus),
+        member.is_stalled.then_some(Withdrawal::DiskStalled),
+    ];
+    NodeRole {
+        raft,
+        withdrawals: withdrawals.into_iter().flatten().collect(),
+    }
 }
 
 /// The members, for operators.
@@ -133,7 +134,7 @@ fn infos(cluster: &Cluster, status: &RaftStatus, gossip: &GossipStates) -> Vec<N
             zone: registration.zone.clone(),
             witness: registration.witness,
             role: role(member, status),
-            gossip: state.map_or("unknown", |state| state.state).into(),
+            gossip: state.map_or(Liveness::Unknown, |state| state.state.clone()),
             shards: shards.get(&own).copied().unwrap_or(0),
             version: state
                 .and_then(|state| state.report.as_ref())

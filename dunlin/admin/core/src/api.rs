@@ -9,3 +9,6 @@ pub mod inspect;
 pub mod jobs;
 pub mod shards;
 pub mod usage;
+
+/// The `code` of the error for a node that is not a member of the cluster.
+pub const NO_MEMBER: &str = "no_member";

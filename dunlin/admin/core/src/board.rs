@@ -98,8 +98,7 @@ pub(crate) fn mean_us(timing: &Timing) -> Option<u32> {
 
 impl Board {
     /// Takes a report.
-    pub fn receive(&mut self, now: Timestamp, mut report: Report) {
-        crate::compat::add_conditions(&mut report);
+    pub fn receive(&mut self, now: Timestamp, report: Report) {
         match report {
             Report::Node(name, vitals) => keep(&mut self.nodes, now, name, vitals),
             Report::Gateway(name, mut vitals) => {

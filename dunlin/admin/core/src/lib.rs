@@ -14,7 +14,6 @@ pub mod app_plan;
 pub mod board;
 pub mod bundle;
 pub mod channel;
-mod compat;
 pub mod console;
 mod delays;
 pub mod errand;

@@ -212,7 +212,7 @@ fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
     let responds = seen.responds(info);
     let heard = seen.board.nodes.get(&info.name);
     let vitals = heard.map(|heard| &heard.vitals);
-    let role = info.role.split(',').next().unwrap_or_default();
+    let role = info.role.raft.as_str();
     NodeRow {
         note: note([
             (!responds, "does not respond"),

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use proto::node_state::Liveness;
+
 use crate::api::inspect::Node;
 
 /// Most running nodes that stop together: five voters tolerate the loss of two.
@@ -62,9 +64,7 @@ impl PlannedPods<'_> {
         if members.is_empty() {
             return Ok(());
         }
-        let voters = members
-            .iter()
-            .filter(|node| !node.role.starts_with("learner"));
+        let voters = members.iter().filter(|node| node.role.votes());
         let voters: Vec<&Node> = voters.collect();
         self.check_majority(pods, &voters)?;
         let leaving = pods
@@ -101,7 +101,7 @@ impl PlannedPods<'_> {
             self.ordinal(&node.name)
                 .map(|ordinal| pods.contains_key(&ordinal))
         };
-        let is_seen = |node: &Node| node.gossip != "down";
+        let is_seen = |node: &Node| node.gossip != Liveness::Down;
         let (dropped, kept): (Vec<&Node>, Vec<&Node>) =
             voters.iter().partition(|node| self.drops(&node.name));
         let running = kept

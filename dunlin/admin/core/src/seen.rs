@@ -4,6 +4,7 @@ use proto::condition::Condition;
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::inspection::{EventKind, GatewayInfo, NodeInfo, StandbyInfo};
+use proto::node_state::{Liveness, RaftRole, Withdrawal};
 use proto::shard::{MapUpdate, ShardId};
 use proto::time::UnixTime;
 
@@ -55,7 +56,7 @@ impl ClusterView<'_> {
             && node.name.as_str() != self.by
             && self.board.node(&node.name).is_none()
             && self.journal.iter().any(is_its_failure);
-        node.gossip != "down" && !has_failed
+        node.gossip != Liveness::Down && !has_failed
     }
 
     /// Whether a node can own shards, or be their standby.
@@ -112,21 +113,21 @@ impl Members {
 
 /// Whether a node is the leader.
 pub fn leads(node: &NodeInfo) -> bool {
-    node.role.starts_with("leader")
+    node.role.raft == RaftRole::Leader
 }
 
 pub(crate) fn votes(node: &NodeInfo) -> bool {
-    !node.role.starts_with("learner")
+    node.role.votes()
 }
 
 pub(crate) fn drains(node: &NodeInfo) -> bool {
-    node.role.contains("drains")
+    node.role.has(&Withdrawal::Drains)
 }
 
 pub(crate) fn is_stalled(node: &NodeInfo) -> bool {
-    node.role.contains("disk stalled")
+    node.role.has(&Withdrawal::DiskStalled)
 }
 
 pub(crate) fn is_off_bus(node: &NodeInfo) -> bool {
-    node.role.contains("off the bus")
+    node.role.has(&Withdrawal::OffBus)
 }

@@ -17,6 +17,7 @@ use foca::{
     PeriodicParams, PostcardCodec, State, Timer,
 };
 use proto::id::{Incarnation, NodeId};
+use proto::node_state::Liveness;
 use proto::time::{Timers, Timestamp};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -55,8 +56,8 @@ pub struct NodeReport {
 /// What gossip knows of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipState {
-    /// `alive`, `suspect` or `down`.
-    pub state: &'static str,
+    /// Never [`Liveness::Unknown`].
+    pub state: Liveness,
     /// Its last report.
     pub report: Option<NodeReport>,
 }
@@ -64,18 +65,14 @@ pub struct GossipState {
 impl GossipState {
     /// Whether it has not been given up.
     pub fn is_seen(&self) -> bool {
-        self.state != DOWN
+        self.state != Liveness::Down
     }
 }
 
-/// The state of a node that was given up.
-const DOWN: &str = "down";
 /// Time after which a member that does not answer announcements is given up. `foca` does
 /// not report nodes that died before this one started, and eventually forgets those that
 /// died later.
 const MISSING: Duration = Duration::from_secs(5);
-/// The state of a node that does not answer.
-const SUSPECT: &str = "suspect";
 
 /// What gossip knows of all nodes.
 pub type GossipStates = BTreeMap<RaftId, GossipState>;
@@ -106,7 +103,7 @@ impl Freshness {
             if fresh.edition != edition {
                 (fresh.edition, fresh.heard_at) = (edition, now);
             }
-            let is_suspect = state.state == SUSPECT;
+            let is_suspect = state.state == Liveness::Suspect;
             suspicions += u64::from(is_suspect && !fresh.is_suspect);
             fresh.is_suspect = is_suspect;
         }
@@ -409,9 +406,9 @@ impl Gossip {
         let state = |member: &foca::Member<GossipId>| {
             let raft_id = member.id().raft_id;
             let state = match member.state() {
-                State::Alive => "alive",
-                State::Suspect => SUSPECT,
-                State::Down => DOWN,
+                State::Alive => Liveness::Alive,
+                State::Suspect => Liveness::Suspect,
+                State::Down => Liveness::Down,
             };
             let report = heard.latest.get(&raft_id).cloned();
             (raft_id, GossipState { state, report })
@@ -421,14 +418,14 @@ impl Gossip {
             if now.since(*since) >= MISSING {
                 let report = heard.latest.get(raft_id).cloned();
                 let given_up = GossipState {
-                    state: DOWN,
+                    state: Liveness::Down,
                     report,
                 };
                 states.entry(*raft_id).or_insert(given_up);
             }
         }
         let own = GossipState {
-            state: "alive",
+            state: Liveness::Alive,
             report: Some(NodeReport {
                 edition: self.edition,
                 ..self.own.clone()
@@ -511,7 +508,7 @@ mod tests {
 
     #[test]
     fn reports_expire_and_suspicions_are_counted_once() {
-        let state = |state: &'static str, edition: u64| GossipState {
+        let state = |state: Liveness, edition: u64| GossipState {
             state,
             report: Some(report(1, edition)),
         };
@@ -522,13 +519,13 @@ mod tests {
             let oldest = freshness.oldest(Timestamp(at), &states);
             (oldest.as_millis(), suspicions)
         };
-        assert_eq!(hear(0, "alive", 1), (0, 0));
-        assert_eq!(hear(1_000, "alive", 2), (0, 0));
-        assert_eq!(hear(2_500, SUSPECT, 2), (1_500, 1));
-        assert_eq!(hear(3_000, SUSPECT, 2), (2_000, 0));
-        assert_eq!(hear(4_000, DOWN, 2), (0, 0), "it is given up");
-        assert_eq!(hear(5_000, "alive", 3), (0, 0));
-        assert_eq!(hear(6_000, SUSPECT, 4), (0, 1));
+        assert_eq!(hear(0, Liveness::Alive, 1), (0, 0));
+        assert_eq!(hear(1_000, Liveness::Alive, 2), (0, 0));
+        assert_eq!(hear(2_500, Liveness::Suspect, 2), (1_500, 1));
+        assert_eq!(hear(3_000, Liveness::Suspect, 2), (2_000, 0));
+        assert_eq!(hear(4_000, Liveness::Down, 2), (0, 0), "it is given up");
+        assert_eq!(hear(5_000, Liveness::Alive, 3), (0, 0));
+        assert_eq!(hear(6_000, Liveness::Suspect, 4), (0, 1));
     }
 
     /// Nodes that died before this one started: `foca` does not report them.

@@ -27,8 +27,8 @@ pub fn nodes(members: &[NodeInfo]) -> Answer {
             member.name.as_str(),
             &member.address,
             &member.zone,
-            &member.role,
-            &member.gossip,
+            &member.role.to_string(),
+            member.gossip.as_str(),
             &member.version,
         ];
         let bytes = REST_BYTES + texts.iter().map(|text| text.len()).sum::<usize>();
@@ -91,8 +91,8 @@ mod tests {
             address: text.clone(),
             zone: text.clone(),
             witness: true,
-            role: text.clone(),
-            gossip: text.clone(),
+            role: text.as_str().into(),
+            gossip: text.as_str().into(),
             shards: u32::MAX,
             version: text,
         }

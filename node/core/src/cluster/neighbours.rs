@@ -8,6 +8,7 @@ use std::time::Duration;
 use proto::id::{ClusterUuid, Incarnation, NodeId, NodeRef};
 use proto::inspection::NodeInfo;
 use proto::message::NodeBeat;
+use proto::node_state::Liveness;
 use proto::time::Timestamp;
 
 use proto::pace::Pace;
@@ -146,7 +147,7 @@ pub fn expected_by_learner(
     me: &NodeRef,
     members: &[NodeInfo],
 ) -> BTreeSet<NodeId> {
-    let is_living_owner = |info: &&NodeInfo| info.shards > 0 && info.gossip == "alive";
+    let is_living_owner = |info: &&NodeInfo| info.shards > 0 && info.gossip == Liveness::Alive;
     let owners = members.iter().filter(is_living_owner);
     let owners: BTreeSet<&NodeId> = owners.map(|info| &info.name).collect();
     expected(cluster, me, |node| owners.contains(&node.id))

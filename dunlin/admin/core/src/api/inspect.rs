@@ -3,6 +3,7 @@
 mod from_answers;
 
 pub use from_answers::rfc3339;
+use proto::node_state::{Liveness, NodeRole};
 use serde::{Deserialize, Serialize};
 
 /// `GET /admin/inspect/nodes`.
@@ -19,8 +20,8 @@ pub struct Node {
     pub address: String,
     pub zone: String,
     pub witness: bool,
-    pub role: String,
-    pub gossip: String,
+    pub role: NodeRole,
+    pub gossip: Liveness,
     pub shards: u32,
     pub version: String,
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::id::NodeRef;
 use proto::inspection::NodeInfo;
+use proto::node_state::Liveness;
 
 use super::{Answer, State, alerts};
 use crate::seen::{ClusterView, Members, votes};
@@ -128,7 +129,9 @@ pub(super) fn restart(seen: &ClusterView<'_>, members: &Members, served: &Answer
         return Answer::new(State::Wait, "Not yet", why);
     }
     let doubtful = members.names(|node| {
-        seen.responds(node) && node.gossip != "alive" && seen.board.node(&node.name).is_none()
+        seen.responds(node)
+            && node.gossip != Liveness::Alive
+            && seen.board.node(&node.name).is_none()
     });
     if !doubtful.is_empty() {
         return Answer::unknown(format!("{} may be down.", list(&doubtful)));

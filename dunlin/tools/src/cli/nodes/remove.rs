@@ -9,6 +9,7 @@ use clap::Args;
 use dunlin_config::exit::{Exit, Failure};
 use hyper::StatusCode;
 use proto::id::NodeId;
+use proto::node_state::Liveness;
 use serde_json::json;
 
 use crate::cli::inspect::{AdminTarget, print};
@@ -56,7 +57,14 @@ enum Attempt {
 impl Attempt {
     /// Reads a response. `why` is the description of an error.
     fn of(status: StatusCode, text: String, why: String) -> Self {
-        let is_no_member = || problem(status, &text).contains("is not a member of the cluster");
+        let is_no_member = || {
+            let body: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+            match body["code"].as_str() {
+                Some(code) => code == admin_core::api::NO_MEMBER,
+                // Nodes of 0.2.0 send no code.
+                None => problem(status, &text).contains("is not a member of the cluster"),
+            }
+        };
         match status {
             status if status.is_success() => Self::Removed(text),
             // The response is also 404 if the server is not a node.
@@ -159,7 +167,10 @@ impl Remove {
         let nodes = self.at.fetch("nodes");
         let nodes = nodes.and_then(|text| self.at.parse_answer::<Nodes>(&text));
         let nodes = nodes.map_err(|failure| format!("{:#}", failure.error))?;
-        let running = nodes.nodes.into_iter().filter(|node| node.gossip != "down");
+        let running = nodes
+            .nodes
+            .into_iter()
+            .filter(|node| node.gossip != Liveness::Down);
         Ok(running.map(|node| node.name).collect())
     }
 
@@ -195,6 +206,8 @@ mod tests {
         assert_eq!(attempt(200, removed), Attempt::Removed(removed.into()));
         let missing = r#"{"error":"node n is not a member of the cluster","status":404}"#;
         assert_eq!(attempt(404, missing), Attempt::NoMember);
+        let coded = r#"{"code":"no_member","error":"in other words","status":404}"#;
+        assert_eq!(attempt(404, coded), Attempt::NoMember);
         let gateway = r#"{"error":"this process is not a node of a cluster; use the admin address of a node","status":404}"#;
         let undecided = || Attempt::Undecided("why".into());
         assert_eq!(attempt(404, gateway), undecided());

@@ -99,18 +99,6 @@ fn causes_precede_symptoms_and_risks_only_need_attention() {
 }
 
 #[test]
-fn the_flags_of_an_earlier_release_are_conditions() {
-    let mut world = World::new(3, 2);
-    world.node("n2").lacks_redis = true;
-    world.pass(1, "");
-    world.expect(
-        Served,
-        Bad,
-        "No: A node has no connection to Redis. At n2: its release does not report the cause.",
-    );
-}
-
-#[test]
 fn a_process_names_its_own_outage_although_no_node_answers() {
     let mut world = World::new(3, 2);
     world.conditions = vec![condition(
