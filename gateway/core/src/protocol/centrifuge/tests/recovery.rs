@@ -1,4 +1,4 @@
-//! What a subscription asks the worker for, and what its client is told.
+//! Recovery of subscriptions: the requests to the worker, and the replies to the client.
 
 use proto::app::centrifuge::Right;
 use proto::channel::ChannelKey;
