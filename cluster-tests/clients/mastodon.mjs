@@ -1,4 +1,4 @@
-// What Rails does for a streaming server, and plain clients of one. The database has tests/mastodon/schema.sql.
+// What Rails does for a streaming server, and plain clients of one. The database has tests/protocols/mastodon/schema.sql.
 
 import { once } from "node:events";
 import http from "node:http";

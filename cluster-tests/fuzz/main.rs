@@ -1,7 +1,7 @@
 //! Fuzzes the parser that `PARSER` names. The corpus is the folder with that name.
 #![no_main]
 
-#[path = "../tests/parsers"]
+#[path = "../tests/protocols/parsers"]
 mod parsers {
     pub(crate) mod checks;
 }

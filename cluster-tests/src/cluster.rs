@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use proto::shard::SHARDS_DEFAULT;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
@@ -14,12 +15,16 @@ use tokio::time::{Instant, sleep};
 use crate::client::{get, metric_at, metric_in};
 use crate::log_kind::LogKind;
 use crate::nats::{Folder, NatsServer, free_address, free_port};
-use crate::process::{Dev, NodeProcess, binary, command_of, older_binary, run};
+use crate::process::{Dev, NodeProcess, binary, command_of, is_debug_build, older_binary, run};
 use crate::proxy::UdpProxy;
-use crate::{PATIENCE, SETTLES};
+use crate::verify::is_soak;
+use crate::{PATIENCE, SETTLES, pause_after};
 
 /// The app of all gateways.
 pub const APP: &str = "app-id:app-key:app-secret";
+
+/// After a restart, a cluster settles with these in a fraction of the time.
+const FEW_SHARDS: u16 = 64;
 
 /// Most channel names to try when looking for channels of one node.
 const TRIES_MAX: u32 = 20_000;
@@ -45,6 +50,8 @@ pub struct Cluster {
     pub binary: PathBuf,
     /// For processes started from now on.
     pub log: LogKind,
+    /// The number of shards. A test may raise it to [`SHARDS_DEFAULT`] before it starts a node.
+    pub shards: u16,
     folder: Folder,
 }
 
@@ -70,6 +77,10 @@ impl Cluster {
             places: BTreeMap::new(),
             binary: binary().to_owned(),
             log: LogKind::default(),
+            shards: match is_soak() || older_binary().is_some() || !is_debug_build() {
+                true => SHARDS_DEFAULT,
+                false => FEW_SHARDS,
+            },
             folder,
         };
         let made = run(["certs", "init", cluster.certs_text()?]).await?;
@@ -79,11 +90,12 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts three nodes and two gateways, and waits until they are ready. They run the
-    /// earlier version that `OLDER_BINARY` names, if it is set; processes started later
-    /// run this version.
+    /// Starts three nodes with all shards and two gateways, and waits until they are ready. They run
+    /// the earlier version that `OLDER_BINARY` names, if it is set; processes started later run this
+    /// version.
     pub async fn start_older() -> Result<Self> {
         let mut cluster = Self::empty(&["n1", "n2", "n3"]).await?;
+        cluster.shards = SHARDS_DEFAULT;
         if let Some(older) = older_binary() {
             println!("begins with {}", older.display());
             cluster.binary = older;
@@ -97,6 +109,15 @@ impl Cluster {
     /// Starts three nodes and two gateways, and waits until they are ready.
     pub async fn start() -> Result<Self> {
         Self::start_on(NatsServer::start().await?).await
+    }
+
+    /// Like [`Self::start`], with as many shards as a real cluster.
+    pub async fn start_with_all_shards() -> Result<Self> {
+        let mut cluster = Self::empty(&["n1", "n2", "n3"]).await?;
+        cluster.shards = SHARDS_DEFAULT;
+        cluster.add_all().await?;
+        cluster.ready().await;
+        Ok(cluster)
     }
 
     /// Starts three nodes and two gateways, and waits until all shards have a standby.
@@ -208,6 +229,9 @@ impl Cluster {
             .arg(self.data(name));
         if is_founder {
             command.args(["--bootstrap-expect", &count]);
+        }
+        if self.shards != SHARDS_DEFAULT {
+            command.env("DUNLIN_TEST_SHARDS", self.shards.to_string());
         }
         if let Some(detour) = self.detours.get(name) {
             command.args(["--quic-advertise", detour]);
@@ -374,7 +398,7 @@ impl Cluster {
     /// Waits until every shard is at its intended owner and has a standby, and all nodes
     /// know it. Panics with what each node reports if that takes too long.
     pub async fn protected(&self) {
-        let deadline = Instant::now() + SETTLES;
+        let began = Instant::now();
         loop {
             let mut reports = BTreeMap::new();
             for (name, node) in &self.nodes {
@@ -395,7 +419,7 @@ impl Cluster {
             if reports.values().all(are_settled) {
                 return;
             }
-            if Instant::now() >= deadline {
+            if began.elapsed() >= SETTLES {
                 let logs = self.nodes.iter().map(|(name, node)| {
                     let log = node.log();
                     let last: Vec<&str> = log.lines().rev().take(5).collect();
@@ -408,7 +432,7 @@ impl Cluster {
                     logs.join("\n")
                 );
             }
-            sleep(Duration::from_millis(100)).await;
+            pause_after(began.elapsed().max(Duration::from_millis(500))).await;
         }
     }
 

@@ -17,6 +17,7 @@
     reason = "shell: tests start processes and wait for them"
 )]
 
+pub mod archive;
 pub mod authority;
 pub mod bad_disk;
 pub mod bar;
@@ -44,6 +45,7 @@ pub mod services;
 pub mod single;
 mod skips;
 pub mod traffic;
+pub mod usage;
 pub mod verify;
 
 use std::path::PathBuf;
@@ -92,12 +94,18 @@ pub async fn eventually_within<T, F>(
 where
     F: Future<Output = Option<T>>,
 {
-    let deadline = tokio::time::Instant::now() + patience;
+    let began = tokio::time::Instant::now();
     loop {
         if let Some(value) = probe().await {
             return value;
         }
-        assert!(tokio::time::Instant::now() < deadline, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert!(began.elapsed() < patience, "timed out: {what}");
+        pause_after(began.elapsed()).await;
     }
+}
+
+/// The pause between two probes. It grows with the wait, because probes take CPU from the servers.
+async fn pause_after(waited: Duration) {
+    let pause = (waited / 10).clamp(Duration::from_millis(10), Duration::from_millis(200));
+    tokio::time::sleep(pause).await;
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use tokio::process::Command;
 
 use crate::process::{ServerProcess, command_of};
@@ -55,13 +55,9 @@ impl Drop for Cgroup {
     }
 }
 
-/// Checks that a process lives, and that its resident memory has never exceeded a limit. The
-/// kernel records the peak, so no short one is missed.
+/// Checks that a process lives, and that its resident memory has never exceeded a limit.
 pub fn check_peak(process: &ServerProcess, limit_mib: usize) -> Result<()> {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.pid()))?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let peak = peak.with_context(|| format!("the process has died:\n{}", process.log()))?;
-    let peak_mib = peak.trim_end_matches("kB").trim().parse::<usize>()? / 1_024;
+    let peak_mib = (process.usage()?.peak_bytes >> 20) as usize;
     println!("peak of resident memory: {peak_mib} of {limit_mib} MiB");
     ensure!(peak_mib <= limit_mib, "{peak_mib} MiB were resident");
     Ok(())

@@ -6,7 +6,7 @@ use std::fs::read_dir;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,12 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
 use crate::nats::Folder;
-use crate::{PATIENCE, repository};
+use crate::usage::Usage;
+use crate::{PATIENCE, repository, skipped};
 
-/// Path of the binary, which is built once with the profile of the tests, unless
-/// `TESTED_BINARY` names another one.
+/// Path of the program: `TESTED_BINARY`, or else a debug build.
 pub fn binary() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         if let Some(path) = std::env::var_os("TESTED_BINARY") {
             return path.into();
         }
@@ -31,14 +30,6 @@ pub fn binary() -> &'static Path {
         build
             .args(["build", "--quiet", "-p", "dunlin"])
             .current_dir(repository());
-        let profile = if cfg!(debug_assertions) {
-            "debug"
-        } else {
-            "release"
-        };
-        if profile == "release" {
-            build.arg("--release");
-        }
         // Variables that cargo sets for tests would make some build scripts run again,
         // and rebuild half of the binary.
         for (name, _) in std::env::vars_os() {
@@ -51,17 +42,46 @@ pub fn binary() -> &'static Path {
         assert!(status.success(), "the binary builds");
         // The path of the test is <target>/<profile>/deps/<name>.
         let test = std::env::current_exe().expect("a test has a path");
-        let target = test
-            .ancestors()
-            .nth(3)
-            .expect("a test is in target/PROFILE/deps");
-        target.join(profile).join("dunlin")
-    })
+        let target = test.ancestors().nth(3);
+        let target = target.expect("a test is in target/PROFILE/deps");
+        target.join("debug/dunlin")
+    });
+    &BINARY
+}
+
+/// Whether the program is a debug build. Only those read the variables `DUNLIN_TEST_*`, and so only
+/// those refuse an invalid value.
+pub fn is_debug_build() -> bool {
+    static IS_DEBUG: LazyLock<bool> = LazyLock::new(|| {
+        let mut probe = command(["completions", "bash"]);
+        probe.env("DUNLIN_TEST_CLOCK_OFFSET_S", "invalid");
+        let output = probe.as_std_mut().output().expect("the program runs");
+        !output.status.success()
+    });
+    *IS_DEBUG
+}
+
+/// Reports the test as skipped, and returns true, if the program is no debug build.
+pub fn is_skipped_in_release() -> bool {
+    if !is_debug_build() {
+        skipped("only with a debug build");
+    }
+    !is_debug_build()
 }
 
 /// Path of an earlier version, if `OLDER_BINARY` is set.
 pub fn older_binary() -> Option<PathBuf> {
-    std::env::var_os("OLDER_BINARY").map(PathBuf::from)
+    let path = std::env::var_os("OLDER_BINARY");
+    path.filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// The program of the earlier version. Without one, the test is reported as skipped.
+pub fn older_or_skip() -> Option<PathBuf> {
+    let older = older_binary();
+    if older.is_none() {
+        skipped("OLDER_BINARY names no earlier version");
+    }
+    older
 }
 
 /// A command of the binary. Variables of the environment that would configure it are
@@ -161,6 +181,10 @@ impl ServerProcess {
 
     pub fn pid(&self) -> u32 {
         self.child.id().expect("the process is running")
+    }
+
+    pub fn usage(&self) -> Result<Usage> {
+        Usage::of(self.pid()).with_context(|| format!("the process has died:\n{}", self.log()))
     }
 
     /// What the process has logged. A thread of the process writes the lines, so they can still be

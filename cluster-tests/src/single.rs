@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use crate::client::{EventStream, post_event_to};
@@ -53,9 +54,9 @@ impl Single {
 }
 
 /// A client that has missed one publication.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct AbsentClient {
-    channel: String,
+    pub channel: String,
     cursor: String,
 }
 

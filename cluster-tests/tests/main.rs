@@ -1,91 +1,131 @@
 //! All cluster tests are one program, which is linked only once. Each file is a module:
-//! `make only TESTS=faults_nodes::` runs the tests of one file. `.config/nextest.toml` says which
-//! tests may run at the same time.
+//! `make only TESTS=faults_nodes::` runs the tests of one file, and `TESTS=storage::` those of a
+//! folder. `.config/nextest.toml` says which tests may run at the same time.
 
-mod acme;
 mod alone;
-mod apps;
-mod bad_input;
-mod bench;
-mod bus;
-mod bus_split;
-mod cache;
-mod centrifuge;
-mod centrifuge_tools;
-mod clean_stops;
-mod client_events;
-mod clients;
-mod cluster;
-mod cluster_bus;
-mod cluster_busiest;
-mod cluster_growth;
-mod cluster_metrics;
-mod cluster_placing;
-mod cluster_refusals;
-mod cluster_restarts;
-mod cluster_settings;
-mod cluster_shards;
-mod cluster_upkeep;
-mod compression;
-mod connection_count;
-mod console;
-mod console_page;
-mod console_tools;
-mod costs;
-mod databases;
-mod delivery;
-mod docs;
-mod dotenv;
-mod evidence;
-mod expired_history;
-mod frames;
-mod guarantees;
-mod history;
-mod history_clients;
-mod http2;
-mod idempotency;
-mod import;
-mod json_logs;
-mod leaving;
-mod limits;
-mod lints;
-mod lossy_bus;
-mod lost_ends;
-mod machines;
-mod make_cluster;
-mod many_apps;
-mod mastodon;
-mod memory;
-mod memory_status;
-mod monitoring;
-mod moving;
-mod node_conditions;
-mod one_server;
-mod operations;
-mod outgoing;
-mod parsers;
-mod permissions;
-mod prerequisites;
-mod process_conditions;
-mod publishing;
-mod rebalance;
-mod recovery;
-mod reloading;
-mod rollouts;
-mod secrets;
-mod server_process;
-mod stalled_log;
-mod status;
-mod status_gateways;
-mod stored_apps;
-mod sub_resumes;
-mod summed_shards;
-mod tidy;
-mod tls;
-mod token_clients;
-mod tools;
-mod unused_settings;
-mod upgrade;
-mod verify;
-mod webhooks;
-mod wide;
+
+/// NATS, and what happens when it loses messages or is away.
+mod bus {
+    mod absence;
+    mod losses;
+    pub(crate) mod nats;
+    mod shared_link;
+    mod split;
+}
+
+/// Order, history, recovery and the other promises of channels.
+mod channels {
+    mod cache;
+    mod client_events;
+    mod delivery;
+    mod history;
+    mod idempotency;
+    mod memory;
+    mod publishing;
+    mod recovery;
+    mod sub_resumes;
+    pub(crate) mod webhooks;
+}
+
+/// Nodes and gateways that start, stop and move.
+mod cluster {
+    mod clean_stops;
+    mod gateway_drain;
+    mod growth;
+    mod machines;
+    mod placing;
+    mod rebalance;
+    pub(crate) mod refusals;
+    mod restarts;
+    mod rollouts;
+    mod serving;
+    mod settings;
+    mod upkeep;
+}
+
+/// The command line.
+mod commands {
+    mod bench;
+    mod busiest;
+    pub(crate) mod centrifuge_tools;
+    mod make_cluster;
+    mod operations;
+    mod server_process;
+    mod shards;
+    mod tools;
+    mod verify;
+}
+
+/// Settings, secrets and the sources of apps.
+mod configuration {
+    mod apps;
+    mod databases;
+    mod dotenv;
+    mod import;
+    mod many_apps;
+    mod migration;
+    mod permissions;
+    mod reloading;
+    mod secrets;
+    pub(crate) mod stored_apps;
+    mod unused_settings;
+}
+
+/// What operators see: status, metrics, logs and the console.
+mod observation {
+    mod connection_count;
+    pub(crate) mod console;
+    mod console_page;
+    mod console_tools;
+    mod evidence;
+    mod json_logs;
+    mod memory_status;
+    mod metrics;
+    mod monitoring;
+    pub(crate) mod node_conditions;
+    pub(crate) mod process_conditions;
+    mod stalled_log;
+    mod status;
+    mod status_gateways;
+    mod summed_shards;
+}
+
+/// The protocols of clients, with real libraries and with invalid input.
+mod protocols {
+    mod bad_input;
+    mod centrifuge;
+    pub(crate) mod clients;
+    mod frames;
+    mod history_clients;
+    mod limits;
+    pub(crate) mod mastodon;
+    mod parsers;
+    pub(crate) mod token_clients;
+}
+
+/// The manual, the scripts and the rules of the code.
+mod repository {
+    mod docs;
+    mod guarantees;
+    mod lints;
+    mod prerequisites;
+    pub(crate) mod tidy;
+}
+
+/// Data directories and their formats.
+mod storage {
+    mod expired_history;
+    mod lost_ends;
+    mod one_server;
+    mod releases;
+    mod upgrade;
+}
+
+/// TLS, HTTP/2, compression and outgoing connections.
+mod transports {
+    mod acme;
+    mod compression;
+    pub(crate) mod http2;
+    mod outgoing;
+    pub(crate) mod tls;
+}

@@ -190,6 +190,7 @@ fn membership_config(config: &Node) -> membership::Config {
         namespaces: config.namespaces(),
         disk_wait: Duration::from_secs(config.disk_wait_s.into()),
         first_format: dunlin_config::environment::first_format(),
+        shards: dunlin_config::environment::shards(),
         version: env!("CARGO_PKG_VERSION"),
     }
 }

@@ -162,6 +162,7 @@ fn config(scratch: &Scratch, name: &str, port: u16, join: &[u16]) -> membership:
         namespaces: Namespaces::default(),
         disk_wait: Duration::ZERO,
         first_format: Format::LATEST,
+        shards: proto::shard::SHARDS_DEFAULT,
         version: "test",
     }
 }

@@ -28,7 +28,8 @@ impl Day {
             self.installation.start_missing().await?;
         }
         let cluster = &self.installation.cluster;
-        if cluster.binary == binary() {
+        let upgrade = tool(cluster, "upgrade").await?;
+        if cluster.binary == binary() && !upgrade.stdout.contains("The upgrade is finished") {
             status_says(cluster, &["dunlin upgrade --finish"]).await?;
         }
         Ok(())

@@ -12,7 +12,7 @@ use cluster_tests::certificate::Certificate;
 use cluster_tests::client::{get, metric_at, metric_in, signed_query};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::Folder;
-use cluster_tests::process::{binary, run, run_command};
+use cluster_tests::process::{run, run_command};
 use cluster_tests::repository;
 use cluster_tests::verify::{Load, Verify};
 use proto::time::UnixTime;
@@ -143,10 +143,7 @@ impl Installation {
             let zone = format!("--zone=zone-{zone}");
             let mut command = self.cluster.node_command(name, &[&zone]).await?;
             command.arg("--config").arg(self.folder.path("node.toml"));
-            // Version 0.1.0 has no budget.
-            if self.cluster.binary == binary() {
-                command.arg(format!("--memory-budget={BUDGET_MIB}MiB"));
-            }
+            command.arg(format!("--memory-budget={BUDGET_MIB}MiB"));
             if name == NODE_WITH_BAD_DISK {
                 command.envs(self.disk.env());
             }

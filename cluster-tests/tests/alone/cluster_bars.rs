@@ -1,6 +1,5 @@
 //! Measures how long a cluster takes to start, and a publication to pass through it.
-//! Debug builds and busy machines only test that the figures exist; `make soak` compares
-//! a release build with the bars.
+//! `make test` checks that the figures exist, and `make soak` compares them with the bars.
 
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use cluster_tests::client::metric_at;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::nats::NatsServer;
 use cluster_tests::process::run;
+use cluster_tests::verify::is_soak;
 
 /// From the start of the first process until all shards have owners and all processes are
 /// ready.
@@ -22,11 +22,11 @@ async fn a_cold_cluster_is_ready_soon() -> Result<()> {
     for gateway in cluster.gateways.values() {
         let shards = Cluster::inspect(&gateway.admin, "shards").await?;
         let owned = shards["shards"].as_array().context("a list")?;
-        assert_eq!(owned.len(), 1_024);
+        assert_eq!(owned.len(), usize::from(cluster.shards));
     }
     let took = began.elapsed();
     println!("three nodes and two gateways, cold: {took:?}");
-    if !cfg!(debug_assertions) {
+    if is_soak() {
         bar::at_most("cold start", took, Duration::from_secs(5));
     }
     Ok(())
@@ -70,7 +70,7 @@ async fn the_benchmark_measures_from_one_gateway_to_another() -> Result<()> {
     let (p50, p99) = (at("p50")?, at("p99")?);
     println!("across gateways: p50 {p50} us, p99 {p99} us");
     assert!(p50 > 0 && p50 <= p99, "{report}");
-    if !cfg!(debug_assertions) {
+    if is_soak() {
         bar::at_most("p50 across gateways, in us", p50, 1_000);
         bar::at_most("p99 across gateways, in us", p99, 4_000);
     }
@@ -97,7 +97,7 @@ async fn the_benchmark_publishes_over_http_and_as_a_gateway() -> Result<()> {
     let (gateway, bus) = (cluster.gateway("g1").url(), cluster.nats.url());
     let nodes = cluster.nodes.values().map(|node| node.pid().to_string());
     let pids: Vec<String> = nodes.collect();
-    let seconds = if cfg!(debug_assertions) { "1" } else { "10" };
+    let seconds = if is_soak() { "10" } else { "1" };
     let mut reports = Vec::new();
     for how in [
         ["--bus", &bus, "--in-flight", "1"],
@@ -132,7 +132,7 @@ async fn the_benchmark_publishes_over_http_and_as_a_gateway() -> Result<()> {
     let rate = pipelined["acks_per_s"].as_f64().context("a rate")?;
     println!("one after the other: p50 {p50} us, p99 {p99} us; together {rate:.0}/s");
     assert!(p50 > 0 && p50 <= p99, "{sequential}");
-    if !cfg!(debug_assertions) {
+    if is_soak() {
         bar::at_most("p50 of acknowledgements, in us", p50, 1_000);
         bar::at_most("p99 of acknowledgements, in us", p99, 5_000);
         bar::at_least("acknowledgements per second", rate, 25_000.0);

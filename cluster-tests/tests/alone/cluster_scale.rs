@@ -132,17 +132,8 @@ async fn settled_rss(cluster: &Cluster) -> Result<u64> {
 
 /// Resident memory of all nodes together.
 fn rss(cluster: &Cluster) -> Result<u64> {
-    let mut bytes = 0;
-    for node in cluster.nodes.values() {
-        let statm = std::fs::read_to_string(format!("/proc/{}/statm", node.pid()))?;
-        let pages: u64 = statm
-            .split_whitespace()
-            .nth(1)
-            .context("resident pages")?
-            .parse()?;
-        bytes += pages * rustix::param::page_size() as u64;
-    }
-    Ok(bytes)
+    let nodes = cluster.nodes.values();
+    nodes.map(|node| Ok(node.usage()?.resident_bytes)).sum()
 }
 
 fn sum(page: &str, family: &str) -> f64 {

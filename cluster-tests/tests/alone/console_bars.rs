@@ -1,5 +1,7 @@
 //! What the trace of one user costs in a large channel.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use cluster_tests::bar;
 use cluster_tests::process::{Dev, Tool};
@@ -7,18 +9,10 @@ use cluster_tests::verify::{is_soak, times};
 use proto::console::traces::LEASE;
 use serde_json::json;
 
-use crate::console::{Operator, sign_in};
+use crate::observation::console::{Operator, sign_in};
 
 /// Publications per second.
 const RATE: usize = 10;
-
-fn cpu_ticks(server: &Dev) -> Result<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", server.pid()))?;
-    let user_and_system = stat.split(' ').skip(13).take(2);
-    Ok(user_and_system
-        .map(str::parse::<u64>)
-        .sum::<Result<_, _>>()?)
-}
 
 /// Each turn lasts for the same number of publications. The bar applies only at full size, where the
 /// polls are a small part of the work.
@@ -42,7 +36,7 @@ async fn a_trace_of_one_subscriber_costs_little() -> Result<()> {
             .context("a channel")?,
     )
     .await?;
-    let (mut ticks, mut traced) = ([0; 2], 0);
+    let (mut cpu, mut traced) = ([Duration::ZERO; 2], 0);
     for round in 0..rounds {
         // The load settles, or the previous trace ends.
         let pause_s = if round == 0 {
@@ -54,7 +48,7 @@ async fn a_trace_of_one_subscriber_costs_little() -> Result<()> {
             user.text().await?;
         }
         for is_traced in [false, true] {
-            let before = cpu_ticks(&server)?;
+            let before = server.usage()?.cpu;
             let mut trace = match is_traced {
                 true => Some(operator.trace("app=app-id&user=42").await?),
                 false => None,
@@ -65,11 +59,11 @@ async fn a_trace_of_one_subscriber_costs_little() -> Result<()> {
                     trace.poll().await?;
                 }
             }
-            let used = cpu_ticks(&server)? - before;
+            let used = server.usage()?.cpu - before;
             println!(
-                "{subscribers} subscribers, {turn} publications, traced: {is_traced}: {used} ticks of CPU"
+                "{subscribers} subscribers, {turn} publications, traced: {is_traced}: {used:?} of CPU"
             );
-            ticks[usize::from(is_traced)] += used;
+            cpu[usize::from(is_traced)] += used;
             traced += trace.map_or(0, |trace| trace.events.len());
         }
     }
@@ -79,7 +73,7 @@ async fn a_trace_of_one_subscriber_costs_little() -> Result<()> {
         "the traces had {traced} deliveries"
     );
     if is_soak() {
-        let percent = 100.0 * (ticks[1] as f64 / ticks[0] as f64 - 1.0);
+        let percent = 100.0 * (cpu[1].div_duration_f64(cpu[0]) - 1.0);
         println!("the trace costs {percent:.1}% more CPU");
         bar::at_most("percent more CPU with a trace", percent, 5.0);
     }

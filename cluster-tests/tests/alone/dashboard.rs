@@ -6,7 +6,7 @@ use cluster_tests::nats::Folder;
 use cluster_tests::process::run;
 use serde_json::json;
 
-use crate::clients::run_node_test;
+use crate::protocols::clients::run_node_test;
 
 #[tokio::test]
 async fn an_operator_reads_the_dashboard_and_acts() -> Result<()> {

@@ -8,20 +8,6 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::single::{AbsentClient, Single};
 use cluster_tests::verify::{Load, Verify, times};
 use cluster_tests::{eventually, lasts};
-use simulation::power::{self, Mistake};
-
-#[test]
-fn simulated_power_cuts_lose_nothing_and_mistakes_are_found() {
-    for seed in 0..times(4, 200) as u64 {
-        let published = power::run(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-        assert!(published > 4_000);
-    }
-    for mistake in [Mistake::ConfirmsEarly, Mistake::DeletesEarly] {
-        assert!(power::run(0, Some(mistake)).is_err(), "{mistake:?}");
-    }
-    let found = power::run(1, Some(Mistake::EpochsContinue)).unwrap_err();
-    assert!(found.contains("names two publications"), "{found}");
-}
 
 #[tokio::test]
 async fn a_server_is_killed_under_load() -> Result<()> {

@@ -308,7 +308,7 @@ async fn a_node_that_loses_the_bus_gives_away_its_shards() -> Result<()> {
         works(&cluster).await?;
         proxy.heal();
         eventually("the node owns its share again", async || {
-            (owned().await? >= 300.0).then_some(())
+            (owned().await? >= f64::from(cluster.shards / 3)).then_some(())
         })
         .await;
     }
@@ -376,7 +376,7 @@ async fn datagrams_between_nodes_are_lost() -> Result<()> {
             let shards = metric_at(&node.admin, "dunlin_shards_owned", &[]);
             owned += shards.await.ok()?;
         }
-        (owned == 1_024.0).then_some(())
+        (owned == f64::from(cluster.shards)).then_some(())
     })
     .await;
     Ok(())

@@ -19,13 +19,13 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
 use cluster_tests::log_kind::LogKind;
 use cluster_tests::nats::Folder;
-use cluster_tests::nats::NatsServer;
 use cluster_tests::probes::Probes;
 use cluster_tests::process::run;
 use cluster_tests::proxy::{Direction, UdpProxy};
 use cluster_tests::traffic::Publisher;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
 use cluster_tests::{SETTLES, bar, eventually, lasts};
+use proto::shard::SHARDS_DEFAULT;
 use rustix::process::Signal;
 use tokio::time::{Instant, timeout};
 
@@ -191,9 +191,13 @@ async fn owners_are_restarted_in_place() -> Result<()> {
 /// Three nodes, each behind its own proxy.
 pub(super) async fn behind_proxies(
     log: LogKind,
+    has_all_shards: bool,
 ) -> Result<(Cluster, BTreeMap<&'static str, UdpProxy>)> {
-    let mut cluster = Cluster::on(NatsServer::start().await?, &["n1", "n2", "n3"]).await?;
+    let mut cluster = Cluster::empty(&["n1", "n2", "n3"]).await?;
     cluster.log = log;
+    if has_all_shards {
+        cluster.shards = SHARDS_DEFAULT;
+    }
     let mut proxies = BTreeMap::new();
     for node in ["n1", "n2", "n3"] {
         proxies.insert(node, cluster.reach_node_by_proxy(node).await?);
@@ -208,7 +212,7 @@ pub(super) async fn behind_proxies(
 /// declares the node dead although it lives, and its standbys take over.
 #[tokio::test]
 async fn living_nodes_are_declared_dead() -> Result<()> {
-    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw(), false).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for _ in 0..times(2, 20) {
         let leader = cluster.leader().await?;
@@ -256,7 +260,7 @@ impl Random {
 /// until a node was declared dead.
 #[tokio::test]
 async fn beats_are_delayed_at_random() -> Result<()> {
-    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw(), false).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let mut dice = Random(0x5eed);
     let (began, seconds) = (Instant::now(), times(5, 60) as u64);
@@ -404,7 +408,7 @@ async fn a_dead_standby_delays_only_its_own_channels() -> Result<()> {
 /// Copying all shards takes seconds here, and a standby is dropped after 400 ms without an echo.
 #[tokio::test]
 async fn shards_get_new_standbys_over_a_slow_network() -> Result<()> {
-    let (mut cluster, proxies) = behind_proxies(LogKind::draw()).await?;
+    let (mut cluster, proxies) = behind_proxies(LogKind::draw(), true).await?;
     let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
     let history = vec!["x".repeat(8_000); 3];
     for channel in 0..1_000 {
@@ -430,6 +434,7 @@ async fn a_large_history_gets_a_new_standby_and_outlives_its_owner() -> Result<(
     let file = folder.file("large.toml", text)?;
     let options = ["--config", file.to_str().context("a path")?];
     let mut cluster = Cluster::empty(&["n1", "n2", "w"]).await?;
+    cluster.shards = SHARDS_DEFAULT;
     cluster.add_node("n1", &options).await?;
     cluster.add_node("n2", &options).await?;
     cluster
@@ -465,7 +470,7 @@ async fn cut_again_and_again(
     times: usize,
     cut: impl AsyncFn(&Cluster, &BTreeMap<&'static str, UdpProxy>, usize) -> Result<()>,
 ) -> Result<()> {
-    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw(), false).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     for turn in 0..times {
         cut(&cluster, &proxies, turn).await?;
@@ -489,7 +494,7 @@ async fn cut_again_and_again(
 /// although some of them have no standby.
 #[tokio::test]
 async fn node_that_returns_last_from_a_split_keeps_its_shards() -> Result<()> {
-    let (cluster, proxies) = behind_proxies(LogKind::draw()).await?;
+    let (cluster, proxies) = behind_proxies(LogKind::draw(), false).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     let leader = cluster.leader().await?;
     let followers: Vec<_> = proxies.keys().filter(|node| **node != leader).collect();

@@ -280,7 +280,7 @@ async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
         let admin = cluster.node(other).admin.clone();
         eventually("the other node serves all shards", async || {
             let node = Cluster::inspect_one(&admin, "nodes", other).await.ok()?;
-            (node["shards"].as_u64() == Some(1_024)).then_some(())
+            (node["shards"].as_u64() == Some(cluster.shards.into())).then_some(())
         })
         .await;
         let channel = format!("without-{name}-{turn}");

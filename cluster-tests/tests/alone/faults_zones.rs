@@ -12,7 +12,7 @@ use cluster_tests::traffic::Publisher;
 use cluster_tests::{SETTLES, eventually, eventually_within};
 use rustix::process::Signal;
 
-use crate::node_conditions::{status_drops, status_says};
+use crate::observation::node_conditions::{status_drops, status_says};
 
 /// Longest delay of a publication when a zone dies.
 const ZONE_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -40,14 +40,14 @@ async fn probes(cluster: &Cluster) -> Result<Probes> {
 }
 
 /// Waits until these nodes own all shards.
-async fn own_everything(admin: &str, names: &[&str]) {
+async fn own_everything(cluster: &Cluster, admin: &str, names: &[&str]) {
     eventually_within(SETTLES, &format!("{names:?} own all shards"), async || {
         let mut shards = 0;
         for name in names {
             let node = Cluster::inspect_one(admin, "nodes", name).await.ok()?;
             shards += node["shards"].as_u64()?;
         }
-        (shards == 1_024).then_some(())
+        (shards == u64::from(cluster.shards)).then_some(())
     })
     .await;
 }
@@ -76,7 +76,7 @@ async fn votes_follow_zones_and_witnesses_and_the_cluster_survives_a_zone() -> R
     for name in ["a1", "a2"] {
         cluster.kill_node(name).await?;
     }
-    own_everything(&admin, &["b1", "c1"]).await;
+    own_everything(&cluster, &admin, &["b1", "c1"]).await;
     let took = probes.end().await?;
     let longest = took.last().context("something was published")?;
     assert!(longest.received <= ZONE_DELAY_MAX, "{longest:?}");
@@ -109,7 +109,7 @@ async fn three_of_five_nodes_stop_and_a_fourth_stays_while_its_vote_is_needed() 
     for name in &names[..3] {
         cluster.node(name).signal(Signal::TERM)?;
     }
-    own_everything(&admin, &["n4", "n5"]).await;
+    own_everything(&cluster, &admin, &["n4", "n5"]).await;
     for name in &names[..3] {
         let mut node = cluster.nodes.remove(*name).context("it runs")?;
         assert!(node.ended().await?.success(), "{}", node.log());
@@ -160,7 +160,7 @@ async fn a_node_with_a_hung_disk_is_no_standby_until_the_disk_has_recovered() ->
     // The answer depends on how soon another node takes over.
     publisher.try_publish(&channel, "begins a sync").await?;
     becomes("dunlin_nodes_disk_stalled", 1.0).await;
-    own_everything(&admin, &["n1", "n2"]).await;
+    own_everything(&cluster, &admin, &["n1", "n2"]).await;
     becomes("dunlin_shards_without_standby", 0.0).await;
     publisher.publish(&channel, "has a standby").await?;
     let node = Cluster::inspect_one(&admin, "nodes", "n3").await?;

@@ -15,7 +15,7 @@ use cluster_tests::{bar, eventually, pace};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use crate::mastodon::{Instance, follow, listened};
+use crate::protocols::mastodon::{Instance, follow, listened};
 
 const TAGS: usize = 24;
 
@@ -156,7 +156,9 @@ async fn a_move_loses_nothing_and_a_failure_nothing_silently() -> Result<()> {
         }
         Ok(())
     };
-    assert_eq!(during(&it, &mut clients, restarts).await?, (0, 0));
+    let missed = during(&it, &mut clients, restarts).await;
+    // A panic keeps the logs of the processes.
+    assert_eq!(missed.expect("the restarts cause no gap"), (0, 0));
     drop(clients);
     losses::tokens_are_revoked_while_nats_is_away(&it, &mut cluster).await?;
     losses::a_node_is_killed(&it, &mut cluster).await
@@ -191,10 +193,10 @@ async fn a_status_costs_one_query_however_many_read_it() -> Result<()> {
     let queries = async || metric(&server, "dunlin_mastodon_queries_total", &["ok"]).await;
     let before = queries().await?;
     for _ in 0..5 {
-        crate::mastodon::passes(
+        crate::protocols::mastodon::passes(
             &it.redis,
             "public",
-            &[crate::mastodon::STATUS],
+            &[crate::protocols::mastodon::STATUS],
             &mut clients[0],
         )
         .await?;

@@ -28,7 +28,7 @@ async fn owned(admin: &str, node: &str) -> Option<u64> {
 
 /// Waits until every node owns its share.
 async fn spread(cluster: &Cluster) {
-    let share = 1_024 / cluster.nodes.len() as u64;
+    let share = u64::from(cluster.shards) / cluster.nodes.len() as u64;
     let admin = &cluster.gateway("g1").admin;
     eventually_within(SETTLES, "every node owns its share", async || {
         for name in cluster.nodes.keys() {

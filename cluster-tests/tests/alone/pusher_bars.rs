@@ -1,7 +1,6 @@
 //! Costs of the Pusher protocol in a cluster, compared with the bars: messages on the
-//! bus, order across gateways, and channels with many members. Debug builds use fewer
-//! members and their times mean nothing; `make soak` checks the bars with a release
-//! build.
+//! bus, order across gateways, and channels with many members. `make soak` uses more
+//! members, and checks the bars.
 #![expect(clippy::disallowed_methods, reason = "shell: tests measure durations")]
 
 use std::collections::BTreeMap;
@@ -13,6 +12,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::durations::Durations;
 use cluster_tests::member::Member;
 use cluster_tests::traffic::{END, Follower, Publisher};
+use cluster_tests::verify::is_soak;
 use cluster_tests::{bar, bus_messages, eventually, pace};
 use futures_util::future::try_join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -130,14 +130,6 @@ async fn batches_and_single_events_stay_in_order_across_gateways() -> Result<()>
     Ok(())
 }
 
-/// Resident memory of a process in bytes.
-fn resident(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find(|line| line.starts_with("VmRSS:"));
-    let kib = line.and_then(|line| line.split_whitespace().nth(1));
-    Ok(kib.context("VmRSS")?.parse::<u64>()? * 1_024)
-}
-
 /// Interval at which idle members send something. The server pings a client after two
 /// minutes of silence, and disconnects it if it does not answer.
 const SPEAKS: Duration = Duration::from_secs(60);
@@ -193,7 +185,7 @@ async fn stay(socket: std::net::TcpStream) -> Result<()> {
 
 #[tokio::test]
 async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
-    let (members, more, pause) = if cfg!(debug_assertions) {
+    let (members, more, pause) = if !is_soak() {
         (300, 10, Duration::from_millis(50))
     } else {
         (9_800, 200, Duration::from_millis(500))
@@ -210,8 +202,8 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
         .as_str()
         .context("an owner")?
         .to_owned();
-    let owner = cluster.node(&owner).pid();
-    let before = resident(owner)?;
+    let owner = cluster.node(&owner);
+    let before = owner.usage()?.resident_bytes;
     let began = Instant::now();
     for group in (1..members).collect::<Vec<usize>>().chunks(25) {
         let join = |number: &usize| {
@@ -222,7 +214,7 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
             crowd.take(member).await?;
         }
     }
-    let each = resident(owner)?.saturating_sub(before) / members as u64;
+    let each = owner.usage()?.resident_bytes.saturating_sub(before) / members as u64;
     println!(
         "{members} members in {:?}: {each} bytes each at the owner",
         began.elapsed()
@@ -237,7 +229,7 @@ async fn joining_a_large_channel_is_acknowledged_soon() -> Result<()> {
         crowd.take(member).await?;
     }
     println!("joining a large channel: {took}");
-    if !cfg!(debug_assertions) {
+    if is_soak() {
         let most = Duration::from_millis(50);
         bar::at_most("p99 of joining a large channel", took.percentile(99), most);
         assert!(each <= 400, "{each} bytes per member");

@@ -31,7 +31,7 @@ async fn becomes_quiet(proxies: &BTreeMap<&str, UdpProxy>) {
 
 #[tokio::test]
 async fn idle_cluster_sends_few_datagrams_and_replaces_a_dead_leader() -> Result<()> {
-    let (mut cluster, proxies) = behind_proxies(LogKind::NoLog).await?;
+    let (mut cluster, proxies) = behind_proxies(LogKind::NoLog, true).await?;
     let leader = cluster.leader().await?;
     let channel = cluster.channels_of(&leader, 1).await?.remove(0);
     let clients = cluster.gateway("g1").clients.clone();
@@ -46,7 +46,7 @@ async fn idle_cluster_sends_few_datagrams_and_replaces_a_dead_leader() -> Result
     cluster.kill_node(&leader).await?;
     eventually("the other nodes own all shards", async || {
         let owned = cluster.sum_at_nodes("dunlin_shards_owned").await.ok()?;
-        (owned == 1_024.0).then_some(())
+        (owned == f64::from(cluster.shards)).then_some(())
     })
     .await;
     eventually("the channel continues", async || publish().await.ok()).await;

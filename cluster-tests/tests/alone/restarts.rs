@@ -9,7 +9,7 @@ use cluster_tests::client::{EventStream, post_event_with};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::log_kind::{LogKind, seed};
 use cluster_tests::member::Member;
-use cluster_tests::process::{binary, older_binary};
+use cluster_tests::process::{binary, older_or_skip};
 use cluster_tests::single::AbsentClient;
 use cluster_tests::verify::{Load, Verify, is_soak, times};
 use cluster_tests::{lasts, skipped};
@@ -140,8 +140,7 @@ async fn a_hundred_quick_restarts_lose_nothing() -> Result<()> {
 /// The earlier version leads, and has the standbys.
 #[tokio::test]
 async fn a_restart_among_nodes_of_the_earlier_version_loses_nothing() -> Result<()> {
-    let Some(older) = older_binary() else {
-        skipped("OLDER_BINARY names no earlier version");
+    let Some(older) = older_or_skip() else {
         return Ok(());
     };
     let mut cluster = Cluster::empty(&["n1", "n2", "n3"]).await?;

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::webhooks::cluster_with;
+use crate::channels::webhooks::cluster_with;
 
 /// Each client occupies and leaves 40 channels per second.
 const PERIOD: Duration = Duration::from_millis(25);
@@ -60,28 +60,19 @@ async fn of_nodes(cluster: &Cluster, metric: &str) -> Result<f64> {
     Ok(sum)
 }
 
-/// Clock ticks of all nodes. The metric has only whole seconds.
-fn ticks(cluster: &Cluster) -> Result<f64> {
-    let mut sum = 0.0;
-    for node in cluster.nodes.values() {
-        for field in std::fs::read_to_string(format!("/proc/{}/stat", node.pid()))?
-            .split(' ')
-            .skip(13)
-            .take(2)
-        {
-            sum += field.parse::<f64>()?;
-        }
-    }
-    Ok(sum)
+/// CPU seconds of all nodes. The metric has only whole seconds.
+fn cpu_s(cluster: &Cluster) -> Result<f64> {
+    let nodes = cluster.nodes.values();
+    nodes.map(|node| Ok(node.usage()?.cpu.as_secs_f64())).sum()
 }
 
 async fn measure(cluster: &Cluster) -> Result<(f64, Vec<(String, Instant)>)> {
-    let before = ticks(cluster)?;
+    let before = cpu_s(cluster)?;
     let channels = churn(cluster, "well").await?;
     // The load ends when gateways leave the channels, after five seconds. Asking the nodes for
     // that would add to the measured CPU time.
     lasts(Duration::from_secs(times(0, 6) as u64)).await;
-    Ok((ticks(cluster)? - before, channels))
+    Ok((cpu_s(cluster)? - before, channels))
 }
 
 #[tokio::test]
@@ -117,7 +108,7 @@ async fn changes_of_channels_are_cheap_and_leave_soon() -> Result<()> {
     let memory = (of_nodes(&cluster, "process_resident_memory_bytes").await? - memory) / 3e6;
     let disk = of_nodes(&cluster, "dunlin_disk_log_bytes").await? / 3e6;
     println!(
-        "CPU of the nodes: {:.2} times that without webhooks ({with} and {without} ticks); p99 {p99:?}",
+        "CPU of the nodes: {:.2} times that without webhooks ({with:.2} and {without:.2} s); p99 {p99:?}",
         with / without
     );
     println!("{jobs} waiting jobs, per node: {memory:.0} MB of memory, {disk:.0} MB on disk");

@@ -8,6 +8,7 @@ use clap::builder::Resettable;
 use proto::app::Secret;
 use proto::format::Format;
 use proto::id::{ID_BYTES_MAX, NodeId};
+use proto::shard::SHARDS_DEFAULT;
 use sha2::{Digest, Sha256};
 
 use super::values::clean;
@@ -24,6 +25,8 @@ const COMMIT: &str = "DUNLIN_COMMIT";
 const CLOCK_OFFSET: &str = "DUNLIN_TEST_CLOCK_OFFSET_S";
 /// The format with which a test begins a cluster or a data directory.
 const FIRST_FORMAT: &str = "DUNLIN_TEST_FORMAT";
+/// The number of shards with which a test founds a cluster.
+const SHARDS: &str = "DUNLIN_TEST_SHARDS";
 
 /// Makes clap ignore empty variables, which Compose (`${X:-}`) and Helm charts set.
 pub fn without_empty_variables(command: Command) -> Command {
@@ -89,7 +92,7 @@ impl Variables {
         }
         let mut names = BTreeSet::from([ADMIN_TOKEN.to_owned(), COMMIT.to_owned()]);
         #[cfg(debug_assertions)]
-        names.extend([CLOCK_OFFSET, FIRST_FORMAT].map(String::from));
+        names.extend([CLOCK_OFFSET, FIRST_FORMAT, SHARDS].map(String::from));
         add(command, &mut names);
         Self(names)
     }
@@ -199,6 +202,14 @@ pub fn first_format() -> Format {
     } else {
         Format::LATEST
     }
+}
+
+/// The number of shards of a new cluster. In debug builds, a test can ask for fewer, which move sooner.
+pub fn shards() -> u16 {
+    let count = text(SHARDS).and_then(|count| count.parse().ok());
+    count
+        .filter(|count| cfg!(debug_assertions) && (1..SHARDS_DEFAULT).contains(count))
+        .unwrap_or(SHARDS_DEFAULT)
 }
 
 fn host() -> String {

@@ -40,6 +40,8 @@ pub struct Config {
     pub disk_wait: Duration,
     /// The format of a new cluster, if all its founders have it.
     pub first_format: Format,
+    /// The number of shards of a new cluster, unless it continues a server's directory.
+    pub shards: u16,
     /// The version of the program, reported to other nodes.
     pub version: &'static str,
 }

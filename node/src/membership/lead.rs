@@ -97,15 +97,13 @@ impl Leader {
         if !format.is_one() {
             consensus.propose(Command::Format(format)).await?;
         }
+        let (seed, count) = match *self.host.origin() {
+            Some(origin) => (origin.seed, SHARDS_DEFAULT),
+            None => (random::number(), self.host.config.shards),
+        };
         let founding = Founding {
             uuid,
-            sharding: Sharding {
-                seed: self
-                    .host
-                    .origin()
-                    .map_or_else(random::number, |origin| origin.seed),
-                count: SHARDS_DEFAULT,
-            },
+            sharding: Sharding { seed, count },
             expect: status.voters.len() as u16,
         };
         consensus.propose(Command::Found(founding)).await.map(drop)

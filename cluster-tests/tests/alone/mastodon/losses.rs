@@ -11,8 +11,8 @@ use redis::AsyncCommands;
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::mastodon::losses::{ends, rails, revoke};
-use crate::mastodon::{Instance, follow, listened};
+use crate::protocols::mastodon::losses::{ends, rails, revoke};
+use crate::protocols::mastodon::{Instance, follow, listened};
 
 /// Opens the home timelines of accounts, at both gateways.
 async fn open(cluster: &Cluster, accounts: Range<usize>) -> Result<Vec<Pusher>> {

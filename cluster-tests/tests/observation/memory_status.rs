@@ -1,0 +1,44 @@
+//! What an operator sees when the memory budget is used up.
+
+use anyhow::Result;
+
+use cluster_tests::flood::{self, Flood};
+use cluster_tests::process::{Dev, run};
+use cluster_tests::single::Single;
+
+use crate::observation::node_conditions::status_says;
+
+#[tokio::test]
+async fn status_names_the_app_that_fills_the_memory_budget() -> Result<()> {
+    let place = Single::new()?;
+    let mut command = place.command("")?;
+    command.args(["--memory-budget", "16MiB", "--app", flood::APP]);
+    let server = Dev::start_command(command).await?;
+    let admin = server.admin.as_str();
+
+    let mut flood = Flood::new(&place.clients);
+    assert!(flood.followed(16).await? > 0, "{flood:?}");
+    let texts = [
+        "A node refuses requests for lack of memory",
+        "with a budget of 16.0 MiB",
+        "the app flood, with the kind \"repair\"",
+    ];
+    let status = status_says(admin, &texts).await;
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
+
+    // After ten seconds the publications leave the repair log, and can be evicted.
+    let status = run(["status", "--admin", admin, "--wait-s", "18"]).await?;
+    assert_eq!(status.status.code(), Some(0), "{status:?}");
+    let accepted = flood.accepted;
+    flood.large(32).await?;
+    assert!(flood.accepted > accepted, "{flood:?}");
+    status_says(
+        admin,
+        &[
+            "History is shorter than configured",
+            "the app flood has the most history",
+        ],
+    )
+    .await;
+    Ok(())
+}

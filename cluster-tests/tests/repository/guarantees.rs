@@ -1,0 +1,100 @@
+//! Each promise of docs/guarantees.md has tests, which `guarantees.txt` names.
+
+use std::fmt::Write;
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::repository;
+
+use crate::repository::tidy::files;
+
+const MAPPING: &str = "cluster-tests/tests/repository/guarantees.txt";
+const PAGE: &str = "docs/reference/guarantee-tests.md";
+
+struct Promise {
+    title: String,
+    /// Names of functions, and ends of paths.
+    tests: Vec<String>,
+}
+
+fn read(path: &str) -> Result<String> {
+    fs::read_to_string(repository().join(path)).with_context(|| format!("cannot read {path}"))
+}
+
+fn promises() -> Result<Vec<Promise>> {
+    let mut promises: Vec<Promise> = Vec::new();
+    for line in read(MAPPING)?.lines() {
+        if line.starts_with(' ') {
+            let promise = promises.last_mut().context("a test has no promise")?;
+            let names = line.split_whitespace().map(str::to_owned);
+            promise.tests.extend(names);
+        } else if !line.is_empty() && !line.starts_with('#') {
+            promises.push(Promise {
+                title: line.to_owned(),
+                tests: Vec::new(),
+            });
+        }
+    }
+    ensure!(!promises.is_empty(), "{MAPPING} has no promises");
+    Ok(promises)
+}
+
+#[test]
+fn every_promise_has_a_test() -> Result<()> {
+    let page = read("docs/guarantees.md")?;
+    let bold = page.split("**").skip(1).step_by(2);
+    let titles: Vec<_> = bold.map(|title| title.trim_end_matches('.')).collect();
+    let promises = promises()?;
+    for title in &titles {
+        let is_tested = |promise: &Promise| promise.title == *title && !promise.tests.is_empty();
+        ensure!(
+            promises.iter().any(is_tested),
+            "{MAPPING} has no test for {title:?}"
+        );
+    }
+    for Promise { title, .. } in &promises {
+        ensure!(
+            titles.contains(&title.as_str()),
+            "docs/guarantees.md does not promise {title:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn named_tests_exist() -> Result<()> {
+    let paths = [files(".", ".rs"), files("cluster-tests/clients", ".mjs")].concat();
+    let code: String = paths
+        .iter()
+        .map(fs::read_to_string)
+        .collect::<Result<_, _>>()?;
+    let exists = |name: &str| {
+        paths.iter().any(|path| path.ends_with(name)) || code.contains(&format!("fn {name}("))
+    };
+    let names = promises()?.into_iter().flat_map(|promise| promise.tests);
+    let missing: Vec<_> = names.filter(|name| !exists(name)).collect();
+    ensure!(
+        missing.is_empty(),
+        "{MAPPING} names tests that do not exist: {missing:?}"
+    );
+    Ok(())
+}
+
+/// `UPDATE_REFERENCE` (`make fix`) writes the page instead of checking it.
+#[test]
+fn reference_page_lists_the_tests() -> Result<()> {
+    let mut page = format!(
+        "# Tests of the guarantees\n\n\
+         These files, tests and invariants of the simulation check the \
+         [guarantees](../guarantees.md). `make fix` generates this page from `{MAPPING}`.\n\n\
+         | promise | tests |\n|---|---|\n"
+    );
+    for Promise { title, tests } in promises()? {
+        writeln!(page, "| {title} | `{}` |", tests.join("`, `"))?;
+    }
+    if std::env::var_os("UPDATE_REFERENCE").is_some() {
+        fs::write(repository().join(PAGE), &page)?;
+    }
+    ensure!(read(PAGE)? == page, "{PAGE} is stale; run `make fix`");
+    Ok(())
+}

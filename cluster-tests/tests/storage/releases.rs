@@ -1,0 +1,163 @@
+//! The data directories of every release open with everything in them, also after the upgrade is
+//! finished.
+#![expect(clippy::disallowed_methods, reason = "shell: reads the wall clock")]
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::archive::{self, CONTENTS, Contents, NODES, PIN, SERVER, STORED_KEY};
+use cluster_tests::cluster::{Cluster, with_wrong_clock};
+use cluster_tests::nats::Folder;
+use cluster_tests::process::{Dev, is_skipped_in_release};
+use cluster_tests::receiver::{Behaviour, Receiver};
+use cluster_tests::repository;
+use cluster_tests::single::{AbsentClient, Single};
+use futures_util::future::try_join_all;
+use proto::time::UnixTime;
+use serde_json::Value;
+
+use super::upgrade::{finishes, has_format};
+use crate::configuration::stored_apps::{ADMITTED, admin, greeted};
+
+/// An unpacked archive, and an endpoint for its webhooks.
+struct Release {
+    folder: Folder,
+    contents: Contents,
+    format: u8,
+    clock_offset_s: i64,
+    receiver: Receiver,
+}
+
+impl Release {
+    async fn unpack(version: &str) -> Result<Self> {
+        let folder = Folder::new()?;
+        archive::tar(&["--extract", "--no-same-owner"], version, &folder.path(""))?;
+        let contents: Contents = serde_json::from_slice(&fs::read(folder.path(CONTENTS))?)?;
+        Ok(Self {
+            folder,
+            clock_offset_s: contents.written_at_s - i64::try_from(UnixTime::now().0 / 1_000_000)?,
+            contents,
+            format: super::upgrade::format_of(version),
+            receiver: Receiver::start(Behaviour::Accepts).await?,
+        })
+    }
+
+    fn is_preview(&self) -> bool {
+        self.contents.of_server.is_empty()
+    }
+
+    /// The first start sends the webhooks, keeps the format and then finishes the upgrade.
+    async fn check_first_start(&self, admin: &str, clients: &[AbsentClient]) {
+        if !self.is_preview() {
+            let channels = Vec::from_iter(clients.iter().map(|client| client.channel.clone()));
+            self.receiver
+                .expect(&channels, &["occupied", "vacated"])
+                .await;
+        }
+        has_format(admin, self.format).await;
+        finishes(admin).await;
+    }
+
+    async fn check_gateway(&self, gateway: &Dev, clients: &[AbsentClient]) -> Result<()> {
+        ensure!(!clients.is_empty(), "the archive names no channels");
+        for client in clients {
+            ensure!(client.resumes(&gateway.clients).await?, "gap: {client:?}");
+        }
+        if !self.is_preview() {
+            greeted(gateway, STORED_KEY, ADMITTED).await;
+        }
+        Ok(())
+    }
+
+    async fn open_cluster(&self) -> Result<()> {
+        let mut cluster = Cluster::empty(&NODES).await?;
+        let apps = archive::config(&self.receiver.url);
+        let apps = self.folder.file("apps.toml", &apps)?;
+        for name in NODES {
+            fs::rename(self.folder.path(name), cluster.data(name))?;
+        }
+        for is_first in [true, false] {
+            for name in NODES {
+                let node = cluster.node_command(name, &[]).await?;
+                let node = with_wrong_clock(node, self.clock_offset_s);
+                cluster.add_node_by(name, node).await?;
+            }
+            let mut gateway = cluster.gateway_without_apps("g1");
+            gateway.arg("--config").arg(&apps);
+            let gateway = with_wrong_clock(gateway, self.clock_offset_s);
+            cluster.add_gateway_by("g1", gateway).await?;
+            cluster.ready().await;
+            let (at, clients) = (&cluster.node("n1").admin, &self.contents.of_cluster);
+            if is_first {
+                self.check_first_start(at, clients).await;
+            }
+            self.check_gateway(cluster.gateway("g1"), clients).await?;
+            if !self.is_preview() {
+                let listed = admin(at, &["shards", "list", "--pinned", "--json"]).await?;
+                let listed: Value = serde_json::from_str(&listed)?;
+                assert_eq!(listed["shards"][0]["pinned"], PIN.1, "{listed}");
+            }
+            if is_first {
+                cluster.gateways.clear();
+                let nodes = cluster.nodes.values_mut();
+                try_join_all(nodes.map(|node| node.terminate_despite_its_vote())).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn open_server(&self) -> Result<()> {
+        let mut place = Single::new()?;
+        place.data = self.folder.path(SERVER);
+        let config = format!("durable = true\n{}", archive::config(&self.receiver.url));
+        for is_first in [true, false] {
+            let command = with_wrong_clock(place.command(&config)?, self.clock_offset_s);
+            let mut server = Dev::start_command(command).await?;
+            let clients = &self.contents.of_server;
+            if is_first {
+                self.check_first_start(&server.admin, clients).await;
+            }
+            self.check_gateway(&server, clients).await?;
+            server.kill().await?;
+        }
+        Ok(())
+    }
+}
+
+/// The versions in the list of `scripts/older`.
+fn releases() -> Result<Vec<String>> {
+    let script = fs::read_to_string(repository().join("scripts/older"))?;
+    let listed = script.lines().filter_map(|line| {
+        let (version, _) = line.split_once(") commit=")?;
+        (version != "*").then(|| version.to_owned())
+    });
+    let versions: Vec<String> = listed.collect();
+    ensure!(versions.len() >= 3, "too few releases: {versions:?}");
+    Ok(versions)
+}
+
+#[tokio::test]
+async fn nodes_of_every_release_keep_channels_apps_pins_and_webhook_jobs() -> Result<()> {
+    if is_skipped_in_release() {
+        return Ok(());
+    }
+    for version in releases()? {
+        println!("{version}");
+        let release = Release::unpack(&version).await?;
+        release.open_cluster().await.context(version)?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn servers_of_every_release_keep_channels_apps_and_webhook_jobs() -> Result<()> {
+    if is_skipped_in_release() {
+        return Ok(());
+    }
+    for version in releases()?.into_iter().filter(|name| name != "preview") {
+        println!("{version}");
+        let release = Release::unpack(&version).await?;
+        release.open_server().await.context(version)?;
+    }
+    Ok(())
+}

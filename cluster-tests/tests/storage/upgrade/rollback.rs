@@ -1,0 +1,141 @@
+//! The earlier version is upgraded under load, rolled back, and upgraded for good.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::client::get;
+use cluster_tests::cluster::Cluster;
+use cluster_tests::process::{Dev, binary, older_or_skip};
+use cluster_tests::single::Single;
+use cluster_tests::verify::{Load, Verify};
+use cluster_tests::{SETTLES, eventually_within};
+
+use super::{
+    DURABLE, LATEST, NODES, all_have_format, finishes, format_of_program, has_format, with_binary,
+};
+
+const GATEWAYS: [&str; 2] = ["g1", "g2"];
+
+/// The number of publications that a node has acknowledged.
+async fn acknowledged(admin: &str) -> Result<u64> {
+    let page = get(admin, "/metrics").await?.body;
+    let series = page
+        .lines()
+        .filter(|line| line.starts_with("dunlin_acks_total"));
+    series
+        .map(|line| Ok(line.rsplit(' ').next().context("a value")?.parse::<u64>()?))
+        .sum()
+}
+
+/// Waits until a node has acknowledged more publications, so that no step passes without load.
+async fn carries_load(admin: &str) -> Result<()> {
+    let enough = acknowledged(admin).await? + 200;
+    eventually_within(SETTLES, "publications are acknowledged", async || {
+        (acknowledged(admin).await.ok()? >= enough).then_some(())
+    })
+    .await;
+    Ok(())
+}
+
+async fn nothing_is_lost(verify: Verify) -> Result<()> {
+    let verdict = verify.judge().await?;
+    println!("{}", verdict.report);
+    verdict.is_kept();
+    verdict.has_no_gaps();
+    Ok(())
+}
+
+/// Restarts the nodes and then the gateways with this program, one at a time.
+async fn roll_out(cluster: &mut Cluster, program: &Path, arguments: &[&str]) -> Result<()> {
+    cluster.binary = program.to_owned();
+    for name in NODES {
+        let mut node = cluster.nodes.remove(name).context("it runs")?;
+        ensure!(node.terminate().await?.success(), "{}", node.log());
+        cluster.add_node(name, arguments).await?;
+        cluster.ready().await;
+        carries_load(&cluster.node(name).admin).await?;
+        cluster.protected().await;
+    }
+    for name in GATEWAYS {
+        let mut gateway = cluster.gateways.remove(name).context("it runs")?;
+        ensure!(gateway.terminate().await?.success(), "{}", gateway.log());
+        cluster.add_gateway(name, &[]).await?;
+        cluster.ready().await;
+    }
+    carries_load(&cluster.node("n1").admin).await
+}
+
+async fn cluster_goes_back_and_forth(node_arguments: &[&str]) -> Result<()> {
+    let Some(older) = older_or_skip() else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::empty(&NODES).await?;
+    cluster.binary = older.clone();
+    for name in NODES {
+        cluster.add_node(name, node_arguments).await?;
+    }
+    for name in GATEWAYS {
+        cluster.keep_place(name)?;
+        cluster.add_gateway(name, &[]).await?;
+    }
+    cluster.ready().await;
+    cluster.protected().await;
+    let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
+    carries_load(&cluster.node("n1").admin).await?;
+    for program in [binary(), &older, binary()] {
+        roll_out(&mut cluster, program, node_arguments).await?;
+    }
+    all_have_format(&cluster, format_of_program(&older).await?).await;
+    finishes(&cluster.node("n1").admin).await;
+    all_have_format(&cluster, LATEST).await;
+    // The nodes start from directories that have data of both versions.
+    roll_out(&mut cluster, binary(), node_arguments).await?;
+    nothing_is_lost(verify).await
+}
+
+#[tokio::test]
+async fn a_cluster_loses_nothing() -> Result<()> {
+    cluster_goes_back_and_forth(&[]).await
+}
+
+#[tokio::test]
+async fn a_durable_cluster_loses_nothing() -> Result<()> {
+    cluster_goes_back_and_forth(&["--durable"]).await
+}
+
+async fn server_goes_back_and_forth(config: &str) -> Result<()> {
+    let Some(older) = older_or_skip() else {
+        return Ok(());
+    };
+    let place = Single::new()?;
+    let start = async |program: &Path| -> Result<Dev> {
+        Dev::start_command(with_binary(program, &place.command(config)?)).await
+    };
+    let restart = async |mut server: Dev, program: &Path| -> Result<Dev> {
+        carries_load(&server.admin).await?;
+        ensure!(server.terminate().await?.success(), "{}", server.log());
+        start(program).await
+    };
+    let mut server = start(&older).await?;
+    let verify = Verify::start_at(&[server.url()], Load::of_this_run(), &[]).await?;
+    for program in [binary(), &older, binary()] {
+        server = restart(server, program).await?;
+    }
+    has_format(&server.admin, format_of_program(&older).await?).await;
+    carries_load(&server.admin).await?;
+    finishes(&server.admin).await;
+    server = restart(server, binary()).await?;
+    has_format(&server.admin, LATEST).await;
+    carries_load(&server.admin).await?;
+    nothing_is_lost(verify).await
+}
+
+#[tokio::test]
+async fn a_server_loses_nothing() -> Result<()> {
+    server_goes_back_and_forth("").await
+}
+
+#[tokio::test]
+async fn a_durable_server_loses_nothing() -> Result<()> {
+    server_goes_back_and_forth(DURABLE).await
+}
