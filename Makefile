@@ -7,10 +7,12 @@ export PATH := $(CURDIR)/target/tools:$(PATH)
 MAKEFLAGS += --no-print-directory
 
 # The oldest version whose processes can share a cluster with processes of this version.
-OLDER ?= 0.1.0
+OLDER ?= 0.2.0
+# The build that measurements use: release, or profiling.
+PROFILE ?= release
 
 .PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest docs performance
-.PHONY: lint lint-other audit fix sim reproduce soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: lint lint-other audit fix profiling measured sim reproduce soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
@@ -23,17 +25,15 @@ help:
 	@echo 'make docs    build the manual as a site in target/docs; check its links'
 	@echo 'make audit   look for security advisories about the dependencies'
 	@echo 'make fix     format, apply lints, update the reference pages'
+	@echo 'make profiling   build an optimised program for perf, in minutes after an edit'
 	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
 	@echo 'make reproduce SEED=n   run the simulation with one seed and print all its events'
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
 	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults (MINUTES, CLIENTS, STEPS)'
 	@echo 'make fuzz    fuzz each parser for ten minutes'
-	@echo 'make bars    measure delivery in one process and in a cluster, and compare it with the limits'
-	@echo 'make bars-wss CENTRIFUGO=program   measure TLS and compression, beside Centrifugo'
-	@echo 'make bars-centrifuge CENTRIFUGO=program   measure the Centrifuge protocol, beside Centrifugo'
-	@echo 'make bars-history   measure tokens, rewinds and pages of a history'
+	@echo 'make bars    measure loads and compare them with their bars (SET, SCENARIOS, SHAPE, PROFILE)'
+	@echo 'make compare SINCE=0.2.0   measure the same loads beside an earlier version'
 	@echo 'make performance CENTRIFUGO=program   measure, and write the figures and the chart of docs/performance.md'
-	@echo 'make compare SINCE=0.1.0   compare the performance of an earlier version and this one'
 	@echo 'make packages   make a tarball and a Debian package in target/packages'
 	@echo 'make release   make all files of a release, for both architectures, in target/packages'
 	@echo 'make packages-test   make a release, then install and start each package (as root)'
@@ -82,6 +82,8 @@ verify: programs
 	cargo nextest list $(optimised) --bins --test '*' --list-type=binaries-only --message-format=json >target/tests.json
 	$(MAKE) --jobs=2 --keep-going test-processes idle
 	$(with-servers) cargo nextest run $(optimised) $(unit-tests) --status-level=slow
+	@echo 'The slowest tests of processes, in seconds:'
+	@sed -n 's/.*<testcase name="\([^"]*\)".* time="\([0-9]*\).*/\2 \1/p' target/nextest/processes/junit.xml | sort -rn | sed 20q
 	@sort -u target/skipped.txt 2>/dev/null || :
 
 prerequisites:
@@ -97,7 +99,7 @@ with-servers = ulimit -Sn "$$(ulimit -Hn)" && MAKEFLAGS= TESTED_BINARY=$${TESTED
 
 # From the list of programs, because the idle part holds the lock of Cargo.
 test-processes:
-	$(with-servers) cargo nextest run --binaries-metadata target/tests.json -E 'kind(test) - package(simulation)'
+	$(with-servers) cargo nextest run --profile processes --binaries-metadata target/tests.json -E 'kind(test) - package(simulation)'
 
 idle:
 	chrt --idle 0 $(MAKE) --jobs=1 --keep-going lint-other build-rest test-simulation >target/idle.log 2>&1 \
@@ -142,41 +144,46 @@ fix:
 # Size of the simulated clusters, if NODES or GATEWAYS is set.
 world = $(if $(NODES),--nodes $(NODES)) $(if $(GATEWAYS),--gateways $(GATEWAYS))
 
+cargo-profiling = cargo --config .cargo/profiling.toml
+
+profiling:
+	$(cargo-profiling) build --locked --profile profiling
+
 sim:
-	cargo run --release -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
+	$(cargo-profiling) run --profile profiling -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
 
 reproduce:
-	cargo run --release -p simulation --example sim -- --reproduce $(SEED) $(world)
+	$(cargo-profiling) run --profile profiling -p simulation --example sim -- --reproduce $(SEED) $(world)
 
-soak:
-	ulimit -Sn "$$(ulimit -Hn)" && OLDER=$(OLDER) scripts/soak $(PARTS)
+# Measurements need an optimised program, unless TESTED_BINARY names one. Their harnesses are debug builds.
+measured:
+	@case '$(PROFILE)' in release | profiling) ;; *) echo 'PROFILE must be release or profiling' >&2 && exit 64 ;; esac
+	$(if $(TESTED_BINARY),,$(if $(filter profiling,$(PROFILE)),$(cargo-profiling),cargo) build --locked --profile $(PROFILE))
+	cargo build $(workspace) --example bars --example day
 
-day:
-	ulimit -Sn "$$(ulimit -Hn)" && older=$$(scripts/older $(OLDER)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example day -- \
-	  $(if $(MINUTES),--minutes $(MINUTES)) $(if $(CLIENTS),--clients $(CLIENTS)) $(STEPS)
+with-measured = ulimit -Sn "$$(ulimit -Hn)" && export PROFILE=$(PROFILE) TESTED_BINARY=$${TESTED_BINARY:-$(target)/$(PROFILE)/dunlin} &&
+with-older = $(with-measured) OLDER_BINARY=$${OLDER_BINARY:-$$(scripts/older $(or $(SINCE),$(OLDER)))} && export OLDER_BINARY &&
+
+soak: measured
+	$(with-measured) OLDER=$(OLDER) scripts/soak $(PARTS)
+
+day: measured
+	$(with-older) $(target)/debug/examples/day $(if $(MINUTES),--minutes $(MINUTES)) $(if $(CLIENTS),--clients $(CLIENTS)) $(STEPS)
 
 fuzz:
 	scripts/fuzz
 
-# Seconds of publishing in each run, if DURATION is set.
-duration = $(if $(DURATION),--seconds $(DURATION))
-
-# Measures one process first, then the same load through a cluster.
-bars:
-	status=0 && for where in '' --cluster; do \
-	  cargo run --release -p cluster-tests --example bars -- $$where $(duration) $(SCENARIOS) || status=1; \
-	done && exit $$status
-
 # CENTRIFUGO and OLDER_BINARY name the programs to compare with. Bars that need a missing one are listed.
-bars-wss bars-centrifuge bars-history:
-	ulimit -Sn "$$(ulimit -Hn)" && cargo run --release -p cluster-tests --example bars -- --$(@:bars-%=%) --runs $(or $(RUNS),5) $(duration) $(SCENARIOS)
+runner = $(target)/debug/examples/bars $(SET:%=--set %) $(SHAPE:%=--shape %) $(patsubst %,--runs %,$(or $(RUNS),$(PAIRS))) \
+  $(CLIENTS:%=--clients %) $(DURATION:%=--seconds %) $(SCENARIOS)
 
-performance:
-	ulimit -Sn "$$(ulimit -Hn)" && cargo run --release -p cluster-tests --example bars -- --performance --runs $(or $(RUNS),3) $(duration)
+bars-wss bars-centrifuge bars-history performance: SET = $(@:bars-%=%)
+bars bars-wss bars-centrifuge bars-history performance: measured
+	$(with-measured) $(runner)
 
-# Fails if a delivery figure is worse than in the version or commit SINCE.
-compare:
-	older=$$(scripts/older $(SINCE)) && OLDER_BINARY=$$older cargo run --release -p cluster-tests --example bars -- --pairs $(or $(PAIRS),5) $(duration) $(SCENARIOS)
+# Fails if a figure is worse than in the version or commit SINCE.
+compare: measured
+	$(with-older) $(runner) --compare
 
 bench:
 	cargo run --release -- bench fanout
@@ -201,7 +208,7 @@ kubernetes:
 	OLDER=$(OLDER) scripts/kubernetes $(CHECKS)
 
 # Pictures of all screens stay in target/screenshots.
-screenshots:
-	SCREENSHOTS='$(CURDIR)/target/screenshots' cargo test --release --workspace --test all -- alone::dashboard:: --nocapture
+screenshots: measured
+	$(with-measured) SCREENSHOTS='$(CURDIR)/target/screenshots' cargo test $(workspace) --profile dev --test all -- alone::dashboard:: --nocapture
 	cp target/screenshots/failover.png docs/images/dashboard-overview.png
 	cp target/screenshots/channels-app-id-match-ticker-dark-1440.png docs/images/dashboard-channel.png

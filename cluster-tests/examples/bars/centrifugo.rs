@@ -1,6 +1,6 @@
 //! The Centrifugo beside which Dunlin is measured.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
@@ -8,17 +8,41 @@ use cluster_tests::certificate::Certificate;
 use cluster_tests::eventually;
 use cluster_tests::nats::{Folder, free_address};
 use cluster_tests::process::command_of;
+use cluster_tests::services::Service;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::Child;
 
-/// The value of `http_server.tls`.
-pub(crate) fn tls_config(certificate: &Certificate, is_enabled: bool) -> Value {
-    json!({
-        "enabled": is_enabled,
-        "cert_pem": certificate.folder.path("tls.crt"),
-        "key_pem": certificate.folder.path("tls.key"),
-    })
+/// With `checks_keys`, it matches `centrifuge.toml`. Otherwise it checks nothing, because it has no
+/// counterpart of Pusher's signatures.
+pub(crate) fn config(
+    checks_keys: bool,
+    tls: Option<&Certificate>,
+    redis: Option<&Service>,
+) -> Value {
+    let mut config = match checks_keys {
+        false => json!({ "client": { "insecure": true }, "http_api": { "insecure": true } }),
+        true => json!({
+            "client": {
+                "allow_anonymous_connect_without_token": true,
+                "token": { "hmac_secret_key": "token-secret" },
+            },
+            "http_api": { "key": "app-secret" },
+            "channel": { "without_namespace": {
+                "allow_subscribe_for_client": true,
+                "allow_subscribe_for_anonymous": true,
+                "force_recovery": true,
+            } },
+        }),
+    };
+    if let Some(Certificate { folder, .. }) = tls {
+        let (cert, key) = (folder.path("tls.crt"), folder.path("tls.key"));
+        config["http_server"]["tls"] = json!({ "enabled": true, "cert_pem": cert, "key_pem": key });
+    }
+    if let Some(redis) = redis {
+        config["engine"] = json!({ "type": "redis", "redis": { "address": redis.url } });
+    }
+    config
 }
 
 /// A running server, which ends when this is dropped.
@@ -29,12 +53,6 @@ pub(crate) struct Centrifugo {
 }
 
 impl Centrifugo {
-    /// The program in `CENTRIFUGO`.
-    pub(crate) fn program() -> Option<PathBuf> {
-        let program = std::env::var_os("CENTRIFUGO");
-        program.filter(|path| !path.is_empty()).map(PathBuf::from)
-    }
-
     /// Starts it on loopback, with this configuration and the same history as Dunlin.
     pub(crate) async fn start(program: &Path, mut config: Value) -> Result<Self> {
         let (address, folder) = (free_address()?, Folder::new()?);

@@ -5,24 +5,18 @@
 mod chart;
 mod machine;
 mod results;
-mod servers;
 mod tables;
 
 use std::fs;
 
-use anyhow::{Context, Result, ensure};
-use cluster_tests::certificate::Certificate;
-use serde_json::{Value, json};
-use tokio::process::Command;
+use anyhow::{Context, Result};
+use serde_json::json;
 
-use crate::arguments::Arguments;
-use crate::centrifugo::Centrifugo;
-use crate::turns::{self, CPU, Load, MEMORY, P50, P99, RATE};
-use Layout::{Cluster, Single, Tenth, Whole};
-use Product::Dunlin;
-use Transport::{Ws, Wss};
+use crate::rows::{ACKS, CENTRIFUGE, CPU, DELIVERIES, MEMORY, P50, P99, RATE};
+use crate::turns::{self, Row};
+use crate::variant::Program::Centrifugo;
+use crate::variant::{CLUSTER, SERVER, Shape, Variant};
 use results::Results;
-use servers::Servers;
 
 const REPORTS: &str = "target/performance.json";
 /// The reports of a run of some scenarios, which leaves the page as it is.
@@ -33,173 +27,77 @@ const BEGIN: &str = "<!-- begin: make performance -->";
 const END: &str = "<!-- end: make performance -->";
 
 const FLOOR: &str = "/floor_cpu_us_per_send";
-const DELIVERIES: &str = "/deliveries_per_s";
-const ACKS: &str = "/acks_per_s";
 const TOTAL_MEMORY: &str = "/server_rss_bytes_loaded";
 
-/// The gateways of the scenario `connections`. None needs more than 16,384 open files.
-const GATEWAYS: usize = 8;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Product {
-    Dunlin,
-    Centrifugo,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Layout {
-    Single,
-    /// Publishers use one process, and subscribers another.
-    Cluster,
-    /// [`GATEWAYS`] gateways with a tenth of the connections.
-    Tenth,
-    /// [`GATEWAYS`] gateways with all connections.
-    Whole,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Transport {
-    Ws,
-    Wss,
-}
-
-type Variant = (Product, Layout, Transport);
-
-const COMPARED: &[Variant] = &[
-    (Dunlin, Single, Ws),
-    (Product::Centrifugo, Single, Ws),
-    (Dunlin, Cluster, Ws),
-    (Product::Centrifugo, Cluster, Ws),
-    (Dunlin, Single, Wss),
-    (Product::Centrifugo, Single, Wss),
-    (Dunlin, Cluster, Wss),
-    (Product::Centrifugo, Cluster, Wss),
+/// The columns of the tables.
+const COMPARED: [Variant; 4] = [
+    SERVER,
+    SERVER.by(Centrifugo),
+    CLUSTER,
+    CLUSTER.by(Centrifugo),
 ];
-const WITHOUT_TLS: &[Variant] = COMPARED.split_at(4).0;
-const SPREAD: &[Variant] = &[(Dunlin, Tenth, Ws), (Dunlin, Whole, Ws)];
+const SPREAD: Variant = Variant::of(Shape::Spread);
+/// The rows with [`SPREAD`]. The first has a tenth of the connections.
+const SIZES: [&str; 2] = ["fewer-connections", "connections"];
 
-fn loads(clients: usize, seconds: usize) -> [Load<Variant>; 6] {
-    let load = |name, variants, figures, arguments| Load {
-        name,
-        arguments,
-        variants,
-        figures,
-        bars: &[],
+pub(crate) fn rows(clients: usize, seconds: usize) -> Vec<Row> {
+    let row = |name, arguments: String, variants: &[Variant]| {
+        Row::bench(name, format!("{arguments} --protocol=centrifugo"), variants).config(CENTRIFUGE)
     };
     let (tenth, half) = (clients.div_ceil(10), clients.div_ceil(2));
     let timed = format!("--seconds {seconds}");
-    // Long enough for a publication to each channel, so that every connection receives one.
-    let round_s = channels_of_whole(clients).div_ceil(100);
-    [
-        load(
-            "connections",
-            SPREAD,
-            &[TOTAL_MEMORY, MEMORY, CPU, P50, P99],
-            format!("many --followers 100 --rate 100 --seconds {round_s}"),
-        ),
-        load(
+    // Channels of 100 subscribers: 100,000 connections if the other rows have 4,000.
+    let channels = clients.div_ceil(4);
+    let spread = |name, used: usize| {
+        // Long enough for a publication to each channel, so that every connection receives one.
+        let round = format!("--rate 100 --seconds {} --no-floor", channels.div_ceil(100));
+        row(
+            name,
+            format!("many --channels {used} --followers 100 {round}"),
+            &[SPREAD],
+        )
+        .shows(&[TOTAL_MEMORY, MEMORY, CPU, P50, P99])
+    };
+    let fanout = format!("fanout --subscribers {clients} --rate 5 {timed}");
+    let many = format!("many --channels {tenth} --followers 10 --rate 1000 {timed}");
+    let flood = format!("flood --subscribers {half} --window 16 --no-floor {timed}");
+    let recover = format!("recover --connections {clients} --channels {tenth} --missed 20");
+    let publish = format!("publish --in-flight 64 {timed}");
+    vec![
+        spread(SIZES[0], channels.div_ceil(10)),
+        spread(SIZES[1], channels),
+        row(
             "fanout",
-            COMPARED,
-            &[CPU, P50, P99, MEMORY],
-            format!("fanout --subscribers {clients} --rate 5 {timed}"),
-        ),
-        load(
-            "many",
-            WITHOUT_TLS,
-            &[CPU, P50, P99],
-            format!("many --channels {tenth} --followers 10 --rate 1000 {timed}"),
-        ),
-        load(
-            "flood",
-            WITHOUT_TLS,
-            &[DELIVERIES],
-            format!("flood --subscribers {half} --window 16 --no-floor {timed}"),
-        ),
-        load(
-            "recover",
-            WITHOUT_TLS,
-            &[RATE],
-            format!("recover --connections {clients} --channels {tenth} --missed 20"),
-        ),
-        load(
-            "publish",
-            &[(Dunlin, Single, Ws), (Dunlin, Cluster, Ws)],
-            &[ACKS],
-            format!("publish --in-flight 64 {timed}"),
-        ),
+            fanout,
+            &[COMPARED, COMPARED.map(Variant::tls)].concat(),
+        )
+        .shows(&[CPU, P50, P99, MEMORY]),
+        row("many", many, &COMPARED).shows(&[CPU, P50, P99]),
+        row("flood", flood, &COMPARED).shows(&[DELIVERIES]),
+        row("recover", recover, &COMPARED).shows(&[RATE]),
+        Row::bench("publish", publish, &[SERVER, CLUSTER])
+            .config(CENTRIFUGE)
+            .shows(&[ACKS]),
     ]
 }
 
-/// Channels of 100 subscribers: 100,000 connections if the other scenarios have 4,000.
-fn channels_of_whole(clients: usize) -> usize {
-    clients.div_ceil(4)
-}
-
-pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
-    let centrifugo =
-        Centrifugo::program().context("set CENTRIFUGO to the program of Centrifugo")?;
-    let clients = arguments.clients.unwrap_or(4_000);
-    let loads = loads(clients, arguments.seconds.unwrap_or(3));
-    let is_complete = loads.iter().all(|load| arguments.wants(load.name));
+pub(crate) async fn run(rows: &[Row], runs: usize, is_complete: bool) -> Result<bool> {
+    let centrifugo = Centrifugo.path();
+    let centrifugo = centrifugo.context("set CENTRIFUGO to the program of Centrifugo")?;
     let file = if is_complete {
         REPORTS
     } else {
         PARTIAL_REPORTS
     };
     let machine = json!({ "machine": machine::describe(&centrifugo)? });
-    fs::create_dir_all("target")?;
     write(file, &format!("{machine}\n"))?;
-    let certificate = Certificate::new()?;
-    let start_and_measure = async |mut bench: Command, variant| {
-        let servers = Servers::start(variant, &centrifugo, &certificate).await?;
-        bench.env("SSL_CERT_FILE", certificate.folder.path("tls.crt"));
-        measure(bench, variant, &servers, clients).await.map(Some)
-    };
-    turns::run(arguments, &loads, file, start_and_measure).await?;
+    let all_hold = turns::run(rows, runs, file).await?;
     if is_complete {
-        return draw();
+        draw()?;
+    } else {
+        println!("{PAGE} is unchanged, because it needs all scenarios.");
     }
-    println!("{PAGE} is unchanged, because it needs all scenarios.");
-    Ok(())
-}
-
-async fn measure(
-    mut bench: Command,
-    variant: Variant,
-    servers: &Servers,
-    clients: usize,
-) -> Result<Value> {
-    let (product, layout, _) = variant;
-    let scenario = bench.as_std().get_args().nth(1);
-    let scenario = scenario.context("a scenario")?.to_owned();
-    bench.args(["--url", &servers.urls[0], "--pid", &servers.pids]);
-    if scenario != "publish" {
-        bench.arg("--protocol=centrifugo");
-        match layout {
-            Single => {}
-            Cluster => {
-                bench.args(["--subscribe-url", &servers.urls[1]]);
-            }
-            Tenth | Whole => {
-                let divisor = if layout == Tenth { 10 } else { 1 };
-                let channels = channels_of_whole(clients).div_ceil(divisor);
-                bench.args(["--channels", &channels.to_string()]);
-                bench.args(["--spread", &servers.urls.join(",")]);
-            }
-        }
-    }
-    let is_paced = scenario == "fanout" || scenario == "many";
-    // The floor does not depend on the server, so once in each turn is enough.
-    if is_paced && (product, layout) != (Dunlin, Single) {
-        bench.arg("--no-floor");
-    }
-    let report = turns::report(&mut bench).await?;
-    // A refused publication is not among the expected deliveries.
-    ensure!(
-        !is_paced || report["refused"] == 0,
-        "publications were refused: {report}"
-    );
-    Ok(report)
+    Ok(all_hold)
 }
 
 /// Writes the tables and the chart from the reports of the last run.

@@ -1,143 +1,168 @@
-//! Bars that are ratios between variants of a load. The variants run in turns, each time with a
-//! new server, and their medians are compared.
+//! The variants of a row run in turns, each time with new servers. Bars apply to their medians.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fs::File;
 use std::io::Write;
 
-use anyhow::{Context, Result, ensure};
-use cluster_tests::process::command;
+use anyhow::{Context, Result};
+use cluster_tests::bar;
 use serde_json::Value;
-use tokio::process::Command;
 
-use crate::arguments::Arguments;
-use crate::{is_whole, keep_in, median};
+use crate::loads::Load;
+use crate::rows::MORE_IS_BETTER;
+use crate::servers::Servers;
+use crate::variant::{Program, Variant};
 
-pub(crate) const CPU: &str = "/server_cpu_us_per_delivery";
-pub(crate) const CPU_PER_CLIENT: &str = "/server_cpu_us_per_connection";
-pub(crate) const MEMORY: &str = "/server_rss_bytes_per_connection";
-pub(crate) const P50: &str = "/latency_us/p50";
-pub(crate) const P99: &str = "/latency_us/p99";
-pub(crate) const RATE: &str = "/reconnected_per_s";
+/// How much worse a median may be than that of the earlier version, if the noise is less.
+const WORSE_MAX: f64 = 1.05;
 
 /// The limit of a figure of one variant.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Limit<V> {
+pub(crate) enum Limit {
     Most(f64),
+    Least(f64),
+    /// At most this much on any machine, however slow. `make soak` fails above it too.
+    Size(f64),
     /// At most this factor of the figure of another variant.
-    Times(f64, V),
+    Times(f64, Variant),
     /// At least this factor of the figure of another variant.
-    LeastTimes(f64, V),
+    LeastTimes(f64, Variant),
     /// At most this amount above the figure of another variant.
-    Above(f64, V),
+    Above(f64, Variant),
+    /// Worse than another variant by at most [`WORSE_MAX`], or by as much as two runs differ.
+    NoWorse(Variant),
 }
 
-pub(crate) struct Load<V: 'static> {
+pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// The arguments of `dunlin bench`.
-    pub(crate) arguments: String,
-    pub(crate) variants: &'static [V],
-    pub(crate) figures: &'static [&'static str],
-    pub(crate) bars: &'static [(&'static str, V, Limit<V>)],
+    pub(crate) load: Load,
+    /// The configuration file of Dunlin.
+    pub(crate) config: &'static str,
+    pub(crate) variants: Vec<Variant>,
+    /// JSON pointers into the reports.
+    pub(crate) figures: Vec<&'static str>,
+    pub(crate) bars: Vec<(&'static str, Variant, Limit)>,
 }
 
-/// Prints the figures and the bars, and returns whether all measured bars hold. `measure` runs the
-/// command of a load against a variant, and returns `None` if it lacks the program.
-pub(crate) async fn run<V: Copy + Ord + Debug>(
-    arguments: &Arguments,
-    loads: &[Load<V>],
-    file: &str,
-    measure: impl AsyncFn(Command, V) -> Result<Option<Value>>,
-) -> Result<bool> {
-    arguments.check_names(&Vec::from_iter(loads.iter().map(|load| load.name)))?;
-    let (mut kept, mut all_hold) = (keep_in(file)?, true);
-    for load in loads.iter().filter(|load| arguments.wants(load.name)) {
-        println!("\n{}: dunlin bench {}", load.name, load.arguments);
-        let mut reports = BTreeMap::<V, Vec<Value>>::new();
-        let mut variants = load.variants.to_vec();
-        for _ in 0..arguments.runs.unwrap_or(5) {
-            for variant in &variants {
-                let bench = command(["bench"].into_iter().chain(load.arguments.split(' ')));
-                let measured = measure(bench, *variant).await;
-                let Some(mut report) = measured.with_context(|| format!("{variant:?}"))? else {
-                    continue;
+impl Row {
+    /// Each variant of this version gets one of the earlier version, which replaces its bars.
+    pub(crate) fn compare_with_older(&mut self) {
+        self.variants.retain(|own| own.program == Program::Dunlin);
+        self.bars.clear();
+        for own in std::mem::take(&mut self.variants) {
+            let older = own.by(Program::Older);
+            self.variants.extend([older, own]);
+            let bar = |figure: &&'static str| (*figure, own, Limit::NoWorse(older));
+            self.bars.extend(self.figures.iter().map(bar));
+        }
+    }
+}
+
+/// The value of a figure of a variant in each run.
+type Values = BTreeMap<(&'static str, Variant), Vec<f64>>;
+
+/// Prints the figures and the bars, and adds the reports to a file. Returns whether all measured
+/// bars hold. A variant without its program is left out.
+pub(crate) async fn run(rows: &[Row], runs: usize, file: &str) -> Result<bool> {
+    let kept = File::options().create(true).append(true).open(file);
+    let mut kept = kept.with_context(|| format!("could not open {file}"))?;
+    let mut all_hold = true;
+    for row in rows {
+        println!("\n{}: {}", row.name, row.load);
+        let (mut values, mut variants) = (Values::new(), row.variants.clone());
+        variants.retain(|variant| variant.program.path().is_some());
+        for _ in 0..runs {
+            for &variant in &variants {
+                let label = label(row.name, variant);
+                let measure = async {
+                    let mut servers = Servers::start(variant, row.config).await?;
+                    row.load.measure(&mut servers).await
                 };
-                report["variant"] = label(load.name, variant).into();
+                let mut report = measure.await.context(label.clone())?;
+                report["variant"] = label.into();
                 writeln!(kept, "{report}")?;
-                reports.entry(*variant).or_default().push(report);
+                for figure in &row.figures {
+                    let runs = values.entry((*figure, variant)).or_default();
+                    runs.push(number(&report, figure)?);
+                }
             }
             // So that no variant always runs first.
             variants.reverse();
         }
-        all_hold &= judge(load, &reports)?;
+        for ((figure, variant), runs) in &values {
+            let median = median(runs.iter().copied());
+            println!("  {figure:33} {variant:36} {median:>12.2}  {runs:.1?}");
+        }
+        for &(figure, variant, limit) in &row.bars {
+            if row.variants.contains(&variant) {
+                all_hold &= judge(&values, figure, variant, limit)?;
+            }
+        }
     }
     println!("\nThe reports are in {file}.");
     Ok(all_hold)
 }
 
 /// The member `variant` of a kept report.
-pub(crate) fn label(load: &str, variant: impl Debug) -> String {
-    format!("{load} {variant:?}")
+pub(crate) fn label(row: &str, variant: Variant) -> String {
+    format!("{row}: {variant}")
 }
 
-/// Runs `dunlin bench`, and returns its report.
-pub(crate) async fn report(bench: &mut Command) -> Result<Value> {
-    let ended = bench.output().await?;
-    ensure!(
-        ended.status.success(),
-        "{}",
-        String::from_utf8_lossy(&ended.stderr)
-    );
-    let report: Value = serde_json::from_slice(&ended.stdout).context("the report")?;
-    ensure!(is_whole(&report), "something was lost: {report}");
-    let is_timed = report["latency_us"]["max"] != 0;
-    ensure!(is_timed, "the run was too short for a latency: {report}");
-    Ok(report)
+pub(crate) fn number(report: &Value, figure: &str) -> Result<f64> {
+    let number = report.pointer(figure).and_then(Value::as_f64);
+    number.with_context(|| format!("{figure} was not measured: {report}"))
 }
 
-fn judge<V: Copy + Ord + Debug>(load: &Load<V>, reports: &BTreeMap<V, Vec<Value>>) -> Result<bool> {
-    let mut medians = BTreeMap::new();
-    for figure in load.figures {
-        println!("  {figure}: median, and each run");
-        for (variant, reports) in reports {
-            let values = reports
-                .iter()
-                .map(|report| report.pointer(figure)?.as_f64());
-            let values: Option<Vec<f64>> = values.collect();
-            let values = values.with_context(|| format!("{figure} was not measured"))?;
-            let median = median(values.iter().copied());
-            println!(
-                "    {:26} {median:>10.2}  {values:.1?}",
-                format!("{variant:?}")
-            );
-            medians.insert((*figure, *variant), median);
+pub(crate) fn median(figures: impl IntoIterator<Item = f64>) -> f64 {
+    let mut sorted: Vec<f64> = figures.into_iter().collect();
+    sorted.sort_by(f64::total_cmp);
+    f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2])
+}
+
+/// Prints the verdict on a bar. Returns false if it is missed, and must fail the run.
+fn judge(values: &Values, figure: &'static str, variant: Variant, limit: Limit) -> Result<bool> {
+    use Limit::{Above, Least, LeastTimes, Most, NoWorse, Size, Times};
+
+    let runs = values.get(&(figure, variant));
+    let runs = runs.with_context(|| format!("{figure} has a bar, but is no figure of the row"))?;
+    let (what, other) = match limit {
+        Most(_) | Least(_) | Size(_) => (variant.to_string(), variant),
+        Above(_, other) => (format!("{variant} - {other}"), other),
+        Times(_, other) | LeastTimes(_, other) | NoWorse(other) => {
+            (format!("{variant} / {other}"), other)
         }
-    }
-    let mut all_hold = true;
-    for (figure, variant, limit) in load.bars {
-        let of = |variant| medians.get(&(*figure, variant));
-        let own = medians[&(*figure, *variant)];
-        let (what, measured, bar) = match *limit {
-            Limit::Most(bar) => (String::new(), Some(own), bar),
-            Limit::Times(bar, other) | Limit::LeastTimes(bar, other) => {
-                (format!(" / {other:?}"), of(other).map(|by| own / by), bar)
+    };
+    let Some(other_runs) = values.get(&(figure, other)) else {
+        println!("  NOT MEASURED {figure}: {what}; set CENTRIFUGO or OLDER_BINARY");
+        return Ok(true);
+    };
+    let [own, other] = [runs, other_runs].map(|runs| median(runs.iter().copied()));
+    let (measured, bar, is_least) = match limit {
+        Most(bar) | Size(bar) => (own, bar, false),
+        Least(bar) => (own, bar, true),
+        Times(bar, _) => (own / other, bar, false),
+        LeastTimes(bar, _) => (own / other, bar, true),
+        Above(bar, _) => (own - other, bar, false),
+        NoWorse(_) => {
+            let pairs = runs.windows(2).chain(other_runs.windows(2));
+            let noise = median(pairs.map(|two| ratio(two[0], two[1]).max(ratio(two[1], two[0]))));
+            match MORE_IS_BETTER.contains(&figure) {
+                true => (ratio(own, other), noise.max(WORSE_MAX).recip(), true),
+                false => (ratio(own, other), noise.max(WORSE_MAX), false),
             }
-            Limit::Above(bar, other) => {
-                (format!(" - {other:?}"), of(other).map(|by| own - by), bar)
-            }
-        };
-        let what = format!("{figure}: {variant:?}{what}");
-        let Some(measured) = measured else {
-            println!("  NOT MEASURED {what}; set CENTRIFUGO or OLDER_BINARY");
-            continue;
-        };
-        let (holds, side) = match limit {
-            Limit::LeastTimes(..) => (measured >= bar, "least"),
-            _ => (measured <= bar, "most"),
-        };
-        all_hold &= holds;
-        let verdict = if holds { "holds" } else { "MISSED" };
-        println!("  {verdict:6} {what} = {measured:.3} (at {side} {bar})");
-    }
-    Ok(all_hold)
+        }
+    };
+    let (holds, side) = match is_least {
+        true => (measured >= bar, "least"),
+        false => (measured <= bar, "most"),
+    };
+    let verdict = if holds { "holds" } else { "MISSED" };
+    println!("  {verdict:6} {figure}: {what} = {measured:.3} (at {side} {bar:.3})");
+    Ok(holds || (bar::are_listed() && !matches!(limit, Size(_))))
+}
+
+/// Memory can shrink, so a figure below zero counts as zero. Two zeros are equal.
+fn ratio(one: f64, other: f64) -> f64 {
+    let (one, other) = (one.max(0.0), other.max(0.0));
+    if one == other { 1.0 } else { one / other }
 }

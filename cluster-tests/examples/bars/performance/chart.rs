@@ -3,12 +3,12 @@
 
 use anyhow::Result;
 
-use super::Layout::{Cluster, Single};
-use super::Product::{Centrifugo, Dunlin};
+use super::FLOOR;
 use super::results::{Results, rounded};
 use super::tables::{FIGURES, SCHEMES, parameter};
-use super::{FLOOR, Layout, Transport};
-use crate::turns::CPU;
+use crate::rows::CPU;
+use crate::variant::Program::Centrifugo;
+use crate::variant::{CLUSTER, SERVER, Variant};
 
 const MARGIN: usize = 16;
 const LEFT: usize = 112;
@@ -35,12 +35,12 @@ pub(super) fn svg(results: &Results) -> Result<String> {
         shapes += &bar(MARGIN + 120 * index, 44, 15.0, colour, name);
     }
     let mut groups = Vec::new();
-    for (name, layout) in [("one process", Single), ("cluster", Cluster)] {
-        for (scheme, transport) in SCHEMES {
+    for (name, shape) in [("one process", SERVER), ("cluster", CLUSTER)] {
+        for (scheme, has_tls) in SCHEMES {
             let y = TOP + GROUP_HEIGHT * groups.len() + 12;
             shapes += &text(MARGIN, y, name);
             shapes += &text(MARGIN, y + BAR_HEIGHT, scheme);
-            groups.push((layout, transport));
+            groups.push(Variant { has_tls, ..shape });
         }
     }
     let [cpu, _, p99, memory] = FIGURES;
@@ -63,18 +63,14 @@ pub(super) fn svg(results: &Results) -> Result<String> {
 }
 
 /// The bars of one figure, on one linear scale from zero.
-fn panel(
-    results: &Results,
-    groups: &[(Layout, Transport)],
-    figure: &str,
-    x: usize,
-) -> Result<String> {
+fn panel(results: &Results, groups: &[Variant], figure: &str, x: usize) -> Result<String> {
     let mut bars = Vec::new();
-    for (group, &(layout, transport)) in groups.iter().enumerate() {
-        let mut sources = vec![(Dunlin, layout, figure), (Centrifugo, layout, figure)];
-        sources.extend((figure == CPU).then_some((Dunlin, Single, FLOOR)));
-        for (series, (product, layout, figure)) in sources.into_iter().enumerate() {
-            let value = results.median("fanout", (product, layout, transport), figure)?;
+    for (group, &own) in groups.iter().enumerate() {
+        let mut sources = vec![(own, figure), (own.by(Centrifugo), figure)];
+        let shape = SERVER.shape;
+        sources.extend((figure == CPU).then_some((Variant { shape, ..own }, FLOOR)));
+        for (series, (variant, figure)) in sources.into_iter().enumerate() {
+            let value = results.median("fanout", variant, figure)?;
             let y = TOP + GROUP_HEIGHT * group + BAR_HEIGHT * series;
             bars.push((y, SERIES[series].1, value));
         }

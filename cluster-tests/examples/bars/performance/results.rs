@@ -3,9 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{COMPARED, TOTAL_MEMORY, Variant};
-use crate::median;
-use crate::turns::{MEMORY, P50, P99, label};
+use super::{COMPARED, TOTAL_MEMORY};
+use crate::rows::{MEMORY, P50, P99};
+use crate::turns::{label, median};
+use crate::variant::Variant;
 
 pub(super) struct Results {
     pub(super) machine: String,
@@ -46,7 +47,7 @@ impl Results {
         let values: Vec<f64> = values.collect();
         ensure!(
             !values.is_empty() && values.len() == self.runs(),
-            "a run of {load} {variant:?} lacks {figure}: it was interrupted, or too short"
+            "a run of {load} {variant} lacks {figure}: it was interrupted, or too short"
         );
         let unit = match figure {
             P50 | P99 => 1_000.0,

@@ -2,12 +2,10 @@
 
 use anyhow::Result;
 
-use super::Layout::Single;
-use super::Product::Dunlin;
-use super::Transport::{Ws, Wss};
 use super::results::{Results, rounded, with_commas};
-use super::{ACKS, DELIVERIES, FLOOR, GATEWAYS, SPREAD, TOTAL_MEMORY, Transport, WITHOUT_TLS};
-use crate::turns::{CPU, MEMORY, P50, P99, RATE};
+use super::{COMPARED, FLOOR, SIZES, SPREAD, TOTAL_MEMORY};
+use crate::rows::{ACKS, CPU, DELIVERIES, MEMORY, P50, P99, RATE};
+use crate::variant::{Program, SERVER, Variant};
 
 const HEAD: &str = "| | floor | Dunlin, one process | Centrifugo, one process | Dunlin, cluster | Centrifugo, cluster |\n|---|--:|--:|--:|--:|--:|";
 /// The figures of the large channel, in the table and in the chart.
@@ -17,7 +15,8 @@ pub(super) const FIGURES: [(&str, &str); 4] = [
     ("latency p99, ms", P99),
     ("memory per idle connection, KiB", MEMORY),
 ];
-pub(super) const SCHEMES: [(&str, Transport); 2] = [("ws://", Ws), ("wss://", Wss)];
+/// With whether they have TLS.
+pub(super) const SCHEMES: [(&str, bool); 2] = [("ws://", false), ("wss://", true)];
 
 pub(super) fn markdown(results: &Results) -> Result<String> {
     let introduction = format!(
@@ -36,35 +35,21 @@ pub(super) fn markdown(results: &Results) -> Result<String> {
 
 /// A parameter of a load, as its reports state it.
 pub(super) fn parameter(results: &Results, load: &str, name: &str) -> Result<String> {
-    results
-        .median(load, (Dunlin, Single, Ws), name)
-        .map(with_commas)
+    results.median(load, SERVER, name).map(with_commas)
 }
 
-fn row(
-    results: &Results,
-    title: &str,
-    load: &str,
-    transport: Transport,
-    figure: &str,
-) -> Result<String> {
-    let cell = |is_measured, product, layout, figure| {
-        if is_measured {
-            results
-                .median(load, (product, layout, transport), figure)
-                .map(rounded)
-        } else {
-            Ok(String::new())
+fn row(results: &Results, title: &str, load: &str, has_tls: bool, figure: &str) -> Result<String> {
+    let cell = |is_measured, variant, figure| {
+        let median = || results.median(load, Variant { has_tls, ..variant }, figure);
+        match is_measured {
+            true => median().map(rounded),
+            false => Ok(String::new()),
         }
     };
-    let mut cells = vec![cell(figure == CPU, Dunlin, Single, FLOOR)?];
-    for &(product, layout, _) in WITHOUT_TLS {
-        cells.push(cell(
-            product == Dunlin || figure != ACKS,
-            product,
-            layout,
-            figure,
-        )?);
+    let mut cells = vec![cell(figure == CPU, SERVER, FLOOR)?];
+    for variant in COMPARED {
+        let is_measured = variant.program == Program::Dunlin || figure != ACKS;
+        cells.push(cell(is_measured, variant, figure)?);
     }
     Ok(format!("\n| {title} | {} |", cells.join(" | ")))
 }
@@ -76,13 +61,13 @@ fn large_channel(results: &Results) -> Result<String> {
         parameter(results, "fanout", "/rate")?,
         parameter(results, "fanout", "/seconds")?,
     );
-    for (scheme, transport) in SCHEMES {
+    for (scheme, has_tls) in SCHEMES {
         for (title, figure) in FIGURES {
             text += &row(
                 results,
                 &format!("`{scheme}` {title}"),
                 "fanout",
-                transport,
+                has_tls,
                 figure,
             )?;
         }
@@ -116,27 +101,28 @@ fn other_loads(results: &Results) -> Result<String> {
         ("recover", ("clients/s", RATE)),
         ("publish", ("acknowledgements/s", ACKS)),
     ] {
-        text += &row(results, &format!("`{load}`: {title}"), load, Ws, figure)?;
+        text += &row(results, &format!("`{load}`: {title}"), load, false, figure)?;
     }
     Ok(text)
 }
 
 fn connections(results: &Results) -> Result<String> {
-    let of = |variant, figure| results.median("connections", variant, figure);
+    let of = |size, figure| results.median(size, SPREAD, figure);
     let mut text = format!(
-        "### Many connections\n\nA cluster with {GATEWAYS} gateways serves `ws://`. Each channel has {} subscribers, spread over the gateways. Both sizes get {} publications a second in total, and every connection receives at least one.\n\n| connections | {} | memory of all servers, MiB | deliveries/s |\n|--:|--:|--:|--:|--:|--:|--:|",
-        of(SPREAD[0], "/subscribers")? / of(SPREAD[0], "/channels")?,
-        of(SPREAD[0], "/rate")?,
+        "### Many connections\n\nA cluster with {} gateways serves `ws://`. Each channel has {} subscribers, spread over the gateways. Both sizes get {} publications a second in total, and every connection receives at least one.\n\n| connections | {} | memory of all servers, MiB | deliveries/s |\n|--:|--:|--:|--:|--:|--:|--:|",
+        SPREAD.shape.gateways(),
+        of(SIZES[0], "/subscribers")? / of(SIZES[0], "/channels")?,
+        of(SIZES[0], "/rate")?,
         FIGURES.map(|(title, _)| title).join(" | "),
     );
-    for &variant in SPREAD {
-        text += &format!("\n| {} |", with_commas(of(variant, "/subscribers")?));
+    for size in SIZES {
+        text += &format!("\n| {} |", with_commas(of(size, "/subscribers")?));
         for figure in FIGURES
             .map(|(_, figure)| figure)
             .into_iter()
             .chain([TOTAL_MEMORY, DELIVERIES])
         {
-            text += &format!(" {} |", rounded(of(variant, figure)?));
+            text += &format!(" {} |", rounded(of(size, figure)?));
         }
     }
     Ok(text)

@@ -1,0 +1,190 @@
+//! Runs a load against servers, and returns its report.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::client::metric;
+use cluster_tests::cluster::is_ready;
+use cluster_tests::traffic::Publisher;
+use cluster_tests::{eventually, lasts};
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+
+use crate::servers::Servers;
+use crate::turns::number;
+use crate::variant::{Program, Shape};
+
+#[derive(Debug)]
+pub(crate) enum Load {
+    /// The arguments of `dunlin bench`.
+    Bench(String),
+    Failover,
+    Restart,
+    /// The number of clients, and the seconds of publishing.
+    Http2(usize, usize),
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&match self {
+            Self::Bench(arguments) => format!("dunlin bench {arguments}"),
+            Self::Failover => "a cluster is idle, then loses a follower and its leader".into(),
+            Self::Restart => "a server with up to 1 GB of log is killed and started".into(),
+            Self::Http2(clients, _) => format!("{clients} clients of one channel"),
+        })
+    }
+}
+
+impl Load {
+    pub(crate) async fn measure(&self, servers: &mut Servers) -> Result<Value> {
+        match self {
+            Self::Bench(arguments) => {
+                let report = bench(servers, arguments).await?;
+                with_derived_figures(report, servers).await
+            }
+            Self::Failover => failover(servers).await,
+            Self::Restart => restart(servers).await,
+            Self::Http2(clients, seconds) => crate::http2::run(servers, *clients, *seconds).await,
+        }
+    }
+}
+
+async fn bench(servers: &Servers, arguments: &str) -> Result<Value> {
+    let (variant, urls) = (servers.variant, servers.urls());
+    let mut bench = servers.tool(&format!("bench {arguments} {}", variant.arguments));
+    let pids = Vec::from_iter(servers.pids()?.iter().map(u32::to_string));
+    bench.args(["--pid", &pids.join(",")]);
+    bench.args(variant.has_compression.then_some("--compression"));
+    let scenario = arguments.split(' ').next().unwrap_or_default();
+    match variant.shape {
+        Shape::Cluster if scenario != "publish" => bench.args(["--subscribe-url", &urls[1]]),
+        Shape::Spread => bench.args(["--spread", &urls.join(",")]),
+        _ => &mut bench,
+    };
+    let is_paced = matches!(scenario, "fanout" | "many");
+    if variant.program == Program::Centrifugo {
+        bench.args((!servers.has_apps()).then_some("--protocol=centrifugo"));
+        // The floor does not depend on the server.
+        bench.args((is_paced && !arguments.contains("--no-floor")).then_some("--no-floor"));
+    }
+    let ended = bench.output().await?;
+    let notes = String::from_utf8_lossy(&ended.stderr);
+    ensure!(ended.status.success(), "{notes}");
+    let report: Value = serde_json::from_slice(&ended.stdout).context("the report")?;
+    let is_whole = report["connections_lost"].as_u64().unwrap_or_default() == 0
+        && report["deliveries"] == report["deliveries_expected"]
+        && report["crowd_deliveries"] == report["crowd_deliveries_expected"];
+    ensure!(is_whole, "something was lost: {report}");
+    // A refused publication is not among the expected deliveries.
+    let is_accepted = !is_paced || report["refused"] == 0;
+    ensure!(is_accepted, "publications were refused: {report}");
+    let is_timed = report["latency_us"]["max"] != 0;
+    ensure!(is_timed, "the run was too short for a latency: {report}");
+    Ok(report)
+}
+
+/// Adds each figure whose sources the report has.
+async fn with_derived_figures(mut report: Value, servers: &Servers) -> Result<Value> {
+    if let Some(gateway) = servers.gateways().last() {
+        for (name, counter) in [
+            ("token_checks", "dunlin_token_checks_total"),
+            ("owner_reads", "dunlin_history_reads_total"),
+        ] {
+            report[name] = metric(gateway, counter, &[]).await.ok().into();
+        }
+    }
+    if servers.variant.shape == Shape::Durable {
+        report["sync_us"] = sync_us(servers)?.into();
+    }
+    let sum = |names: &[&str]| {
+        let values = names.iter().map(|name| report[name].as_f64());
+        values.sum::<Option<f64>>()
+    };
+    let ratios: [(&str, &str, &[&str]); 4] = [
+        (
+            "again_to_first",
+            "subscribed_per_s",
+            &["first_subscribed_per_s"],
+        ),
+        // Each client connects twice.
+        (
+            "token_checks_per_connection",
+            "token_checks",
+            &["connections", "connections", "retried"],
+        ),
+        (
+            "owner_reads_per_s",
+            "owner_reads",
+            &["first_connect_s", "reconnect_s"],
+        ),
+        ("ack_to_sync", "us_per_ack", &["sync_us"]),
+    ];
+    let ratios = ratios.map(|(name, part, whole)| Some((name, sum(&[part])? / sum(whole)?)));
+    for (name, ratio) in ratios.into_iter().flatten() {
+        report[name] = ratio.into();
+    }
+    Ok(report)
+}
+
+/// The time of one synced write to the disk of the server.
+fn sync_us(servers: &Servers) -> Result<f64> {
+    let (mut file, began) = (File::create(servers.folder.path("synced"))?, Instant::now());
+    for _ in 0..1_000 {
+        file.write_all(&[0; 300])?;
+        file.sync_data()?;
+    }
+    Ok(began.elapsed().as_secs_f64() * 1_000.0)
+}
+
+/// Counts the datagrams of the whole machine. A failover lasts until 16 channels have acknowledged.
+async fn failover(servers: &mut Servers) -> Result<Value> {
+    let datagrams = || anyhow::Ok(procfs::net::snmp()?.udp_out_datagrams as f64);
+    lasts(Duration::from_secs(2)).await;
+    let (cpu_s, sent, seconds) = (servers.cpu_s()?, datagrams()?, 10.0);
+    lasts(Duration::from_secs_f64(seconds)).await;
+    let mut report = json!({
+        "idle_cpu_ms_per_s": (servers.cpu_s()? - cpu_s) * 1_000.0 / seconds,
+        "datagrams_per_node_and_s": (datagrams()? - sent) / 3.0 / seconds,
+    });
+    let cluster = servers.cluster.as_mut().context("no cluster")?;
+    let address = &cluster.gateway("g1").clients.clone();
+    for (figure, turn) in [("follower_failover_ms", 1), ("leader_failover_ms", 0)] {
+        let (victim, began) = (cluster.victim(turn).await?, Instant::now());
+        cluster.kill_node(&victim).await?;
+        let publish = async |number| {
+            let mut publisher = Publisher::connect(address).await?;
+            publisher.publish(&format!("after-{number}"), "x").await
+        };
+        try_join_all((0..16).map(publish)).await?;
+        report[figure] = (began.elapsed().as_secs_f64() * 1_000.0).into();
+        cluster.add_node(&victim, &[]).await?;
+        cluster.ready().await;
+        cluster.protected().await;
+    }
+    Ok(report)
+}
+
+async fn restart(servers: &mut Servers) -> Result<Value> {
+    let fill = "publish --seconds 5 --in-flight 64 --channels 100000 --batch 10 --size 2000";
+    let mut log_mb = 0.0;
+    for _ in 0..8 {
+        ensure!(number(&bench(servers, fill).await?, "/acks")? > 0.0);
+        let files = fs::read_dir(servers.folder.path("data/log"))?.flatten();
+        let sizes = files.filter_map(|file| Some(file.metadata().ok()?.len()));
+        log_mb = sizes.sum::<u64>() as f64 / 1e6;
+        if log_mb >= 1_000.0 {
+            break;
+        }
+    }
+    servers.single.take().context("no server")?.kill().await?;
+    let began = Instant::now();
+    servers.start_single().await?;
+    let server = servers.single.as_ref().context("no server")?;
+    eventually("the server is ready", || is_ready(&server.admin)).await;
+    let mut publisher = Publisher::connect(&server.clients).await?;
+    publisher.publish("after", "x").await?;
+    Ok(json!({ "log_mb": log_mb, "start_ms": began.elapsed().as_secs_f64() * 1_000.0 }))
+}

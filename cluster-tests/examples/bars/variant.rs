@@ -1,0 +1,108 @@
+//! What is measured: a program in a shape, and how its clients connect.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use cluster_tests::process::{binary, older_binary};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Program {
+    Dunlin,
+    Older,
+    Centrifugo,
+}
+
+impl Program {
+    pub(crate) const ALL: [Self; 3] = [Self::Dunlin, Self::Older, Self::Centrifugo];
+
+    /// `None` if its variable is not set.
+    pub(crate) fn path(self) -> Option<PathBuf> {
+        let path = match self {
+            Self::Dunlin => Some(binary().to_owned()),
+            Self::Older => older_binary(),
+            Self::Centrifugo => std::env::var_os("CENTRIFUGO").map(PathBuf::from),
+        };
+        path.filter(|path| !path.as_os_str().is_empty())
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Shape {
+    /// `dunlin dev`
+    Dev,
+    /// `dunlin server`
+    Server,
+    /// `dunlin server --durable`
+    Durable,
+    /// Three nodes; publishers use one gateway, and subscribers another
+    Cluster,
+    /// Three nodes, and subscribers at eight gateways
+    Spread,
+}
+
+impl Shape {
+    /// The number of processes that serve clients.
+    pub(crate) const fn gateways(self) -> usize {
+        match self {
+            Self::Dev | Self::Server | Self::Durable => 1,
+            Self::Cluster => 2,
+            // None needs more than 16,384 open files.
+            Self::Spread => 8,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Variant {
+    pub(crate) shape: Shape,
+    pub(crate) has_tls: bool,
+    pub(crate) has_compression: bool,
+    /// More arguments for the load.
+    pub(crate) arguments: &'static str,
+    pub(crate) program: Program,
+}
+
+pub(crate) const DEV: Variant = Variant::of(Shape::Dev);
+pub(crate) const SERVER: Variant = Variant::of(Shape::Server);
+pub(crate) const CLUSTER: Variant = Variant::of(Shape::Cluster);
+
+impl Variant {
+    pub(crate) const fn of(shape: Shape) -> Self {
+        Self {
+            shape,
+            has_tls: false,
+            has_compression: false,
+            arguments: "",
+            program: Program::Dunlin,
+        }
+    }
+
+    pub(crate) const fn by(self, program: Program) -> Self {
+        Self { program, ..self }
+    }
+
+    pub(crate) const fn with(self, arguments: &'static str) -> Self {
+        Self { arguments, ..self }
+    }
+
+    pub(crate) const fn tls(mut self) -> Self {
+        self.has_tls = true;
+        self
+    }
+
+    pub(crate) const fn compressed(mut self) -> Self {
+        self.has_compression = true;
+        self
+    }
+}
+
+impl fmt::Display for Variant {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut words = vec![format!("{:?} {:?}", self.program, self.shape).to_lowercase()];
+        words.extend(self.has_tls.then(|| "tls".into()));
+        words.extend(self.has_compression.then(|| "deflate".into()));
+        words.extend(self.arguments.split_whitespace().map(str::to_owned));
+        formatter.pad(&words.join(" "))
+    }
+}
