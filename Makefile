@@ -62,8 +62,10 @@ check:
 	SEEDS=50 cargo nextest run $(optimised) --test sim no_seed_breaks_a_promise
 
 only:
+	@rm -f target/skipped.txt
 	cargo build $(workspace) --bins --test all
 	$(with-servers) cargo nextest run $(optimised) --test all $(TESTS)
+	@sort -u target/skipped.txt 2>/dev/null || :
 
 # A build from nothing takes a third less time if each crate is compiled in one piece.
 test verify: export CARGO_INCREMENTAL = 0
@@ -162,7 +164,8 @@ measured:
 	cargo build $(workspace) --example bars --example day
 
 with-measured = ulimit -Sn "$$(ulimit -Hn)" && export PROFILE=$(PROFILE) TESTED_BINARY=$${TESTED_BINARY:-$(target)/$(PROFILE)/dunlin} &&
-with-older = $(with-measured) OLDER_BINARY=$${OLDER_BINARY:-$$(scripts/older $(or $(SINCE),$(OLDER)))} && export OLDER_BINARY &&
+with-older = $(with-measured) \
+  OLDER_BINARY=$(if $(SINCE),$$(scripts/older $(SINCE)),$${OLDER_BINARY:-$$(scripts/older $(OLDER))}) && export OLDER_BINARY &&
 
 soak: measured
 	$(with-measured) OLDER=$(OLDER) scripts/soak $(PARTS)

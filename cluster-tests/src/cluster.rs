@@ -18,7 +18,7 @@ use crate::nats::{Folder, NatsServer, free_address, free_port};
 use crate::process::{Dev, NodeProcess, binary, command_of, is_debug_build, older_binary, run};
 use crate::proxy::UdpProxy;
 use crate::verify::is_soak;
-use crate::{PATIENCE, SETTLES, pause_after};
+use crate::{PATIENCE, SETTLES};
 
 /// The app of all gateways.
 pub const APP: &str = "app-id:app-key:app-secret";
@@ -432,7 +432,9 @@ impl Cluster {
                     logs.join("\n")
                 );
             }
-            pause_after(began.elapsed().max(Duration::from_millis(500))).await;
+            // The pages are large, so reading them takes CPU from the nodes.
+            let pause = (began.elapsed() / 10).max(Duration::from_millis(50));
+            sleep(pause.min(Duration::from_millis(200))).await;
         }
     }
 

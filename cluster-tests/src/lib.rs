@@ -104,8 +104,10 @@ where
     }
 }
 
-/// The pause between two probes. It grows with the wait, because probes take CPU from the servers.
+/// The pause between two probes. It grows with the wait, because probes take CPU from the servers. It
+/// stays short in the soak, which compares waits with bars.
 async fn pause_after(waited: Duration) {
-    let pause = (waited / 10).clamp(Duration::from_millis(10), Duration::from_millis(200));
+    let longest = Duration::from_millis(verify::times(200, 10) as u64);
+    let pause = (waited / 10).clamp(Duration::from_millis(10), longest);
     tokio::time::sleep(pause).await;
 }

@@ -56,7 +56,10 @@ pub fn is_debug_build() -> bool {
         let mut probe = command(["completions", "bash"]);
         probe.env("DUNLIN_TEST_CLOCK_OFFSET_S", "invalid");
         let output = probe.as_std_mut().output().expect("the program runs");
-        !output.status.success()
+        let is_debug = String::from_utf8_lossy(&output.stderr).contains("CLOCK_OFFSET_S");
+        let is_missed = !is_debug && binary().ends_with("debug/dunlin");
+        assert!(!is_missed, "a debug build was not recognised: {output:?}");
+        is_debug
     });
     *IS_DEBUG
 }

@@ -6,7 +6,7 @@ use std::io::Write;
 use crate::repository;
 
 /// The beginnings of the reasons for which a test may be skipped in CI.
-const ALLOWED: [&str; 7] = [
+const ALLOWED: [&str; 8] = [
     // Many containers forbid namespaces.
     "tests may not mount a small disk",
     "tests may not mount /proc",
@@ -14,6 +14,8 @@ const ALLOWED: [&str; 7] = [
     // `make soak` runs these.
     "OLDER_BINARY names no earlier version",
     "only with SOAK",
+    // `make soak` skips these, and `make test` runs them.
+    "only with a debug build",
     // Another test runs the same file with what it needs.
     "DUNLIN_KILLER is not set",
     "the server waits 120 s before it pings",

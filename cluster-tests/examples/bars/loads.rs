@@ -14,7 +14,6 @@ use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::servers::Servers;
-use crate::turns::number;
 use crate::variant::{Program, Shape};
 
 #[derive(Debug)]
@@ -97,7 +96,7 @@ async fn with_derived_figures(mut report: Value, servers: &Servers) -> Result<Va
         }
     }
     if servers.variant.shape == Shape::Durable {
-        report["sync_us"] = sync_us(servers)?.into();
+        report["syncs_per_s"] = syncs_per_s(servers)?.into();
     }
     let sum = |names: &[&str]| {
         let values = names.iter().map(|name| report[name].as_f64());
@@ -120,7 +119,7 @@ async fn with_derived_figures(mut report: Value, servers: &Servers) -> Result<Va
             "owner_reads",
             &["first_connect_s", "reconnect_s"],
         ),
-        ("ack_to_sync", "us_per_ack", &["sync_us"]),
+        ("ack_to_sync", "syncs_per_s", &["acks_per_s"]),
     ];
     let ratios = ratios.map(|(name, part, whole)| Some((name, sum(&[part])? / sum(whole)?)));
     for (name, ratio) in ratios.into_iter().flatten() {
@@ -129,19 +128,26 @@ async fn with_derived_figures(mut report: Value, servers: &Servers) -> Result<Va
     Ok(report)
 }
 
-/// The time of one synced write to the disk of the server.
-fn sync_us(servers: &Servers) -> Result<f64> {
+/// Synced writes to the disk of the server, one after another.
+fn syncs_per_s(servers: &Servers) -> Result<f64> {
     let (mut file, began) = (File::create(servers.folder.path("synced"))?, Instant::now());
     for _ in 0..1_000 {
         file.write_all(&[0; 300])?;
         file.sync_data()?;
     }
-    Ok(began.elapsed().as_secs_f64() * 1_000.0)
+    Ok(1_000.0 / began.elapsed().as_secs_f64())
 }
 
-/// Counts the datagrams of the whole machine. A failover lasts until 16 channels have acknowledged.
+/// Sent by the whole machine. procfs cannot read this file if the kernel lacks UDP-Lite.
+fn datagrams() -> Result<f64> {
+    let table = fs::read_to_string("/proc/net/snmp")?;
+    let values = table.lines().rfind(|line| line.starts_with("Udp:"));
+    let sent = values.and_then(|values| values.split(' ').nth(4));
+    Ok(sent.context("no count of datagrams")?.parse()?)
+}
+
+/// A failover lasts until 16 channels have acknowledged.
 async fn failover(servers: &mut Servers) -> Result<Value> {
-    let datagrams = || anyhow::Ok(procfs::net::snmp()?.udp_out_datagrams as f64);
     lasts(Duration::from_secs(2)).await;
     let (cpu_s, sent, seconds) = (servers.cpu_s()?, datagrams()?, 10.0);
     lasts(Duration::from_secs_f64(seconds)).await;
@@ -171,7 +177,7 @@ async fn restart(servers: &mut Servers) -> Result<Value> {
     let fill = "publish --seconds 5 --in-flight 64 --channels 100000 --batch 10 --size 2000";
     let mut log_mb = 0.0;
     for _ in 0..8 {
-        ensure!(number(&bench(servers, fill).await?, "/acks")? > 0.0);
+        bench(servers, fill).await?;
         let files = fs::read_dir(servers.folder.path("data/log"))?.flatten();
         let sizes = files.filter_map(|file| Some(file.metadata().ok()?.len()));
         log_mb = sizes.sum::<u64>() as f64 / 1e6;

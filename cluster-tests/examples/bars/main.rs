@@ -15,7 +15,7 @@ mod variant;
 
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use clap::builder::RangedU64ValueParser;
 
@@ -40,7 +40,7 @@ struct Arguments {
     /// How often each variant runs
     #[arg(long, value_parser = positive())]
     runs: Option<usize>,
-    /// The number of clients; the sets delivery, cluster and durable have fixed sizes
+    /// The number of clients
     #[arg(long, value_parser = positive())]
     clients: Option<usize>,
     /// The time of publishing, in loads that have one
@@ -56,7 +56,12 @@ fn positive() -> RangedU64ValueParser<usize> {
 
 impl Arguments {
     fn select(&self) -> Result<Vec<Row>> {
-        let mut rows = self.set.rows(self.clients, self.seconds);
+        let is_fixed = matches!(self.set, Set::Delivery | Set::Cluster | Set::Durable);
+        let is_ignored = is_fixed && self.clients.is_some();
+        ensure!(!is_ignored, "this set has a fixed number of clients");
+        let is_short = self.set == Set::Performance && self.seconds.is_some_and(|it| it < 3);
+        ensure!(!is_short, "the floor needs at least 3 seconds");
+        let mut rows = self.set.rows(self.clients, self.seconds, self.runs());
         let known = Vec::from_iter(rows.iter().map(|row| row.name));
         for name in &self.scenarios {
             let list = known.join(", ");
@@ -101,11 +106,17 @@ async fn main() -> Result<ExitCode> {
     for path in Program::ALL.into_iter().filter_map(Program::path) {
         ensure!(path.is_file(), "there is no program {}", path.display());
     }
-    let all_hold = if arguments.set == Set::Performance && !arguments.compare {
-        let is_complete = arguments.scenarios.is_empty() && arguments.shape.is_none();
-        performance::run(&rows, runs, is_complete).await?
-    } else {
-        turns::run(&rows, runs, "target/bars.json").await?
+    let measure = async {
+        if arguments.set == Set::Performance && !arguments.compare {
+            let is_complete = arguments.scenarios.is_empty() && arguments.shape.is_none();
+            performance::run(&rows, runs, is_complete).await
+        } else {
+            turns::run(&rows, runs, "target/bars.json").await
+        }
     };
-    Ok(ExitCode::from(u8::from(!all_hold)))
+    // Dropping the measurement ends its servers and deletes their files.
+    tokio::select! {
+        all_hold = measure => Ok(ExitCode::from(u8::from(!all_hold?))),
+        _ = tokio::signal::ctrl_c() => bail!("interrupted"),
+    }
 }

@@ -51,10 +51,15 @@ pub(crate) enum Set {
 }
 
 impl Set {
-    pub(crate) fn rows(self, clients: Option<usize>, seconds: Option<usize>) -> Vec<Row> {
+    pub(crate) fn rows(
+        self,
+        clients: Option<usize>,
+        seconds: Option<usize>,
+        runs: usize,
+    ) -> Vec<Row> {
         let time = |usual| seconds.unwrap_or(usual);
         match self {
-            Self::Delivery => delivery(time(10), time(20)),
+            Self::Delivery => delivery(time(10), time(20), runs),
             Self::Cluster => cluster(time(4)),
             Self::Durable => durable(time(4)),
             Self::Wss => wss(clients.unwrap_or(4_000), time(10)),
@@ -101,7 +106,7 @@ impl Row {
     }
 }
 
-fn delivery(short_s: usize, long_s: usize) -> Vec<Row> {
+fn delivery(short_s: usize, long_s: usize, runs: usize) -> Vec<Row> {
     /// Most bytes that may wait for one client, in the outbox and in the kernel.
     const OUTBOX_BYTES: f64 = (1_024.0 + 64.0) * 1_024.0;
     /// The bars of `many` are 15 and 30 us where a bare `send(2)` takes this long.
@@ -133,7 +138,8 @@ fn delivery(short_s: usize, long_s: usize) -> Vec<Row> {
         row("storm", "")
             .bar(SUBSCRIBED, DEV, Least(6_000.0))
             .bar(AGAIN, DEV, Least(0.9)),
-        row("slow", "")
+        // Five pairs of measurements in all, because each takes about a minute.
+        row("slow", &format!("--pairs {}", 5_usize.div_ceil(runs)))
             .bar("/p99_ratio", DEV, Most(1.2))
             .bar("/left", DEV, Size(0.0))
             .bar("/rss_bytes_above", DEV, Size(500.0 * OUTBOX_BYTES)),
@@ -169,6 +175,7 @@ fn durable(seconds: usize) -> Vec<Row> {
             Least(20_000.0),
         ),
         Row::new("restart", Load::Restart, &[DURABLE])
+            .config("memory_budget = '4GiB'")
             .shows(&[LOG])
             .bar("/start_ms", DURABLE, Most(5_000.0)),
     ]

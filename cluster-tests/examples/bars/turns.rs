@@ -15,6 +15,8 @@ use crate::variant::{Program, Variant};
 
 /// How much worse a median may be than that of the earlier version, if the noise is less.
 const WORSE_MAX: f64 = 1.05;
+/// If runs differ by more, a worse median within that noise is reported as unclear.
+const NOISE_MAX: f64 = 1.2;
 
 /// The limit of a figure of one variant.
 #[derive(Debug, Clone, Copy)]
@@ -66,14 +68,15 @@ type Values = BTreeMap<(&'static str, Variant), Vec<f64>>;
 pub(crate) async fn run(rows: &[Row], runs: usize, file: &str) -> Result<bool> {
     let kept = File::options().create(true).append(true).open(file);
     let mut kept = kept.with_context(|| format!("could not open {file}"))?;
-    let mut all_hold = true;
+    let mut failed = Vec::new();
     for row in rows {
         println!("\n{}: {}", row.name, row.load);
         let (mut values, mut variants) = (Values::new(), row.variants.clone());
         variants.retain(|variant| variant.program.path().is_some());
-        for _ in 0..runs {
+        for run in 1..=runs {
             for &variant in &variants {
                 let label = label(row.name, variant);
+                eprintln!("  run {run} of {runs}: {variant}");
                 let measure = async {
                     let mut servers = Servers::start(variant, row.config).await?;
                     row.load.measure(&mut servers).await
@@ -91,16 +94,21 @@ pub(crate) async fn run(rows: &[Row], runs: usize, file: &str) -> Result<bool> {
         }
         for ((figure, variant), runs) in &values {
             let median = median(runs.iter().copied());
-            println!("  {figure:33} {variant:36} {median:>12.2}  {runs:.1?}");
+            println!("  {figure:33} {variant:36} {median:>12.2}  {runs:.2?}");
         }
         for &(figure, variant, limit) in &row.bars {
-            if row.variants.contains(&variant) {
-                all_hold &= judge(&values, figure, variant, limit)?;
+            if !row.variants.contains(&variant) {
+                println!("  NOT MEASURED {figure}: {variant} has another shape");
+            } else if !judge(&values, figure, variant, limit)? {
+                failed.push(format!("{} {figure}", label(row.name, variant)));
             }
         }
     }
     println!("\nThe reports are in {file}.");
-    Ok(all_hold)
+    for bar in &failed {
+        println!("This bar fails the run: {bar}");
+    }
+    Ok(failed.is_empty())
 }
 
 /// The member `variant` of a kept report.
@@ -108,7 +116,7 @@ pub(crate) fn label(row: &str, variant: Variant) -> String {
     format!("{row}: {variant}")
 }
 
-pub(crate) fn number(report: &Value, figure: &str) -> Result<f64> {
+fn number(report: &Value, figure: &str) -> Result<f64> {
     let number = report.pointer(figure).and_then(Value::as_f64);
     number.with_context(|| format!("{figure} was not measured: {report}"))
 }
@@ -133,7 +141,12 @@ fn judge(values: &Values, figure: &'static str, variant: Variant, limit: Limit) 
         }
     };
     let Some(other_runs) = values.get(&(figure, other)) else {
-        println!("  NOT MEASURED {figure}: {what}; set CENTRIFUGO or OLDER_BINARY");
+        let reason = match other.program {
+            Program::Centrifugo => "set CENTRIFUGO",
+            Program::Older => "set OLDER_BINARY",
+            Program::Dunlin => "one of them has another shape",
+        };
+        println!("  NOT MEASURED {figure}: {what}; {reason}");
         return Ok(true);
     };
     let [own, other] = [runs, other_runs].map(|runs| median(runs.iter().copied()));
@@ -156,7 +169,13 @@ fn judge(values: &Values, figure: &'static str, variant: Variant, limit: Limit) 
         true => (measured >= bar, "least"),
         false => (measured <= bar, "most"),
     };
-    let verdict = if holds { "holds" } else { "MISSED" };
+    let worse = |ratio: f64| if is_least { ratio.recip() } else { ratio };
+    let is_noisy = worse(bar) > NOISE_MAX && worse(measured) > WORSE_MAX;
+    let verdict = match limit {
+        _ if !holds => "MISSED",
+        NoWorse(_) if is_noisy => "NOISY",
+        _ => "holds",
+    };
     println!("  {verdict:6} {figure}: {what} = {measured:.3} (at {side} {bar:.3})");
     Ok(holds || (bar::are_listed() && !matches!(limit, Size(_))))
 }

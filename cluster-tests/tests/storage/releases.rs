@@ -69,24 +69,35 @@ impl Release {
         Ok(())
     }
 
-    async fn open_cluster(&self) -> Result<()> {
-        let mut cluster = Cluster::empty(&NODES).await?;
-        let apps = archive::config(&self.receiver.url);
-        let apps = self.folder.file("apps.toml", &apps)?;
+    async fn unpack_cluster(&self) -> Result<Cluster> {
+        let cluster = Cluster::empty(&NODES).await?;
         for name in NODES {
             fs::rename(self.folder.path(name), cluster.data(name))?;
         }
+        Ok(cluster)
+    }
+
+    async fn start(&self, cluster: &mut Cluster) -> Result<()> {
+        for name in NODES {
+            let node = cluster.node_command(name, &[]).await?;
+            let node = with_wrong_clock(node, self.clock_offset_s);
+            cluster.add_node_by(name, node).await?;
+        }
+        let apps = archive::config(&self.receiver.url);
+        let mut gateway = cluster.gateway_without_apps("g1");
+        gateway
+            .arg("--config")
+            .arg(self.folder.file("apps.toml", &apps)?);
+        let gateway = with_wrong_clock(gateway, self.clock_offset_s);
+        cluster.add_gateway_by("g1", gateway).await?;
+        cluster.ready().await;
+        Ok(())
+    }
+
+    async fn open_cluster(&self) -> Result<()> {
+        let mut cluster = self.unpack_cluster().await?;
         for is_first in [true, false] {
-            for name in NODES {
-                let node = cluster.node_command(name, &[]).await?;
-                let node = with_wrong_clock(node, self.clock_offset_s);
-                cluster.add_node_by(name, node).await?;
-            }
-            let mut gateway = cluster.gateway_without_apps("g1");
-            gateway.arg("--config").arg(&apps);
-            let gateway = with_wrong_clock(gateway, self.clock_offset_s);
-            cluster.add_gateway_by("g1", gateway).await?;
-            cluster.ready().await;
+            self.start(&mut cluster).await?;
             let (at, clients) = (&cluster.node("n1").admin, &self.contents.of_cluster);
             if is_first {
                 self.check_first_start(at, clients).await;
@@ -145,6 +156,25 @@ async fn nodes_of_every_release_keep_channels_apps_pins_and_webhook_jobs() -> Re
         println!("{version}");
         let release = Release::unpack(&version).await?;
         release.open_cluster().await.context(version)?;
+    }
+    Ok(())
+}
+
+/// The nodes find no checkpoints, as after a crash. Their channels are not durable.
+#[tokio::test]
+async fn logs_of_the_nodes_of_every_release_keep_webhook_jobs() -> Result<()> {
+    if is_skipped_in_release() {
+        return Ok(());
+    }
+    for version in releases()?.into_iter().filter(|name| name != "preview") {
+        println!("{version}");
+        let release = Release::unpack(&version).await?;
+        let mut cluster = release.unpack_cluster().await?;
+        let checkpoints = NODES.map(|name| fs::remove_file(cluster.data(name).join("checkpoint")));
+        assert!(checkpoints.iter().any(Result::is_ok), "{checkpoints:?}");
+        release.start(&mut cluster).await?;
+        let (at, clients) = (&cluster.node("n1").admin, &release.contents.of_cluster);
+        release.check_first_start(at, clients).await;
     }
     Ok(())
 }
