@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use procfs::process::Process;
 
-/// What a process has used until now.
+/// The CPU time and memory of a process.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
     /// Of all threads, also those that have ended. It grows in steps of 10 ms.
