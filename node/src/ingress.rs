@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::codec;
-use proto::deliveries::GatewayDeliveries;
 use proto::format::Format;
-use proto::id::{ClusterUuid, GatewayRef, NodeId, NodeRef};
+use proto::id::{ClusterUuid, NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
-use proto::message::{GatewayBeat, Message, NodeBeat, Reply, Request, Requests};
+use proto::message::{Message, Reply};
 use proto::namespace::Namespaces;
-use proto::shard::{ShardId, ShardMap};
+use proto::shard::ShardMap;
 use proto::split::Split;
 use proto::time::Timestamp;
 use proto_bus::conditions::{self, of_nodes};
@@ -21,15 +20,11 @@ use proto_bus::{BusHandle, Subscription, Switcher, ticks};
 use tokio::sync::{mpsc, watch};
 
 use crate::core::busiest;
-use crate::core::cluster::gateways::LiveGateways;
+use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::gateways::connections::{Connections, Missing};
-use crate::core::cluster::gateways::{self, Gateways, Silence};
 use crate::core::cluster::gone::Gone;
 use crate::core::cluster::inspection;
-use crate::core::cluster::neighbours::{self, Neighbours};
-use crate::core::serving::outbound;
-use crate::core::serving::routing::{Route, route};
-use crate::core::serving::shards::{GatewaysWithoutMembers, Input};
+use crate::core::serving::ingress::{self, Effect, Input};
 use crate::core::shard::effect::ToEgress;
 use crate::metrics::Metrics;
 use crate::{Config, Error, View, inspect, worker};
@@ -54,14 +49,10 @@ pub(crate) struct Inboxes {
 /// The task that receives the messages of the bus, and routes them to the workers.
 pub(crate) struct Ingress {
     config: Arc<Config>,
-    namespaces: Arc<Namespaces>,
     view: View,
-    gateways: Gateways,
-    /// The live gateways, as the workers know them.
-    live_gateways: Arc<LiveGateways>,
+    core: ingress::Ingress,
     /// The clients of the whole cluster, for the admin address.
     pub(crate) connections: watch::Sender<Result<Connections, Missing>>,
-    neighbours: Neighbours,
     /// `None`: the node has no cluster, so no other node can be missing.
     switcher: Option<Switcher>,
     /// Since when this node has a map, without which it recognises no beats.
@@ -102,14 +93,11 @@ impl Ingress {
         metrics: Arc<Metrics>,
     ) -> Self {
         Self {
-            neighbours: Neighbours::new(config.node.clone(), namespaces.digest()),
-            gateways: Gateways::default(),
+            core: ingress::Ingress::new(config.node.clone(), namespaces, workers.len()),
             switcher: None,
             mapped_at: None,
-            live_gateways: Arc::default(),
             connections: watch::Sender::new(Err(Missing::Bus)),
             config,
-            namespaces,
             view,
             workers,
             busiest: Vec::new(),
@@ -143,7 +131,7 @@ impl Ingress {
         let mut snapshot = self.view.snapshot.clone();
         // Gateways that were dead before this node started are neither counted nor logged.
         let gone = Arc::clone(&snapshot.borrow_and_update().agreed.gone);
-        self.gateways.lose(&gone);
+        self.core.gateways.lose(&gone);
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {
             let next = tokio::select! {
@@ -188,23 +176,27 @@ impl Ingress {
                     self.metrics.bus.requests.inc();
                     ticks::mark_busy();
                 }
-                self.requests(requests).await
+                self.handle(Input::Requests(requests)).await
             }
             Ok(Message::GatewayBeat(beat)) => {
                 self.metrics.bus.beats_heard.inc();
-                self.gateway_beat(beat).await
+                self.handle(Input::GatewayBeat(beat)).await
             }
             Ok(Message::GatewayCounts(counts)) => {
                 self.metrics.bus.beats_heard.inc();
-                self.deliveries(counts.into()).await
+                self.handle(Input::Deliveries(counts.into())).await
             }
             Ok(Message::GatewayDeliveries(report)) => {
                 self.metrics.bus.beats_heard.inc();
-                self.deliveries(report).await
+                self.handle(Input::Deliveries(report)).await
             }
             Ok(Message::NodeBeat(beat)) => {
                 self.metrics.bus.beats_heard.inc();
-                self.node_beat(&beat)
+                let map = self.map();
+                if let Some(switcher) = self.switcher.as_mut().filter(|_| !map.rows.is_empty()) {
+                    switcher.beat(Timestamp::now(), Some(map.cluster), &beat);
+                }
+                self.handle(Input::NodeBeat(beat)).await
             }
             Ok(
                 Message::Replies(_)
@@ -225,120 +217,50 @@ impl Ingress {
         }
     }
 
-    async fn requests(&mut self, requests: Requests) -> Result<(), End> {
-        let Requests {
-            from,
-            map_version,
-            requests,
-        } = requests;
-        let now = Timestamp::now();
-        let heard = self.gateways.asked(now, &from, map_version);
-        if !self.admit(now, &from, heard).await? {
-            return Ok(());
-        }
-        let map = self.map();
-        let mut mail: Vec<Vec<Input>> = self.workers.iter().map(|_| Vec::new()).collect();
-        let mut answers = Vec::new();
-        for request in requests {
-            match route(&map.sharding, &request) {
-                Route::Shard(shard) => mail[self.worker(shard)].push(Input::Request {
-                    from: from.clone(),
-                    shard,
-                    request,
-                }),
-                Route::Node => {
-                    if let Request::NoMembersExcept(greet) = &request {
-                        let (without_members, answer) =
-                            GatewaysWithoutMembers::from_message(&from, map_version, greet);
-                        for mail in &mut mail {
-                            mail.push(Input::WithoutMembers(Arc::clone(&without_members)));
-                        }
-                        answers.push(answer);
+    async fn handle(&mut self, input: Input) -> Result<(), End> {
+        let (now, map, mut effects) = (Timestamp::now(), self.map(), Vec::new());
+        self.core.handle(now, &map, input, &mut effects);
+        for effect in effects {
+            match effect {
+                Effect::Worker(worker, inputs) => {
+                    self.send_to_worker(worker, worker::Mail::Inputs(inputs))
+                        .await?
+                }
+                Effect::Counts(worker, from, counts, details) => {
+                    self.send_to_worker(worker, worker::Mail::Counts(from, counts, details))
+                        .await?;
+                }
+                Effect::Egress(answers) => self.send(answers).await?,
+                Effect::Inspect(to, id, question) => {
+                    let reply = Reply::Inspected {
+                        id,
+                        answer: self.inspect(now, &map, &question),
+                    };
+                    self.send(vec![ToEgress::Reply { to, reply }]).await?;
+                }
+                Effect::Forgotten(gateway) => {
+                    tracing::info!(gateway = %gateway.id, "gateway silent for too long; dropping its subscriptions");
+                }
+                Effect::Stranger { is_node, report } => {
+                    let (role, counter) = match is_node {
+                        true => ("node", &self.metrics.stranger_nodes),
+                        false => ("gateway", &self.metrics.stranger_gateways),
+                    };
+                    counter.inc();
+                    if let Some((name, cluster)) = report {
+                        self.report_stranger(&format!("{role} {name}"), cluster);
                     }
-                    answers.extend(self.answer(now, &map, &from, request));
+                }
+                Effect::NamespacesDiffer(node) => {
+                    tracing::warn!(%node, "this node and the named one have DIFFERENT NAMESPACES, so the history of a channel depends on its owner; give all nodes the same configuration");
+                }
+                Effect::Superseded(newer) => {
+                    let node = self.config.node.id.clone();
+                    return Err(End::Failed(Error::Superseded { node, newer }));
                 }
             }
         }
-        self.send_to_worker(mail).await?;
-        self.send(answers).await
-    }
-
-    async fn gateway_beat(&mut self, beat: GatewayBeat) -> Result<(), End> {
-        let map = self.map();
-        if map.rows.is_empty() {
-            // Without a map, this node cannot recognise gateways of other clusters.
-            return Ok(());
-        }
-        let now = Timestamp::now();
-        let heard = self.gateways.beat(now, map.cluster, &beat);
-        if let gateways::SenderState::Stranger { log } = heard {
-            self.metrics.stranger_gateways.inc();
-            if log {
-                self.report_stranger(&format!("gateway {}", beat.from.id), beat.cluster);
-            }
-        }
-        if !self.admit(now, &beat.from, heard).await? {
-            return Ok(());
-        }
-        let mut mail: Vec<Vec<Input>> = self.workers.iter().map(|_| Vec::new()).collect();
-        for interest in beat.interest {
-            let from = beat.from.clone();
-            mail[self.worker(interest.shard)].push(Input::Beat { from, interest });
-        }
-        self.send_to_worker(mail).await
-    }
-
-    async fn deliveries(&self, report: GatewayDeliveries) -> Result<(), End> {
-        // A gateway is known by its beats, and they also reveal gateways of other clusters.
-        let is_ours = report.cluster == self.map().cluster;
-        if !is_ours || !self.gateways.knows(&report.from) {
-            return Ok(());
-        }
-        let mut mail = vec![(Vec::new(), Vec::new()); self.workers.len()];
-        for counts in report.counts {
-            mail[self.worker(counts.shard)].0.push(counts);
-        }
-        for details in report.details {
-            mail[self.worker(details.shard)].1.push(details);
-        }
-        for (worker, (counts, details)) in self.workers.iter().zip(mail) {
-            if !counts.is_empty() {
-                let mail = worker::Mail::Counts(report.from.clone(), counts, details);
-                worker.send(mail).await.map_err(|_| End::Stopped)?;
-            }
-        }
         Ok(())
-    }
-
-    /// Acts on what the registry knows about a gateway. Returns whether to process its
-    /// message.
-    async fn admit(
-        &mut self,
-        now: Timestamp,
-        from: &GatewayRef,
-        heard: gateways::SenderState,
-    ) -> Result<bool, End> {
-        match heard {
-            gateways::SenderState::Known => Ok(true),
-            gateways::SenderState::New => {
-                self.send_to_workers(|| Input::Met(from.clone())).await?;
-                self.forget(now).await?;
-                Ok(true)
-            }
-            gateways::SenderState::Gone { newer } => {
-                let reply = Reply::Gone { newer };
-                let to = from.clone();
-                self.send(vec![ToEgress::Reply { to, reply }]).await?;
-                Ok(false)
-            }
-            gateways::SenderState::DeclaredGone { through } => {
-                let reply = Reply::DeclaredGone { through };
-                let to = from.clone();
-                self.send(vec![ToEgress::Reply { to, reply }]).await?;
-                Ok(false)
-            }
-            gateways::SenderState::Stranger { .. } => Ok(false),
-        }
     }
 
     fn report_stranger(&self, process: &str, theirs: ClusterUuid) {
@@ -356,9 +278,9 @@ impl Ingress {
             switcher.tick(now, Some(ours), || {
                 agreement.expected_on_bus(&self.config.node)
             });
-            self.gateways.set_side(now, switcher.split());
+            self.core.gateways.set_side(now, switcher.split());
         }
-        let silence = self.gateways.report(now);
+        let silence = self.core.gateways.report(now);
         if let Some(agreement) = &self.view.agreement
             && !self.map().rows.is_empty()
         {
@@ -374,47 +296,17 @@ impl Ingress {
 
     /// Removes gateways that the cluster has declared dead. Workers do this themselves.
     fn remove_dead_gateways(&mut self, gone: &Arc<Gone>) {
-        for gateway in self.gateways.lose(gone) {
+        for gateway in self.core.gateways.lose(gone) {
             self.metrics.gateways_gone.inc();
             tracing::info!(gateway = %gateway.id, incarnation = gateway.incarnation.0, "gateway declared dead by the cluster; dropping its subscriptions");
         }
     }
 
-    fn node_beat(&mut self, beat: &NodeBeat) -> Result<(), End> {
-        let map = self.map();
-        if map.rows.is_empty() {
-            return Ok(());
-        }
-        let now = Timestamp::now();
-        let node = &beat.from.id;
-        if let Some(switcher) = &mut self.switcher {
-            switcher.beat(now, Some(map.cluster), beat);
-        }
-        match self.neighbours.beat(now, map.cluster, beat) {
-            neighbours::BeatOutcome::Fine => {}
-            neighbours::BeatOutcome::Echo => self.gateways.echo(now),
-            neighbours::BeatOutcome::NamespacesDiffer => {
-                tracing::warn!(%node, "this node and the named one have DIFFERENT NAMESPACES, so the history of a channel depends on its owner; give all nodes the same configuration");
-            }
-            neighbours::BeatOutcome::Stranger { log } => {
-                self.metrics.stranger_nodes.inc();
-                if log {
-                    self.report_stranger(&format!("node {node}"), beat.cluster);
-                }
-            }
-            neighbours::BeatOutcome::Superseded { newer } => {
-                let node = self.config.node.id.clone();
-                return Err(End::Failed(Error::Superseded { node, newer }));
-            }
-        }
-        Ok(())
-    }
-
     async fn tick(&mut self) -> Result<(), End> {
         let now = Timestamp::now();
         let metrics = &self.metrics;
-        metrics.gateways.set(self.gateways.present(now) as i64);
-        let differing = self.neighbours.differing(now);
+        metrics.gateways.set(self.core.gateways.present(now) as i64);
+        let differing = self.core.neighbours.differing(now);
         metrics.namespaces_differ.set(differing as i64);
         let cause = (differing > 0).then(|| {
             format!("{differing} of the other nodes differ from this one, and its log names them")
@@ -424,59 +316,17 @@ impl Ingress {
         let cause = (format < latest)
             .then(|| format!("the format is still {format}, and this version has {latest}"));
         conditions::set(of_nodes::UPGRADE_PENDING, "", cause);
-        self.forget(now).await?;
+        self.handle(Input::Tick).await?;
         let _ = self
             .connections
-            .send_replace(self.gateways.connections(now));
-        let live = self.gateways.around(now);
-        if live != *self.live_gateways {
-            self.live_gateways = Arc::new(live);
-            let live = Arc::clone(&self.live_gateways);
-            self.send_to_workers(|| Input::LiveGateways(Arc::clone(&live)))
-                .await?;
-        }
+            .send_replace(self.core.gateways.connections(now));
         Ok(())
-    }
-
-    async fn forget(&mut self, now: Timestamp) -> Result<(), End> {
-        while let Some(gateway) = self.gateways.forget(now) {
-            tracing::info!(gateway = %gateway.id, "gateway silent for too long; dropping its subscriptions");
-            self.send_to_workers(|| Input::Forget(gateway.clone()))
-                .await?;
-        }
-        Ok(())
-    }
-
-    /// Answers a request that does not concern one shard.
-    fn answer(
-        &self,
-        now: Timestamp,
-        map: &ShardMap,
-        from: &GatewayRef,
-        request: Request,
-    ) -> Option<ToEgress> {
-        let to = from.clone();
-        let reply = match request {
-            Request::Map { since } => {
-                let update = outbound::update(map, since)?;
-                let namespaces = (*self.namespaces).clone();
-                Reply::Map { update, namespaces }
-            }
-            Request::Inspect { id, question } => {
-                let answer = self.inspect(now, map, &question);
-                Reply::Inspected { id, answer }
-            }
-            Request::Repair(repair) => return Some(ToEgress::Repair { to, repair }),
-            Request::ReadShared(request) => return Some(ToEgress::ReadShared { to, request }),
-            _ => return None,
-        };
-        Some(ToEgress::Reply { to, reply })
     }
 
     fn inspect(&self, now: Timestamp, map: &ShardMap, question: &Question) -> Answer {
         match question {
             Question::Nodes => inspection::nodes(&self.view.snapshot.borrow().members),
-            Question::Gateways => Answer::Gateways(self.gateways.describe(now)),
+            Question::Gateways => Answer::Gateways(self.core.gateways.describe(now)),
             Question::Shards => Answer::Shards(map.since(0)),
             Question::Standbys => match &self.view.agreement {
                 None => Answer::Standbys(Vec::new()),
@@ -525,58 +375,39 @@ impl Ingress {
 
     async fn question(&mut self, (question, answer): inspect::Mail) -> Result<(), End> {
         let map = self.map();
-        match question {
-            Question::Channel { key } if map.sharding.count > 0 => {
-                let worker = &self.workers[self.worker(map.sharding.shard_of(&key))];
-                let mail = worker::Mail::Describe(key, answer);
-                worker.send(mail).await.map_err(|_| End::Stopped)
-            }
-            Question::Latest { key } if map.sharding.count > 0 => {
-                let worker = &self.workers[self.worker(map.sharding.shard_of(&key))];
-                let mail = worker::Mail::Latest(key, answer);
-                worker.send(mail).await.map_err(|_| End::Stopped)
-            }
+        let (shard, mail) = match question {
+            Question::Channel { key } if map.sharding.count > 0 => (
+                map.sharding.shard_of(&key),
+                worker::Mail::Describe(key, answer),
+            ),
+            Question::Latest { key } if map.sharding.count > 0 => (
+                map.sharding.shard_of(&key),
+                worker::Mail::Latest(key, answer),
+            ),
             Question::Shard { shard } if shard.0 < map.sharding.count => {
-                let worker = &self.workers[self.worker(shard)];
-                let mail = worker::Mail::DescribeShard(shard, answer);
-                worker.send(mail).await.map_err(|_| End::Stopped)
+                (shard, worker::Mail::DescribeShard(shard, answer))
             }
             question => {
                 // The receiver may have given up.
                 let _ = answer.send(self.inspect(Timestamp::now(), &map, &question));
-                Ok(())
+                return Ok(());
             }
-        }
+        };
+        self.send_to_worker(self.core.worker_of(shard), mail).await
     }
 
     fn map(&self) -> Arc<ShardMap> {
         Arc::clone(self.view.snapshot.borrow().map())
     }
 
-    fn worker(&self, shard: ShardId) -> usize {
-        usize::from(shard.0) % self.workers.len()
-    }
-
-    /// Keeps the order per worker, and so per shard.
-    async fn send_to_worker(&self, mail: Vec<Vec<Input>>) -> Result<(), End> {
-        for (worker, inputs) in self.workers.iter().zip(mail) {
-            if !inputs.is_empty() {
-                let mail = worker::Mail::Inputs(inputs);
-                worker.send(mail).await.map_err(|_| End::Stopped)?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn send_to_workers(&self, input: impl Fn() -> Input) -> Result<(), End> {
-        self.send_to_worker(self.workers.iter().map(|_| vec![input()]).collect())
+    async fn send_to_worker(&self, worker: usize, mail: worker::Mail) -> Result<(), End> {
+        self.workers[worker]
+            .send(mail)
             .await
+            .map_err(|_| End::Stopped)
     }
 
     async fn send(&self, effects: Vec<ToEgress>) -> Result<(), End> {
-        if effects.is_empty() {
-            return Ok(());
-        }
         self.egress.send(effects).await.map_err(|_| End::Stopped)
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::agreement::MapWatch;
-use crate::core::cluster::placement::exchange::REPORT_EVERY;
+use crate::core::cluster::periods::Periods;
 use crate::core::shard::work::Meter;
 use crate::worker::Mail;
 
@@ -24,7 +24,7 @@ pub(crate) async fn report(
     mut shutdown: watch::Receiver<bool>,
 ) {
     let mut meter = Meter::default();
-    let mut pace = interval(REPORT_EVERY);
+    let mut pace = interval(Periods::DEFAULT.work_report);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let reading = async {

@@ -497,8 +497,9 @@ impl Driver {
             if let Err(error) = self.host.format.follow(agreed.format()).await {
                 return error;
             }
-            self.host.monitor.observe(&agreed, &status);
-            self.host.monitor.set_disk_delay(consensus.disk_delay());
+            self.host
+                .monitor
+                .observe(&agreed, &status, consensus.disk_delay());
             // Here, because this loop never waits for a decision: the proposals of an
             // isolated leader may never be decided.
             consensus.mute(self.host.monitor.is_isolated(&agreed, &status));

@@ -12,6 +12,7 @@
 
 pub mod checkpoint;
 pub mod handoff;
+pub mod ingress;
 pub mod outbound;
 pub mod pairs;
 pub mod replicas;

@@ -14,7 +14,6 @@ use proto::format::Format;
 use proto::id::{ClusterUuid, Incarnation, NodeId};
 use proto::inspection::{Answer, Question};
 use proto::random;
-use proto::time::Timestamp;
 use tokio::sync::{mpsc, watch};
 
 use super::affiliation::Affiliation;
@@ -25,10 +24,8 @@ use super::leases::Leases;
 use super::monitor::Monitor;
 use super::single::Origin;
 use crate::addresses::Addresses;
-use crate::core::cluster::detection::Unavailable;
 use crate::core::cluster::formation::Status;
 use crate::core::cluster::gossip::{GossipStates, NodeReport};
-use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, RaftId, Registration};
 use crate::disk_probe::DiskProbe;
 use crate::metrics::ClusterMetrics;
@@ -244,13 +241,6 @@ impl Host {
                 std::mem::replace(&mut report.has_bus, has_bus) != has_bus
             });
         }
-    }
-
-    /// Nodes that do not serve, as seen by this node as the leader.
-    pub(super) fn out(&self, cluster: &Cluster, status: &RaftStatus) -> Unavailable {
-        let since = self.leases.in_term(status.term, |table| table.since());
-        let since = since.unwrap_or_else(Timestamp::now);
-        self.monitor.out(cluster, status, since)
     }
 
     fn address(&self) -> String {

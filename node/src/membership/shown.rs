@@ -1,11 +1,7 @@
 //! Publishes the state of the cluster to all parts of the node.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use proto::id::{NodeId, NodeRef};
-use proto::inspection::NodeInfo;
-use proto::node_state::{Liveness, NodeRole, RaftRole, Withdrawal};
 use proto::time::UnixTime;
 use tokio::sync::watch;
 
@@ -13,10 +9,10 @@ use super::Phase;
 use crate::agreement::MapSnapshot;
 use crate::core::cluster::agreed::Agreed;
 use crate::core::cluster::events;
-use crate::core::cluster::gossip::GossipStates;
+use crate::core::cluster::gossip::{GossipStates, given_up};
 use crate::core::cluster::placement;
 use crate::core::cluster::raft_status::RaftStatus;
-use crate::core::cluster::{Cluster, Member, RaftId};
+use crate::core::cluster::{Cluster, inspection};
 
 /// The senders of what is watched.
 pub(super) struct StatePublisher {
@@ -34,9 +30,8 @@ impl StatePublisher {
     ) {
         let before = Arc::clone(&self.snapshot.borrow());
         let is_same = Arc::ptr_eq(&before.cluster, cluster);
-        let given_up = gossip.iter().filter(|(_, state)| !state.is_seen());
-        let given_up: BTreeSet<RaftId> = given_up.map(|(id, _)| *id).collect();
-        let members = infos(cluster, status, gossip);
+        let given_up = given_up(gossip);
+        let members = inspection::members(cluster, status, gossip);
         let mut next = MapSnapshot {
             leads: status.leads,
             has_leader: status.leader.is_some(),
@@ -91,55 +86,4 @@ fn agreed(before: &MapSnapshot, cluster: &Cluster) -> Arc<Agreed> {
         return Arc::clone(&before.agreed);
     }
     Arc::new(Agreed::of(cluster, map))
-}
-
-fn role(member: &Member, status: &RaftStatus) -> NodeRole {
-    let raft_id = member.registration.raft_id;
-    let raft = if status.leader == Some(raft_id) {
-        RaftRole::Leader
-    } else if status.voters.contains(&raft_id) {
-        RaftRole::Voter
-    } else {
-        RaftRole::Learner
-    };
-    let withdrawals = [
-        member.drains.then_some(Withdrawal::Drains),
-        member.off_bus.then_some(Withdrawal::OffBus),
-        member.is_stalled.then_some(Withdrawal::DiskStalled),
-    ];
-    NodeRole {
-        raft,
-        withdrawals: withdrawals.into_iter().flatten().collect(),
-    }
-}
-
-/// The members, for operators.
-fn infos(cluster: &Cluster, status: &RaftStatus, gossip: &GossipStates) -> Vec<NodeInfo> {
-    let mut shards: BTreeMap<&NodeRef, u32> = BTreeMap::new();
-    for row in cluster.rows().iter().flatten() {
-        *shards.entry(&row.owner).or_default() += 1;
-    }
-    let info = |(name, member): (&NodeId, &Member)| {
-        let registration = &member.registration;
-        let raft_id = registration.raft_id;
-        let state = gossip.get(&raft_id);
-        let own = NodeRef {
-            id: name.clone(),
-            incarnation: member.incarnation,
-        };
-        NodeInfo {
-            name: name.clone(),
-            incarnation: Some(member.incarnation),
-            address: registration.address.clone(),
-            zone: registration.zone.clone(),
-            witness: registration.witness,
-            role: role(member, status),
-            gossip: state.map_or(Liveness::Unknown, |state| state.state.clone()),
-            shards: shards.get(&own).copied().unwrap_or(0),
-            version: state
-                .and_then(|state| state.report.as_ref())
-                .map_or_else(String::new, |report| report.version.clone()),
-        }
-    };
-    cluster.members().iter().map(info).collect()
 }

@@ -6,7 +6,7 @@
 //! lost one with the same name after gossip has given the lost one up, and a node that was
 //! given up is not made a voter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -76,6 +76,12 @@ const MISSING: Duration = Duration::from_secs(5);
 
 /// What gossip knows of all nodes.
 pub type GossipStates = BTreeMap<RaftId, GossipState>;
+
+/// The nodes that gossip has given up.
+pub fn given_up(states: &GossipStates) -> BTreeSet<RaftId> {
+    let unseen = states.iter().filter(|(_, state)| !state.is_seen());
+    unseen.map(|(id, _)| *id).collect()
+}
 
 /// The age of the last report of each node, and the suspected nodes, for metrics.
 #[derive(Debug, Default)]

@@ -1,14 +1,17 @@
 //! Answers to questions of operators about the cluster. Questions about one channel or
 //! shard are answered by its owner.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use proto::id::ID_BYTES_MAX;
+use proto::id::{ID_BYTES_MAX, NodeId, NodeRef};
 use proto::inspection::{Answer, EventInfo, NodeInfo, StandbyInfo};
+use proto::node_state::{Liveness, NodeRole, RaftRole, Withdrawal};
 use proto::shard::ShardId;
 
-use super::Cluster;
+use super::gossip::GossipStates;
 use super::placement::Targets;
+use super::raft_status::RaftStatus;
+use super::{Cluster, Member};
 
 /// Most bytes of an answer. The difference to the limit of a message is for the rest of the
 /// message.
@@ -17,6 +20,57 @@ const ANSWER_BYTES_MAX: usize = proto::codec::PAYLOAD_BYTES_MAX - 4_096;
 const REST_BYTES: usize = 64;
 /// Upper bound for an event.
 const EVENT_BYTES: usize = REST_BYTES + 2 * (ID_BYTES_MAX + 16);
+
+fn role(member: &Member, status: &RaftStatus) -> NodeRole {
+    let raft_id = member.registration.raft_id;
+    let raft = if status.leader == Some(raft_id) {
+        RaftRole::Leader
+    } else if status.voters.contains(&raft_id) {
+        RaftRole::Voter
+    } else {
+        RaftRole::Learner
+    };
+    let withdrawals = [
+        member.drains.then_some(Withdrawal::Drains),
+        member.off_bus.then_some(Withdrawal::OffBus),
+        member.is_stalled.then_some(Withdrawal::DiskStalled),
+    ];
+    NodeRole {
+        raft,
+        withdrawals: withdrawals.into_iter().flatten().collect(),
+    }
+}
+
+/// The members, for operators.
+pub fn members(cluster: &Cluster, status: &RaftStatus, gossip: &GossipStates) -> Vec<NodeInfo> {
+    let mut shards: BTreeMap<&NodeRef, u32> = BTreeMap::new();
+    for row in cluster.rows().iter().flatten() {
+        *shards.entry(&row.owner).or_default() += 1;
+    }
+    let info = |(name, member): (&NodeId, &Member)| {
+        let registration = &member.registration;
+        let raft_id = registration.raft_id;
+        let state = gossip.get(&raft_id);
+        let own = NodeRef {
+            id: name.clone(),
+            incarnation: member.incarnation,
+        };
+        NodeInfo {
+            name: name.clone(),
+            incarnation: Some(member.incarnation),
+            address: registration.address.clone(),
+            zone: registration.zone.clone(),
+            witness: registration.witness,
+            role: role(member, status),
+            gossip: state.map_or(Liveness::Unknown, |state| state.state.clone()),
+            shards: shards.get(&own).copied().unwrap_or(0),
+            version: state
+                .and_then(|state| state.report.as_ref())
+                .map_or_else(String::new, |report| report.version.clone()),
+        }
+    };
+    cluster.members().iter().map(info).collect()
+}
 
 /// The members that fit into one message, in their order. Only a cluster of thousands of
 /// nodes has more.

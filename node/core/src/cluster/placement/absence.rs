@@ -8,28 +8,34 @@
 //! A node that died without draining stays a member until an operator removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
 use super::voting::{GAP, RaftNodes};
+use crate::cluster::periods::Periods;
 use crate::cluster::{Cluster, Member, RaftId};
 
-/// How long a drained node must have been away. A machine restarts, or its volumes move to
-/// another one, in less time.
-const ABSENCE: Duration = Duration::from_secs(10 * 60);
 /// Fewest voters after the removal of one. With fewer, no other voter may fail.
 const VOTERS_MIN: usize = 3;
 
 /// Drained members that gossip has given up, and since when. Only the leader counts.
 #[derive(Debug, Default)]
 pub struct Absences {
+    periods: Periods,
     since: BTreeMap<NodeRef, Timestamp>,
     looked_at: Option<Timestamp>,
 }
 
 impl Absences {
+    /// Without any absence so far.
+    pub fn new(periods: Periods) -> Self {
+        Self {
+            periods,
+            ..Self::default()
+        }
+    }
+
     /// A member to remove now. There is no other until the voters have been changed.
     pub fn overdue(
         &mut self,
@@ -53,7 +59,7 @@ impl Absences {
             .collect();
         let mut late = self.since.iter();
         let (node, _) = late.find(|(node, since)| {
-            now.since(**since) >= ABSENCE && is_dispensable(cluster, seen, node)
+            now.since(**since) >= self.periods.absence && is_dispensable(cluster, seen, node)
         })?;
         Some(node.clone())
     }
@@ -96,12 +102,15 @@ fn is_dispensable(cluster: &Cluster, seen: &RaftNodes, node: &NodeRef) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::super::tests::{cluster, to_do};
     use super::*;
     use crate::cluster::Command;
     use crate::cluster::placement::MissingVoters;
     use crate::cluster::tests::{node, registration};
 
+    const ABSENCE: Duration = Periods::DEFAULT.absence;
     const SECOND: Duration = Duration::from_secs(1);
 
     fn ids(names: &[&str]) -> BTreeSet<RaftId> {

@@ -18,11 +18,12 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use super::loads::Loads;
-pub use super::loads::{REPORT_EVERY, Work};
+pub use super::loads::Work;
 use super::{Targets, owner, shards, unsettled};
 use crate::cluster::Cluster;
 use crate::cluster::destinations::{Placement, PlacementKind};
 use crate::cluster::detection::Unavailable;
+use crate::cluster::periods::Periods;
 
 /// Most exchanges within [`EXCHANGES_IN`].
 const EXCHANGES_MAX: usize = 4;
@@ -65,6 +66,14 @@ pub struct Balance {
 }
 
 impl Exchanges {
+    /// Without any report so far.
+    pub fn new(periods: Periods) -> Self {
+        Self {
+            loads: Loads::new(periods),
+            ..Self::default()
+        }
+    }
+
     /// Takes the agreed state.
     pub fn observe(&mut self, now: Timestamp, cluster: &Cluster) {
         let mut moving = BTreeMap::new();

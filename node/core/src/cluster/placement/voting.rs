@@ -8,6 +8,7 @@ use std::time::Duration;
 use proto::time::Timestamp;
 
 use super::ballot::{self, Candidate, majority};
+use crate::cluster::periods::Periods;
 use crate::cluster::{Cluster, RaftId};
 
 /// A voter that has not answered for this long is replaced.
@@ -102,16 +103,24 @@ impl MissingVoters {
     }
 }
 
-/// Time in which a node must register after it was added.
-const REGISTER: Duration = Duration::from_secs(60);
-
 /// Nodes that were added to Raft and have not registered, and since when. Such a node may
 /// have lost its directory again, or another node has taken its name. The leader would
 /// otherwise contact it forever.
 #[derive(Debug, Default)]
-pub struct UnregisteredNodes(BTreeMap<RaftId, Timestamp>);
+pub struct UnregisteredNodes {
+    periods: Periods,
+    since: BTreeMap<RaftId, Timestamp>,
+}
 
 impl UnregisteredNodes {
+    /// Without any such node so far.
+    pub fn new(periods: Periods) -> Self {
+        Self {
+            periods,
+            ..Self::default()
+        }
+    }
+
     /// A node that has had enough time. `listening` are the nodes that do not vote.
     pub fn overdue(
         &mut self,
@@ -122,12 +131,12 @@ impl UnregisteredNodes {
         let registered = cluster.members().values();
         let registered: BTreeSet<RaftId> = registered.map(|m| m.registration.raft_id).collect();
         let unregistered: BTreeSet<RaftId> = listening.difference(&registered).copied().collect();
-        self.0.retain(|id, _| unregistered.contains(id));
+        self.since.retain(|id, _| unregistered.contains(id));
         for id in unregistered {
-            self.0.entry(id).or_insert(now);
+            self.since.entry(id).or_insert(now);
         }
-        let mut all = self.0.iter();
-        all.find(|(_, since)| **since + REGISTER <= now)
+        let mut all = self.since.iter();
+        all.find(|(_, since)| **since + self.periods.registration <= now)
             .map(|(id, _)| *id)
     }
 }
@@ -148,9 +157,9 @@ mod tests {
         let now = Timestamp(0);
         assert_eq!(unregistered.overdue(&cluster, &listening, now), None);
         cluster.apply(9, Command::Register(registration("b", 1)));
-        let soon = now + REGISTER / 2;
+        let soon = now + Periods::DEFAULT.registration / 2;
         assert_eq!(unregistered.overdue(&cluster, &listening, soon), None);
-        let then = now + REGISTER;
+        let then = now + Periods::DEFAULT.registration;
         assert_eq!(unregistered.overdue(&cluster, &listening, then), Some(lost));
         assert_eq!(unregistered.overdue(&cluster, &[late].into(), then), None);
     }

@@ -6,6 +6,8 @@ use crate::cluster::{Command, Member};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
+const REPORT_EVERY: Duration = Periods::DEFAULT.work_report;
+
 /// One second of a core.
 const CORE: u64 = 1_000_000;
 

@@ -1,0 +1,81 @@
+//! What a node receives from the others, for the decisions of the leader. Every voter collects the
+//! beats, so that a new leader begins with a complete table. Only the leader receives reports.
+
+use proto::id::NodeRef;
+use proto::time::Timestamp;
+
+use super::detection::bus::BusOutages;
+use super::detection::judge::GatewayJudge;
+use super::detection::stalls::Stalls;
+use super::detection::{Beats, Leader, Unavailable};
+use super::gateways::Silence;
+use super::periods::Periods;
+use super::placement::Exchanges;
+use super::raft_status::RaftStatus;
+use super::{Cluster, RaftId};
+
+/// The beats and reports of all nodes.
+#[derive(Debug)]
+pub struct Observations {
+    me: RaftId,
+    /// The last beat of each node.
+    pub beats: Beats,
+    /// The disks, according to the beats.
+    pub stalls: Stalls,
+    /// The work of the shards.
+    pub exchanges: Exchanges,
+    pub(super) gateways: GatewayJudge,
+    pub(super) buses: BusOutages,
+}
+
+impl Observations {
+    /// For the node `me`, which has received nothing yet.
+    pub fn new(me: RaftId, periods: Periods) -> Self {
+        Self {
+            me,
+            beats: Beats::default(),
+            stalls: Stalls::default(),
+            exchanges: Exchanges::new(periods),
+            gateways: GatewayJudge::default(),
+            buses: BusOutages::default(),
+        }
+    }
+
+    /// Takes the current members and voters. Has to be called about every 100 ms.
+    pub fn observe(&mut self, now: Timestamp, cluster: &Cluster, status: &RaftStatus) {
+        self.beats
+            .observe_vote(now, status.voters.contains(&self.me));
+        self.beats.observe(now, cluster);
+        self.exchanges.observe(now, cluster);
+    }
+
+    /// Records a node's report about the bus and about silent gateways.
+    pub fn report(&mut self, now: Timestamp, node: NodeRef, silence: Silence) {
+        self.buses.report(now, &node, silence.hears_echo);
+        self.gateways.report(now, node, silence);
+    }
+
+    /// Whether this node leads without receiving anything from a majority of the voters.
+    pub fn is_isolated(&self, now: Timestamp, cluster: &Cluster, status: &RaftStatus) -> bool {
+        status.leads
+            && !self
+                .beats
+                .receives_from_majority(now, cluster, self.me, &status.voters)
+    }
+
+    /// The nodes that do not serve, as seen by this node, which has led since this time.
+    pub fn out(
+        &self,
+        now: Timestamp,
+        cluster: &Cluster,
+        status: &RaftStatus,
+        since: Timestamp,
+    ) -> Unavailable {
+        let leader = Leader {
+            me: self.me,
+            since,
+            voters: &status.voters,
+        };
+        self.beats.out(now, cluster, leader)
+    }
+}
