@@ -194,6 +194,9 @@ impl RaftLogStorage<Types> for Log {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use openraft::testing::{StoreBuilder, Suite};
     use openraft::{CommittedLeaderId, EntryPayload};
     use proto::id::{Incarnation, NodeRef};
     use proto::shard::{Fence, ShardId};
@@ -201,6 +204,7 @@ mod tests {
     use super::*;
     use crate::core::cluster::{Command, ReplicaSet};
     use crate::raft::snapshots::Snapshots;
+    use crate::raft::state::State;
     use crate::raft::store::tests::Scratch;
 
     fn log(scratch: &Scratch) -> Log {
@@ -214,6 +218,32 @@ mod tests {
             metrics,
             activity: SharedActivity::new(1),
         }
+    }
+
+    /// Makes an empty log and state for each test of `openraft`.
+    struct Empty(AtomicUsize);
+
+    impl StoreBuilder<Types, Log, State, Scratch> for Empty {
+        async fn build(&self) -> Result<(Scratch, Log, State)> {
+            let number = self.0.fetch_add(1, Ordering::Relaxed);
+            let scratch = Scratch::new(&format!("log-suite-{number}"));
+            let mut log = log(&scratch);
+            let snapshots = Snapshots::open(log.store.clone()).unwrap();
+            // The suite removes entries without a snapshot, for which the log would wait.
+            let other = Scratch::new(&format!("log-suite-snapshot-{number}"));
+            let (covering, mut all) = Snapshots::open(Store::open(&other.0).unwrap()).unwrap();
+            all.last = Some(LogId::new(CommittedLeaderId::new(u64::MAX, 0), 0));
+            covering.save(&all).unwrap();
+            log.snapshot = covering.reach();
+            let shown = tokio::sync::watch::Sender::default();
+            let state = State::new(snapshots, shown, log.metrics.clone());
+            Ok((scratch, log, state))
+        }
+    }
+
+    #[test]
+    fn the_storage_suite_of_openraft_passes() {
+        Suite::test_all(Empty(AtomicUsize::new(0))).unwrap();
     }
 
     fn entry(index: u64, sets: usize) -> Entry {
