@@ -12,7 +12,7 @@ OLDER ?= 0.2.0
 PROFILE ?= release
 
 .PHONY: help dev cluster check only test verify prerequisites programs test-processes idle test-simulation build-rest docs performance
-.PHONY: lint lint-other audit fix profiling measured sim reproduce soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
+.PHONY: lint lint-other audit fix profiling measured sim reproduce chaos soak day fuzz bars bars-wss bars-centrifuge bars-history compare bench packages release from-source packages-test image kubernetes screenshots
 
 help:
 	@echo 'make dev     run everything in one process'
@@ -26,8 +26,9 @@ help:
 	@echo 'make audit   look for security advisories about the dependencies'
 	@echo 'make fix     format, apply lints, update the reference pages'
 	@echo 'make profiling   build an optimised program for perf, in minutes after an edit'
-	@echo 'make sim     run the simulation with many seeds (SEEDS=n, default 2000)'
-	@echo 'make reproduce SEED=n   run the simulation with one seed and print all its events'
+	@echo 'make sim     run the simulation with new seeds for ten minutes (MINUTES, or SEEDS and FROM)'
+	@echo 'make reproduce SEED=n   print all events of one seed, or of SCENARIO=file, and shrink its failure'
+	@echo 'make chaos   run real processes with drawn settings and faults for 30 minutes (MINUTES, or SEED)'
 	@echo 'make soak    repeat the cluster tests many times, also with 100,000 channels, then make bars'
 	@echo 'make day     run a cluster with 10,000 clients through an hour of upgrades and faults (MINUTES, CLIENTS, STEPS)'
 	@echo 'make fuzz    fuzz each parser for ten minutes'
@@ -143,19 +144,23 @@ fix:
 	UPDATE_REFERENCE=1 node --test cluster-tests/clients/tested-page.test.mjs
 	UPDATE_REFERENCE=1 $(MAKE) only TESTS='docs:: guarantees:: clients::the_helm_chart'
 
-# Size of the simulated clusters, if NODES or GATEWAYS is set.
-world = $(if $(NODES),--nodes $(NODES)) $(if $(GATEWAYS),--gateways $(GATEWAYS))
-
 cargo-profiling = cargo --config .cargo/profiling.toml
 
 profiling:
 	$(cargo-profiling) build --locked --profile profiling
 
+simulate = cargo run --locked --profile sim -p simulation --example sim -- \
+  $(NODES:%=--nodes %) $(GATEWAYS:%=--gateways %) $(MISTAKE:%=--mistake %) $(SHRINK:%=--shrink %)
+
 sim:
-	$(cargo-profiling) run --profile profiling -p simulation --example sim -- --seeds $(or $(SEEDS),2000) $(world)
+	$(simulate) $(MINUTES:%=--minutes %) $(SEEDS:%=--seeds %) $(FROM:%=--from %)
 
 reproduce:
-	$(cargo-profiling) run --profile profiling -p simulation --example sim -- --reproduce $(SEED) $(world)
+	$(simulate) $(if $(SCENARIO),--scenario '$(SCENARIO)',--seed $(or $(SEED),$(error set SEED or SCENARIO)))
+
+chaos:
+	cargo build $(workspace) --bins --test all
+	$(with-servers) scripts/chaos
 
 # Measurements need an optimised program, unless TESTED_BINARY names one. Their harnesses are debug builds.
 measured:

@@ -1,5 +1,6 @@
 //! Tests that need much of the machine: they load a cluster and measure how it reacts.
 
+mod chaos;
 mod cluster_bars;
 mod cluster_scale;
 mod console_bars;

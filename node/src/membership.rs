@@ -399,8 +399,9 @@ impl Driver {
             if claimant.has_log() {
                 living = self.host.living_standbys(consensus).await;
             }
+            let known = Arc::clone(&consensus.cluster().borrow());
             let command = Command::Register(Registration {
-                kept: claimant.claims(&living),
+                kept: claimant.claims(&known, &living),
                 ..self.host.registration()
             });
             match self.host.propose(consensus, command).await {

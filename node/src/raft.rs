@@ -322,7 +322,7 @@ impl Consensus {
 
     /// Decides a command, if this node leads. Returns after it is applied here.
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Error> {
-        if self.is_muted() {
+        if self.is_muted() && !command.admits_node() {
             self.metrics.failed.inc();
             return Err(Error::Failed(
                 "the leader receives nothing from a majority of the voters".into(),

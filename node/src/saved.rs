@@ -85,10 +85,7 @@ impl SavedShards {
     ) -> std::io::Result<()> {
         let now = Timestamp::now();
         for recovered in &mut self.recovered {
-            recovered
-                .shard
-                .replace_epochs(now, format, random::number());
-            recovered.is_partial = true;
+            recovered.lose_end(now, format, random::number());
             if recovered.is_on_disk || log.is_awaited {
                 log.write(vec![recovered.rewrite(now)], || {});
             }

@@ -1,25 +1,31 @@
-//! A model of Raft: one ordered log of commands, and the nodes that consider themselves the leader.
+//! A model of Raft: one ordered log of commands, the voters, and the nodes that consider themselves
+//! the leader.
 //!
-//! `core::cluster` applies the commands, and `core::placement` plans them. The model only decides
-//! the order of the log, when each node applies it, and how wrong a node may be about the leader.
-//! It is harsher than Raft: a command planned by a deposed leader may still be committed if a
-//! majority receives it, so every command must be conditional on the state for which it was
-//! planned. The model keeps one property of Raft: a command that relies on expired leases is
-//! committed in the term in which it was planned, or never. A later leader has everything that may
-//! still be committed before it grants a lease.
+//! `core::cluster` applies the commands, and `Leadership` decides them. The model only decides the
+//! order of the log, when each node applies it, and how wrong a node may be about the leader. It is
+//! harsher than Raft: a command of a deposed leader may still be committed if a majority receives it,
+//! so every command must be conditional on the state for which it was planned. A command that relies
+//! on expired leases is committed in its own term, or by the next leader before that one grants a
+//! lease. A leader that is elected again always commits the entries that it has kept.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use node_core::cluster::agreed::Agreed;
-use node_core::cluster::{Cluster, Command, Outcome};
+use node_core::cluster::{Cluster, Command, Outcome, RaftId};
 use proto::id::ClusterUuid;
 use proto::shard::{ShardMap, Sharding};
+
+use crate::clock::Moment;
 
 /// The state after an entry of the log.
 #[derive(Debug, Clone)]
 pub struct State {
     /// The whole state.
     pub cluster: Arc<Cluster>,
+    /// When the entry was committed.
+    at: Moment,
     /// The shard map.
     pub map: Arc<ShardMap>,
     /// The shard map and the standbys.
@@ -37,8 +43,12 @@ pub struct Agreement {
     pub term: u64,
     /// By node: whether it considers itself the leader.
     pub believes: Vec<bool>,
-    /// By node: whether a proposal of it is waiting.
-    pub proposing: Vec<bool>,
+    /// The voters.
+    pub voters: BTreeSet<RaftId>,
+    /// The new voters of a change that is not complete. A decision needs a majority of both sets.
+    pub next_voters: Option<BTreeSet<RaftId>>,
+    /// Voters and learners.
+    pub members: BTreeSet<RaftId>,
     /// By node: whether it continues to consider itself the leader, whatever happens.
     pub stubborn: Vec<bool>,
     /// Whether there may be no leader now.
@@ -54,10 +64,12 @@ pub fn empty_map() -> Arc<ShardMap> {
 }
 
 impl Agreement {
-    /// An empty log.
-    pub fn new(nodes: usize) -> Self {
+    /// An empty log. All founders vote.
+    pub fn new(founders: BTreeSet<RaftId>) -> Self {
+        let nodes = founders.len();
         let state = State {
             cluster: Arc::default(),
+            at: Moment(0),
             map: empty_map(),
             agreed: Arc::new(Agreed::alone(empty_map())),
         };
@@ -66,14 +78,16 @@ impl Agreement {
             leader: None,
             term: 0,
             believes: vec![false; nodes],
-            proposing: vec![false; nodes],
+            voters: founders.clone(),
+            next_voters: None,
+            members: founders,
             stubborn: vec![false; nodes],
             suspended: false,
         }
     }
 
     /// Appends a command and applies it.
-    pub fn decide(&mut self, command: Command) -> Outcome {
+    pub fn decide(&mut self, now: Moment, command: Command) -> Outcome {
         let index = self.states.len();
         let before = self.last();
         let mut cluster = Cluster::clone(&before.cluster);
@@ -95,15 +109,33 @@ impl Agreement {
         };
         self.states.push(State {
             cluster: Arc::new(cluster),
+            at: now,
             map,
             agreed,
         });
         outcome
     }
 
+    /// The old and the new voters.
+    pub fn all_voters(&self) -> BTreeSet<RaftId> {
+        self.voters
+            .iter()
+            .chain(self.next_voters.iter().flatten())
+            .copied()
+            .collect()
+    }
+
     /// The number of entries.
     pub fn length(&self) -> usize {
         self.states.len() - 1
+    }
+
+    /// The number of entries that have been committed for at least this time.
+    pub fn length_before(&self, now: Moment, time: Duration) -> usize {
+        self.states
+            .iter()
+            .rposition(|state| state.at + time <= now)
+            .unwrap_or(0)
     }
 
     /// The state after an entry.

@@ -3,12 +3,26 @@
 use std::time::Duration;
 
 use proto::time::{Timestamp, UnixTime};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::random::Random;
 
 /// Virtual time since the world began, in microseconds. No process sees it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(pub u64);
+
+/// Scenarios have whole milliseconds.
+impl Serialize for Moment {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(self.0 / 1_000)
+    }
+}
+
+impl<'de> Deserialize<'de> for Moment {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        u32::deserialize(deserializer).map(|ms| Self::ms(ms.into()))
+    }
+}
 
 impl Moment {
     /// This many milliseconds after the beginning.

@@ -4,11 +4,19 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::instance::Timeline;
 use crate::invariants::nothing_after_expiry::DELAY_MAX;
+use crate::rules::Ack;
 use crate::trace::{Answer, Fact, HistoryFact, MastodonFact, Protocol, SessionFact, Trace};
+use node_core::cluster::Command;
+use node_core::cluster::leadership::Decision;
 use proto::error::ErrorCode;
+use proto::position::GapReason;
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 /// Something that the simulation must exercise.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray,
+)]
 pub enum Case {
     PusherDelivery,
     EventStreamDelivery,
@@ -48,55 +56,196 @@ pub enum Case {
     CentrifugeResubscription,
     CentrifugePong,
     CentrifugeLeave,
+    GapExpired,
+    GapNewEpoch,
+    GapAhead,
+    /// A page has messages of a log that has lost its end.
+    PageOfTruncatedLog,
+    /// A new subscriber of a cache channel has received the retained publication.
+    RetainedDelivery,
+    /// A gateway continues after a gap, before the retained publication.
+    RetainedAhead,
+    /// A repeated request is performed again, because its first publication was lost with its channel.
+    RepeatedAfterLoss,
+    /// A member of a channel that only counts its members has left.
+    CountedMemberLeft,
+    /// A member is welcomed in a channel that has continued from disk.
+    MemberAfterBranch,
+
+    // The commands of Raft.
+    Found,
+    Register,
+    Assign,
+    Forget,
+    Replicas,
+    GatewaysGone,
+    Drain,
+    Bus,
+    Remove,
+    App,
+    Format,
+    Place,
+    Apps,
+    Disk,
+    Machine,
+
+    // The decisions of the leader.
+    DecidedPromotion,
+    DecidedEmptyStart,
+    DecidedGatewaysGone,
+    DecidedBusLost,
+    DecidedBusBack,
+    DecidedDiskStalled,
+    DecidedDiskUsable,
+    DecidedMove,
+    DecidedCancel,
+    DecidedExchange,
+    DecidedLearnerRemoval,
+    DecidedVoters,
+    DecidedUnfinishedVoters,
+    DecidedMemberRemoval,
+    /// An entry that a leader could not commit is committed after the next election.
+    KeptEntryCommitted,
+
+    // The transitions of a row.
+    FirstOwner,
+    StandbyAdded,
+    StandbyDropped,
+    /// A new owner has proposed the standbys that it already had.
+    OwnerConfirmed,
+    StandbyPromoted,
+    StandbyRestored,
+    RestoredStandbyPromoted,
+    ShardMoved,
+    StateLost,
+    /// An assignment has changed nothing, because its rows had changed meanwhile.
+    OutdatedAssignment,
+    CheckpointClaimed,
+    CheckpointClaimedBesideStandby,
+    LogClaimed,
+    /// The standby runs, but is paused or cut off from the claiming node.
+    LogClaimedBesideSilentStandby,
+    /// A node has registered again at once, and has become a standby with the copy in its log.
+    StandbyRestoredLate,
+    /// A node has registered at a leader that receives no beats from a majority.
+    RegisteredAtMutedLeader,
+    /// A node has stopped as planned before it could serve a partial copy.
+    StoppedWithPartialCopy,
+
+    // Operators.
+    Pin,
+    Unpin,
+    RequestedMove,
+    StopWaitsForVote,
+    Compaction,
+
+    // Service and status.
+    /// A request had to be served while a fault lasted.
+    ServiceDuringFault,
+    LoneZoneDeath,
+    LoneHungDisk,
+    UsersFailForLong,
+    AcknowledgedLost,
+    StatusServed,
+    StatusNotServed,
+    StatusNothingMissed,
+    StatusMissedByChoice,
+    StatusMissed,
+
+    // The excuses of invariants.
+    /// A channel lost its epoch, because its shard started empty.
+    ExcusedNoCopyLeft,
+    /// A channel with `ack = "owner"` lost its epoch.
+    ExcusedNotReplicated,
+    /// A channel that is not durable lost its epoch, because its shard continued from a log.
+    ExcusedPartialCopy,
+    /// A shard started empty, because a node with its copy stayed away for longer than `disk_wait_s`.
+    ExcusedDiskWaitOver,
+    /// A durable channel whose history had expired lost its epoch, because a log that lacks some channels
+    /// has no tombstones.
+    ExcusedUnusedChannel,
+    /// Gateway and owner disagree at the end, because the shard has just moved.
+    ExcusedMovingShard,
+    /// A gap for publications that were cleared.
+    ExcusedCleared,
+    /// A present user has left, because the nodes did not hear that user's gateways.
+    ExcusedSilentGateway,
+    /// Webhooks were lost with the state of their shard.
+    ExcusedLostJobs,
+    /// A node has pinned more than its budget, because it had to take whole shards.
+    ExcusedTakenShards,
+    /// A request need not be served, because only a node with a lasting fault has its shard.
+    ExcusedOnlyCopyHarmed,
+    /// A request need not be served, because it requires a standby and no node can be one.
+    ExcusedNoNodeForStandby,
 }
 
 impl Case {
-    /// The cases that any seed can have.
-    pub const BASIC: [Self; 12] = [
-        Self::PusherDelivery,
-        Self::EventStreamDelivery,
-        Self::ResumedEventStreamDelivery,
-        Self::EventStreamGap,
-        Self::HomeDelivery,
-        Self::ListDelivery,
-        Self::PublicDelivery,
-        Self::RefusedLookup,
-        Self::LateLookup,
-        Self::BytesOrTags,
-        Self::BytesOrTagsAfterFailover,
-        Self::UpgradePending,
-    ];
+    /// The case of a command that is committed.
+    pub fn of_command(command: &Command) -> Self {
+        match command {
+            Command::Found(_) => Self::Found,
+            Command::Register(_) => Self::Register,
+            Command::Assign(_) => Self::Assign,
+            Command::Forget(_) => Self::Forget,
+            Command::Replicas(_) => Self::Replicas,
+            Command::GatewaysGone(_) => Self::GatewaysGone,
+            Command::Drain(_) => Self::Drain,
+            Command::Bus { .. } => Self::Bus,
+            Command::Remove(_) => Self::Remove,
+            Command::App(_) => Self::App,
+            Command::Format(_) => Self::Format,
+            Command::Place(_) => Self::Place,
+            Command::Apps(_) => Self::Apps,
+            Command::Disk { .. } => Self::Disk,
+            Command::Machine { .. } => Self::Machine,
+        }
+    }
 
-    /// The cases of [extended](crate::features::FIRST_EXTENDED) seeds.
-    pub const EXTENDED: [Self; 12] = [
-        Self::NextPage,
-        Self::PageWithGap,
-        Self::PageAfterClearAndFailover,
-        Self::RewoundDelivery,
-        Self::ForbiddenResume,
-        Self::RefreshedDelivery,
-        Self::CentrifugeDelivery,
-        Self::RecoveredCentrifugeDelivery,
-        Self::CentrifugeGap,
-        Self::CentrifugeResubscription,
-        Self::CentrifugePong,
-        Self::CentrifugeLeave,
-    ];
+    /// The case of a decision of the leader.
+    pub fn of_decision(decision: &Decision) -> Self {
+        match decision {
+            Decision::Promote(_) => Self::DecidedPromotion,
+            Decision::StartEmpty(_) => Self::DecidedEmptyStart,
+            Decision::GatewaysGone(_) => Self::DecidedGatewaysGone,
+            Decision::Bus(_, false) => Self::DecidedBusLost,
+            Decision::Bus(_, true) => Self::DecidedBusBack,
+            Decision::Disk(_, true) => Self::DecidedDiskStalled,
+            Decision::Disk(_, false) => Self::DecidedDiskUsable,
+            Decision::Move(_) => Self::DecidedMove,
+            Decision::CancelMoves(_) => Self::DecidedCancel,
+            Decision::Exchange(_) => Self::DecidedExchange,
+            Decision::RemoveLearner(_) => Self::DecidedLearnerRemoval,
+            Decision::SetVoters(_) => Self::DecidedVoters,
+            Decision::FinishVoters(_) => Self::DecidedUnfinishedVoters,
+            Decision::RemoveMember(_) => Self::DecidedMemberRemoval,
+        }
+    }
 }
 
-/// How often each case has happened.
-#[derive(Debug, Default)]
+/// In how many runs each case has happened.
+#[derive(Debug, Clone, Default)]
 pub struct Coverage(BTreeMap<Case, u64>);
 
 impl Coverage {
     /// The cases of one run.
     pub fn of(trace: &Trace) -> Self {
-        let mut coverage = Self::default();
-        let mut count = |case| *coverage.0.entry(case).or_default() += 1;
+        let mut coverage = trace.cases.borrow().clone();
+        let mut count = |case| coverage.record(case);
+        let mut has_log_claim = false;
         let (mut open, mut resumed) = (HashMap::new(), HashSet::new());
         // The entries at which an order was published, and at which a shard got its owner.
         let (mut published, mut owned) = (HashMap::new(), HashMap::new());
         for (entry, fact) in trace.facts() {
+            if let Fact::Gap { gap, .. } = fact {
+                match gap.reason {
+                    GapReason::Expired => count(Case::GapExpired),
+                    GapReason::NewEpoch => count(Case::GapNewEpoch),
+                    GapReason::Ahead => count(Case::GapAhead),
+                    // An owner remembers the position of an unused channel for longer than a run lasts.
+                    GapReason::Forgotten => {}
+                }
+            }
             let is_stream = |connection| open.get(&connection) == Some(&Protocol::EventStream);
             let is_centrifuge = |connection| open.get(&connection) == Some(&Protocol::Centrifuge);
             match *fact {
@@ -105,13 +254,29 @@ impl Coverage {
                     protocol,
                     ..
                 } => drop(open.insert(connection, protocol)),
+                Fact::Retained { order: Some(_), .. } => count(Case::RetainedDelivery),
                 Fact::Closed { connection } => drop(open.remove(&connection)),
                 Fact::Subscribed {
                     connection,
                     channel,
                     cursor: Some(_),
                 } => drop(resumed.insert((connection, channel))),
-                Fact::Published { order, .. } => drop(published.insert(order, entry)),
+                Fact::Published { order, .. } if published.insert(order, entry).is_some() => {
+                    count(Case::RepeatedAfterLoss);
+                }
+                Fact::Reached(case) => count(case),
+                Fact::Unsubscribed { channel, .. } if trace.rules.of(channel).counts_members => {
+                    count(Case::CountedMemberLeft)
+                }
+                Fact::Entered { channel, .. }
+                    if trace.rules.of(channel).ack == Ack::Disk && has_log_claim =>
+                {
+                    count(Case::MemberAfterBranch)
+                }
+                Fact::Row {
+                    change: Case::LogClaimed,
+                    ..
+                } => has_log_claim = true,
                 Fact::Serves {
                     shard,
                     begins: true,
@@ -167,6 +332,20 @@ impl Coverage {
         coverage
     }
 
+    /// Records a case of one run.
+    pub fn record(&mut self, case: Case) {
+        self.0.insert(case, 1);
+    }
+
+    /// The cases that have not happened.
+    pub fn missing(&self) -> Vec<Case> {
+        Case::VARIANTS
+            .iter()
+            .copied()
+            .filter(|case| self.count(*case) == 0)
+            .collect()
+    }
+
     /// Adds the cases of other runs.
     pub fn add(&mut self, other: Self) {
         for (case, count) in other.0 {
@@ -174,7 +353,7 @@ impl Coverage {
         }
     }
 
-    /// How often a case has happened.
+    /// In how many runs a case has happened.
     pub fn count(&self, case: Case) -> u64 {
         self.0.get(&case).copied().unwrap_or_default()
     }
@@ -186,7 +365,6 @@ fn count_histories(trace: &Trace, count: &mut impl FnMut(Case)) {
     let (mut published, mut owned, mut cleared) = (HashMap::new(), HashMap::new(), HashMap::new());
     // The subscriptions that ask for earlier messages: since when, and the case of such a message.
     let mut asking = HashMap::new();
-    let mut closed = None;
     for (entry, fact) in trace.facts() {
         match *fact {
             Fact::Published { order, .. } => drop(published.insert(order, entry)),
@@ -195,7 +373,6 @@ fn count_histories(trace: &Trace, count: &mut impl FnMut(Case)) {
                 begins: true,
                 ..
             } => drop(owned.insert(shard, entry)),
-            Fact::History(channel, HistoryFact::ClosedToClients) => closed = Some(channel),
             Fact::History(channel, HistoryFact::ClearAnswered(_)) => {
                 cleared.insert(channel, entry);
             }
@@ -212,7 +389,7 @@ fn count_histories(trace: &Trace, count: &mut impl FnMut(Case)) {
                         (connection, channel),
                         (entry, Case::RecoveredCentrifugeDelivery),
                     );
-                } else if closed == Some(channel) {
+                } else if trace.rules.of(channel).is_closed {
                     count(Case::ForbiddenResume);
                 }
             }

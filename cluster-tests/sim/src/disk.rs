@@ -37,6 +37,8 @@ pub struct Group {
     pub receipts: Vec<Receipt>,
     /// The number of the last write of a standby.
     pub confirmation: Option<u64>,
+    /// Whether the entries have the state of all shards, so that the earlier log is deleted.
+    pub compacts: bool,
 }
 
 /// The disk of one machine.
@@ -44,6 +46,8 @@ pub struct Group {
 pub struct Disk {
     /// How it answers now.
     pub health: Health,
+    /// The incarnation that writes.
+    pub writer: Incarnation,
     /// Whether the next start finds that the log has lost its end.
     pub has_lost_end: bool,
     segment: Vec<u8>,
@@ -60,6 +64,7 @@ impl Default for Disk {
     fn default() -> Self {
         Self {
             health: Health::Fast,
+            writer: Incarnation(0),
             has_lost_end: false,
             segment: format::HEAD.to_vec(),
             starts: Vec::new(),
@@ -84,6 +89,9 @@ impl Disk {
             Health::Fast | Health::Slow(_) => self.last_sync = took,
         }
         let (_, group) = self.syncing.take()?;
+        if group.compacts {
+            (self.segment, self.starts) = (format::HEAD.to_vec(), Vec::new());
+        }
         self.append(now, rules, &group.entries);
         Some((group, took))
     }
@@ -105,7 +113,7 @@ impl Disk {
         }
         let stamp = Stamp {
             at: UnixTime(now.0),
-            incarnation: Incarnation(0),
+            incarnation: self.writer,
             rules,
         };
         self.starts.push(self.segment.len());

@@ -1,71 +1,73 @@
-//! The features that a world uses. Each is drawn from the seed alone, and a planted mistake gets
-//! only those that it needs: it could otherwise be found by its effect on another feature first.
+//! What a world has in addition to Pusher clients that always read, and to messages of text.
 
-use proto::format::Format;
+use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
-use crate::Options;
-use crate::mistakes::Mistake;
-
-/// Of each thousand seeds, those from this one on are extended: they have two of histories, tokens and
-/// Centrifuge clients.
-pub const FIRST_EXTENDED: u64 = 700;
-
-/// What a world has in addition to Pusher clients that always read, and to messages of text.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Features {
+/// An optional part of a world.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
+pub enum Feature {
+    /// Clients enter and leave presence channels.
+    Members,
     /// Clients sometimes stop reading.
-    pub has_slow_clients: bool,
+    SlowClients,
     /// Clients receive the numbers of subscribers.
-    pub has_counts: bool,
-    /// The app has an endpoint.
-    pub has_webhooks: bool,
+    Counts,
+    /// The app has an endpoint, so the nodes have a log.
+    Webhooks,
     /// Each publication takes the shared link.
-    pub has_shared_links: bool,
+    SharedLinks,
     /// Every third client reads an event stream.
-    pub has_event_streams: bool,
+    EventStreams,
     /// The cluster also serves a Mastodon instance.
-    pub has_mastodon: bool,
+    Mastodon,
     /// Some messages have bytes or tags.
-    pub has_bytes_and_tags: bool,
-    /// Backends read and clear histories, clients rewind, and one history is closed to clients.
-    pub has_history: bool,
+    BytesAndTags,
+    /// Backends read and clear histories, and clients rewind, from format 2 on.
+    History,
     /// Most clients have tokens that expire.
-    pub has_tokens: bool,
-    /// Half of the clients speak the Centrifuge protocol.
-    pub has_centrifuge: bool,
+    Tokens,
+    /// Half of the clients speak the Centrifuge protocol, from format 2 on.
+    Centrifuge,
+    /// Every second shard gets no standby.
+    BareShards,
+    /// Two nodes share each machine, and the cluster knows it.
+    Machines,
+    /// The leader's periods last seconds, and shards report much work.
+    ShortPeriods,
+    /// Shards wait only five seconds for a node that may return with their copies.
+    ShortDiskWait,
 }
 
+/// A set of features.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<Feature>", into = "Vec<Feature>")]
+pub struct Features(u32);
+
 impl Features {
-    /// The features of a seed whose cluster is founded with this format.
-    pub fn of(seed: u64, options: &Options, format: Format) -> Self {
-        let has_extension = |nth| seed % 1_000 >= FIRST_EXTENDED && seed % 11 % 3 != nth;
-        match options.mistake {
-            Some(mistake) => Self {
-                has_shared_links: mistake == Mistake::SharedAssumed,
-                has_event_streams: mistake == Mistake::CursorMisread,
-                has_mastodon: mistake.concerns_mastodon(),
-                has_bytes_and_tags: matches!(
-                    mistake,
-                    Mistake::TagsNotReplicated | Mistake::FormatAssumedByGateway
-                ),
-                has_history: mistake.concerns_history(),
-                has_tokens: mistake == Mistake::ExpiryWithLeeway,
-                has_centrifuge: mistake == Mistake::ConnectionExitLost,
-                ..Self::default()
-            },
-            None if options.plain => Self::default(),
-            None => Self {
-                has_slow_clients: true,
-                has_counts: seed % 4 == 1,
-                has_webhooks: seed % 5 == 2,
-                has_shared_links: !seed.is_multiple_of(3),
-                has_event_streams: seed % 4 < 2,
-                has_mastodon: seed % 5 == 3,
-                has_bytes_and_tags: true,
-                has_history: has_extension(2) && !format.is_one(),
-                has_tokens: has_extension(0),
-                has_centrifuge: has_extension(1) && !format.is_one(),
-            },
-        }
+    /// Whether the set has this feature.
+    pub fn has(self, feature: Feature) -> bool {
+        self.0 >> feature as u32 & 1 == 1
+    }
+
+    /// The set without this feature.
+    #[must_use]
+    pub fn without(self, feature: Feature) -> Self {
+        Self(self.0 & !(1 << feature as u32))
+    }
+}
+
+impl From<Vec<Feature>> for Features {
+    fn from(all: Vec<Feature>) -> Self {
+        Self(
+            all.into_iter()
+                .fold(0, |bits, feature| bits | 1 << feature as u32),
+        )
+    }
+}
+
+impl From<Features> for Vec<Feature> {
+    fn from(features: Features) -> Self {
+        let all = Feature::VARIANTS.iter().copied();
+        all.filter(|feature| features.has(*feature)).collect()
     }
 }

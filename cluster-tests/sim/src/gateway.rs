@@ -5,10 +5,12 @@ mod database;
 mod filter;
 mod queries;
 mod serving;
+mod vitals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
+use admin_core::messages::Report;
 use bytes::Bytes;
 use gateway_core::discovery::{self, Discovery};
 use gateway_core::edge::{Edge, Effect, Input};
@@ -24,8 +26,8 @@ use proto::message::{Message, Read, Request, Requests};
 use proto::subject::Address;
 use proto::time::Timestamp;
 
+use super::Setup;
 use super::client::{Command, Handshake};
-use super::features::Features;
 use super::mistakes::{self, Mistake};
 use super::network::Subject;
 use super::trace::{Answer, Connection, Fact, Order, Trace};
@@ -43,7 +45,7 @@ pub struct Gateway {
     /// Its number.
     pub number: u8,
     mistake: Option<Mistake>,
-    features: Features,
+    setup: Setup,
     stage: Stage,
     buffer: Vec<Effect>,
     /// Effects that wait because the process was paused after its decision.
@@ -120,17 +122,11 @@ pub enum Action {
 
 impl Gateway {
     /// A gateway that has just started.
-    pub fn new(
-        number: u8,
-        me: GatewayRef,
-        now: Timestamp,
-        features: Features,
-        mistake: Option<Mistake>,
-    ) -> Self {
+    pub fn new(number: u8, me: GatewayRef, now: Timestamp, setup: Setup) -> Self {
         Self {
             number,
-            mistake,
-            features,
+            mistake: setup.mistake,
+            setup,
             stage: Stage::Seeking {
                 discovery: Discovery::new(me, now),
                 unread: Vec::new(),
@@ -153,6 +149,38 @@ impl Gateway {
             Stage::Serving(serving) => Some(&serving.me),
             Stage::Seeking { .. } => None,
         }
+    }
+
+    /// Whether it knows that the cluster has format 2.
+    pub fn has_format_2(&self) -> bool {
+        matches!(&self.stage, Stage::Serving(serving) if !serving.edge.format().is_one())
+    }
+
+    /// Its first incarnation, and how often it was declared dead.
+    pub fn notice(&self) -> Option<(GatewayRef, u64)> {
+        let Stage::Serving(serving) = &self.stage else {
+            return None;
+        };
+        let (mut first, rebirths) = (serving.me.clone(), serving.rebirths);
+        first.incarnation = serving.first_incarnation;
+        Some((first, rebirths))
+    }
+
+    /// What it reports to status.
+    pub fn vitals(&self, now: Timestamp) -> Option<Report> {
+        let Stage::Serving(serving) = &self.stage else {
+            return None;
+        };
+        let mut vitals = serving.vitals.report(now);
+        vitals.last_hour.late_resumes = serving
+            .workers
+            .iter()
+            .map(|worker| worker.late_resumes)
+            .sum();
+        if self.mistake == Some(Mistake::FailuresHidden) {
+            (vitals.conditions, vitals.probes) = (Vec::new(), None);
+        }
+        Some(Report::Gateway(serving.me.id.clone(), vitals))
     }
 
     /// Whether it follows a channel.
@@ -204,6 +232,7 @@ impl Gateway {
                 for worker in workers.filter(|worker| worker.is_due(now)) {
                     out.woken.insert(worker.id);
                 }
+                serving.vitals.tick(now);
                 serving.tick_queries(now, trace, out);
                 self.handle(now, Input::Tick, out);
                 self.send_queries(now, trace, out);
@@ -352,9 +381,10 @@ impl Gateway {
             _ => format,
         };
         let edge = Edge::new(me.clone(), &map, namespaces).with_format(format);
-        let serving = Serving::new(now, self.number, me, edge, self.features, self.mistake);
+        let serving = Serving::new(now, self.number, me, edge, &self.setup);
         let before = mem::replace(&mut self.stage, Stage::Serving(Box::new(serving)));
         out.found = true;
+        self.handle(now, Input::Probe(true), out);
         if let Stage::Seeking { unread, .. } = before {
             for (subject, bytes) in unread {
                 self.receive(now, subject, bytes, out);
@@ -442,6 +472,7 @@ impl Gateway {
                     serving.windows.see(self.mistake, &key, &step);
                     serving.step(now, key, step, out);
                 }
+                Effect::Probes(record) => serving.vitals.probes = record,
                 // The simulation does not count deliveries.
                 Effect::Counts(_)
                 | Effect::LinkGap { .. }
@@ -450,7 +481,6 @@ impl Gateway {
                 | Effect::LinkFallback { .. }
                 | Effect::Silence { .. }
                 | Effect::Probed(_)
-                | Effect::Probes(_)
                 | Effect::InspectReply { .. } => {}
                 // There is only one cluster on this bus, with one version.
                 Effect::Stranger { .. } | Effect::Malformed => {
@@ -458,6 +488,7 @@ impl Gateway {
                 }
                 Effect::Reborn { incarnation } => {
                     serving.me.incarnation = incarnation;
+                    serving.rebirths += 1;
                     out.reborn = true;
                     requests.clear();
                     for (node, request) in serving.unanswered.begin_life() {

@@ -32,7 +32,9 @@ pub mod retained_is_latest;
 mod rooms;
 pub mod rosters_converge;
 pub mod same_order_everywhere;
+pub mod served_during_fault;
 pub mod split_heals;
+pub mod status;
 mod subscriptions;
 pub mod survives_a_zone;
 pub mod webhooks_arrive;
@@ -76,6 +78,9 @@ pub const ALL: &[(&str, Check)] = &[
     ("split_heals", split_heals::check),
     ("bounded_queues", bounded_queues::check),
     ("survives_a_zone", survives_a_zone::check),
+    ("served_during_fault", served_during_fault::check),
+    ("status_sees_failures", status::status_sees_failures),
+    ("status_sees_losses", status::status_sees_losses),
     ("liveness", liveness::check),
     (
         "one_leave_per_lost_member",
@@ -98,6 +103,7 @@ pub const ALL: &[(&str, Check)] = &[
     ("no_forbidden_event", mastodon::no_forbidden_event),
     ("no_event_before_lookup", mastodon::no_event_before_lookup),
     ("loss_ends_connection", mastodon::loss_ends_connection),
+    ("moves_lose_no_event", mastodon::moves_lose_no_event),
 ];
 
 /// Reports a broken promise.
@@ -205,6 +211,14 @@ mod testing {
         Fact::Answered {
             order,
             answer: Answer::Accepted(at(epoch, offset)),
+        }
+    }
+
+    pub(super) fn connected() -> Fact {
+        Fact::Connected {
+            connection: 1,
+            gateway: 0,
+            protocol: crate::trace::Protocol::Pusher,
         }
     }
 

@@ -1,28 +1,28 @@
-//! The simulation: all cores of a cluster in virtual time, with faults. The same seed
-//! always gives exactly the same run.
+//! The simulation: all cores of a cluster in virtual time, with faults. The same
+//! [scenario] always gives exactly the same run.
 //!
 //! ```text
 //!   clients, publishers ──▶ Gateway ──▶ bus ──▶ Node ◀──▶ gossip ◀──▶ Node
 //!     (workload)            discovery    (network)  ingress      │
-//!                           edge                    shards       └─ agreement:
+//!                           edge                    shards       └─ leadership, on
 //!                           workers: hub, fan-out   outbound        a model of Raft
 //!                  └──────────────── facts (trace) ────────────────▶ invariants
 //! ```
 //!
-//! The [`world`] has a queue of events. All random choices come from the seed: faults
-//! ([`faults`]), message delays ([`network`]), clock errors ([`clock`]) and the actions of
-//! clients ([`workload`]). [`node`] and [`gateway`] drive the cores as the shells do, with
-//! encoded messages. A [`client`] speaks Pusher or Centrifuge, reads an event stream, or reads
-//! the Mastodon [`instance`], whose events come from a model of Redis.
+//! The [`world`] has a queue of events. The scenario has its size, its [`features`], the [`rules`] of
+//! its channels and its [`faults`]. Its seed decides the rest: message delays ([`network`]), clock
+//! errors ([`clock`]) and the actions of clients ([`workload`]). [`node`] and [`gateway`] drive the
+//! cores as the shells do, with encoded messages. A [`client`] speaks Pusher or Centrifuge, reads an
+//! event stream, or reads the Mastodon [`instance`], whose events come from a model of Redis.
 //! Everything that happens is recorded as facts ([`trace`]), which [`crate::invariants`]
 //! check after the run.
 //!
-//! A run starts with faults. Then all faults end, and the cluster has ten seconds to heal,
-//! counted from when all processes run. Finally one publication is sent to each channel,
-//! which must reach all subscribers.
+//! A run starts with faults, and the cluster has to serve beside one that lasts. Then all faults
+//! end, and the cluster has ten seconds to heal, counted from when all processes run. Finally one
+//! publication is sent to each channel, which must reach all subscribers.
 //!
-//! Raft is replaced by a model ([`agreement`]); gossip is the real code. Planted
-//! [`mistakes`] show that the invariants can fail.
+//! Raft is replaced by a model ([`agreement`]); gossip and the leader are the real code. Planted
+//! [`mistakes`] show that the invariants can fail, and [`coverage`] that rare paths are taken.
 
 pub mod agreement;
 pub mod client;
@@ -35,144 +35,120 @@ pub mod features;
 pub mod gateway;
 pub mod instance;
 pub mod invariants;
-pub mod machines;
+pub mod known;
 pub mod mistakes;
 pub mod network;
 pub mod node;
 pub mod payloads;
 pub mod power;
 pub mod random;
+pub mod rules;
+pub mod scenario;
+pub mod shrink;
 #[expect(clippy::disallowed_methods, reason = "shell: measures its own speed")]
 pub mod sweep;
 pub mod trace;
 pub mod worker;
 pub mod workload;
 pub mod world;
-pub mod zones;
 
-use std::fmt;
+use std::sync::Arc;
 
 use coverage::Coverage;
-use faults::Profile;
-use invariants::Violation;
+use features::Features;
 use mistakes::Mistake;
-use trace::{Entry, Trace};
+use proto::namespace::Namespaces;
+use scenario::Scenario;
 use world::World;
 
 /// Most entries of the trace in a report.
 const LINES: usize = 40;
+/// Most characters in the name of a group of failures.
+const GROUP_CHARACTERS: usize = 110;
 
-/// Size of the simulated cluster, and its planted mistake.
+/// What all processes of a world are started with.
 #[derive(Debug, Clone)]
-pub struct Options {
-    pub nodes: u8,
-    pub gateways: u8,
+pub struct Setup {
+    pub features: Features,
+    pub namespaces: Arc<Namespaces>,
     pub mistake: Option<Mistake>,
-    /// The world has none of the optional [`features`].
-    pub plain: bool,
 }
 
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            nodes: 3,
-            gateways: 2,
-            mistake: None,
-            plain: false,
-        }
-    }
+/// The result of a run.
+#[derive(Debug, Default)]
+pub struct Judgement {
+    /// The broken promises, the earliest first.
+    pub broken: Vec<Broken>,
+    /// The known faults that the run has shown, as indices of [`known::ALL`].
+    pub known: Vec<usize>,
+    pub coverage: Coverage,
 }
 
-/// A run that broke a promise, with what is needed to understand it.
-#[derive(Debug)]
-pub struct Failure {
-    pub seed: u64,
-    pub options: Options,
-    /// The kinds of faults in the run.
-    pub profile: Profile,
+/// A broken promise.
+#[derive(Debug, Clone)]
+pub struct Broken {
+    /// The name of its invariant.
     pub promise: &'static str,
-    pub step: u64,
     pub what: String,
-    /// The state of each process when the promise was broken.
-    pub states: Vec<String>,
-    /// The last entries of the trace before.
-    pub before: Vec<Entry>,
+    /// The entry of the trace that broke it. `None`: the run has panicked.
+    pub entry: Option<usize>,
 }
 
-/// Simulates the cluster of a seed. Fails with the first broken promise.
-pub fn run(seed: u64, options: &Options) -> Result<Coverage, Box<Failure>> {
-    let mut world = World::new(seed, options);
+/// Runs a scenario, and checks all promises.
+pub fn judge(scenario: &Scenario) -> Judgement {
+    let mut world = World::new(scenario);
     world.run(u64::MAX);
-    match judge(&world.trace) {
-        Ok(()) => Ok(Coverage::of(&world.trace)),
-        Err((promise, violation)) => Err(Box::new(report(seed, options, promise, violation))),
-    }
-}
-
-/// The promise that was broken first in the trace.
-fn judge(trace: &Trace) -> Result<(), (&'static str, Violation)> {
-    let broken = invariants::ALL.iter().filter_map(|(promise, check)| {
-        let violation = check(trace).err()?;
-        Some((*promise, violation))
-    });
-    match broken.min_by_key(|(_, violation)| violation.entry) {
-        None => Ok(()),
-        Some(broken) => Err(broken),
-    }
-}
-
-/// Repeats the run up to the step that broke the promise.
-fn report(seed: u64, options: &Options, promise: &'static str, violation: Violation) -> Failure {
-    let mut world = World::new(seed, options);
-    world.run(u64::MAX);
-    let last = world.trace.entries.len().saturating_sub(1);
-    let entry = violation.entry.min(last);
-    let step = world.trace.entries.get(entry).map_or(0, |entry| entry.step);
-    let from = (entry + 1).saturating_sub(LINES);
-    let before = world.trace.entries[from..=entry].to_vec();
-    let mut world = World::new(seed, options);
-    world.run(step);
-    Failure {
-        seed,
-        options: options.clone(),
-        profile: world.profile(),
-        promise,
-        step,
-        what: violation.what,
-        states: world.states(),
-        before,
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            seed,
-            profile,
-            promise,
-            step,
-            what,
-            ..
-        } = self;
-        writeln!(
-            f,
-            "seed {seed} ({profile:?}) breaks {promise} in step {step}:"
-        )?;
-        writeln!(f, "  {what}")?;
-        writeln!(f, "then:")?;
-        for state in &self.states {
-            writeln!(f, "  {state}")?;
+    let (trace, mut judgement) = (&world.trace, Judgement::default());
+    for (promise, check) in invariants::ALL {
+        let Err(violation) = check(trace) else {
+            continue;
+        };
+        let entry = violation.entry.min(trace.entries.len() - 1);
+        match known::find(scenario, promise, trace.entries[entry].at) {
+            Some(index) => judgement.known.push(index),
+            None => judgement.broken.push(Broken {
+                promise,
+                what: violation.what,
+                entry: Some(entry),
+            }),
         }
-        writeln!(f, "before:")?;
-        for entry in &self.before {
-            writeln!(f, "  {entry}")?;
+    }
+    judgement.broken.sort_by_key(|broken| broken.entry);
+    Judgement {
+        coverage: Coverage::of(trace),
+        ..judgement
+    }
+}
+
+impl Broken {
+    /// The promise, and its description without the words that have digits.
+    pub fn group(&self) -> String {
+        let words = self.what.split_whitespace().map(|word| {
+            if word.contains(char::is_numeric) {
+                "_"
+            } else {
+                word
+            }
+        });
+        let text = format!("{}: {}", self.promise, Vec::from_iter(words).join(" "));
+        text.chars().take(GROUP_CHARACTERS).collect()
+    }
+
+    /// Repeats the run, and describes each process and the last events when the promise was broken.
+    pub fn report(&self, scenario: &Scenario) -> String {
+        let mut lines = vec![format!(
+            "seed {} breaks {}:\n  {}",
+            scenario.seed, self.promise, self.what
+        )];
+        if let Some(entry) = self.entry {
+            let mut world = World::new(scenario);
+            world.run_to_entry(entry);
+            lines.push("then:".into());
+            lines.extend(world.states().iter().map(|state| format!("  {state}")));
+            lines.push("before:".into());
+            let before = &world.trace.entries[(entry + 1).saturating_sub(LINES)..=entry];
+            lines.extend(before.iter().map(|entry| format!("  {entry}")));
         }
-        let Options {
-            nodes, gateways, ..
-        } = self.options;
-        write!(
-            f,
-            "again: make reproduce SEED={seed} NODES={nodes} GATEWAYS={gateways}"
-        )
+        lines.join("\n")
     }
 }

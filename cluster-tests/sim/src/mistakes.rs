@@ -4,6 +4,7 @@
 //! has no switch for any of them.
 
 mod clearing;
+pub(crate) mod leading;
 mod owning;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,12 +28,16 @@ use proto::shard::{Fence, ShardId};
 use proto::subject::Address;
 use proto::time::Timestamp;
 
+use serde::{Deserialize, Serialize};
+
+use super::rules::Rules;
+use super::scenario::Scenario;
 use super::worker::Worker;
 
 pub use owning::FirstJoins;
 
 /// The mistakes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mistake {
     /// A node sends no beats after the last batch of a link.
     NoTailBeat,
@@ -183,116 +188,14 @@ pub enum Mistake {
     ExpiryWithLeeway,
     /// The exit of a Centrifuge client is lost, in a channel that lists connections.
     ConnectionExitLost,
-}
-
-impl Mistake {
-    /// All mistakes.
-    pub const ALL: &[Self] = &[
-        Self::FormatAssumed,
-        Self::StandbyNotClaimed,
-        Self::LostEndIgnored,
-        Self::ConfirmedUnsynced,
-        Self::NeverEvicts,
-        Self::StandbyRefusalIgnored,
-        Self::ReplicasNotCounted,
-        Self::AllAppsRefused,
-        Self::StopNotAwaited,
-        Self::ReplicasNotSaved,
-        Self::StalledDiskIgnored,
-        Self::NoTailBeat,
-        Self::UnversionedInterest,
-        Self::NoDigests,
-        Self::NoSkip,
-        Self::ForgottenResults,
-        Self::ForgottenKeys,
-        Self::LinkOrder,
-        Self::KeptEpoch,
-        Self::RepairUnordered,
-        Self::WindowUnattached,
-        Self::JoinFromNow,
-        Self::Unconfirmed,
-        Self::LeaseFromReceipt,
-        Self::NoRefusal,
-        Self::NoWait,
-        Self::TablesNotCarried,
-        Self::ChannelsNotSent,
-        Self::DroppedAlone,
-        Self::LapseNotWaited,
-        Self::NewLeaderInHaste,
-        Self::NoRound,
-        Self::RefusedLate,
-        Self::ReplicaNotKept,
-        Self::StaleCheckpoint,
-        Self::DeafLeaderJudges,
-        Self::UnreachableForsaken,
-        Self::OneJudges,
-        Self::DeafJudges,
-        Self::OwnEchoTrusted,
-        Self::OutageIsSilence,
-        Self::ResentInNextLife,
-        Self::RestatedFromNow,
-        Self::FillingPromoted,
-        Self::OwnershipKept,
-        Self::GrantedMeanwhile,
-        Self::EarlierNotWaited,
-        Self::PairByMap,
-        Self::FannedOutEarly,
-        Self::AloneGoesOn,
-        Self::ExitLost,
-        Self::RestatedOutOfOrder,
-        Self::StatedInPart,
-        Self::PauseUnnoticed,
-        Self::VotesIgnoreZones,
-        Self::SharedAssumed,
-        Self::CursorMisread,
-        Self::TagsNotReplicated,
-        Self::FormatAssumedByGateway,
-        Self::LookupNotAwaited,
-        Self::FailedQueryAllows,
-        Self::DeleteOvertakes,
-        Self::FedTwice,
-        Self::FeedGapDropped,
-        Self::NextOffByOne,
-        Self::ClearNotReplicated,
-        Self::ClearNotWritten,
-        Self::ClientHistoryIgnored,
-        Self::ExpiryWithLeeway,
-        Self::ConnectionExitLost,
-    ];
-}
-
-impl Mistake {
-    /// Whether only clients of Mastodon can reveal the mistake.
-    pub fn concerns_mastodon(self) -> bool {
-        matches!(
-            self,
-            Self::LookupNotAwaited
-                | Self::FailedQueryAllows
-                | Self::DeleteOvertakes
-                | Self::FedTwice
-                | Self::FeedGapDropped
-        )
-    }
-
-    /// Whether only a world that reads and clears histories can reveal the mistake.
-    pub fn concerns_history(self) -> bool {
-        matches!(
-            self,
-            Self::NextOffByOne
-                | Self::ClearNotReplicated
-                | Self::ClearNotWritten
-                | Self::ClientHistoryIgnored
-        )
-    }
-
-    /// Whether a mistake would be found by its effect on presence channels first, and not
-    /// by the promise that it is meant to break. Such runs have no members.
-    pub fn spoils_rooms(self) -> bool {
-        matches!(
-            self,
-            Self::NoSkip | Self::TablesNotCarried | Self::RestatedFromNow
-        )
-    }
+    /// A restarted node claims the shards of its log, although their standbys are alive.
+    LogBeatsStandby,
+    /// A leader gives up shards while a majority does not answer it.
+    MajorityIgnored,
+    /// Status receives neither the outcomes of requests nor the results of probes.
+    FailuresHidden,
+    /// Status knows nothing of lost shards.
+    LossHidden,
 }
 
 /// A mistake in one incarnation of a node.
@@ -433,7 +336,10 @@ impl NodeMistake {
         let ToEgress::Deliver { entry, .. } = effect else {
             return;
         };
-        let head = entry.publication.offset.0;
+        // The echo of a probe has no offset.
+        let head @ 1.. = entry.publication.offset.0 else {
+            return;
+        };
         let seen = self.seen.entry(entry.key.clone()).or_insert(KnownChannel {
             epoch: entry.epoch,
             head,
@@ -565,6 +471,15 @@ impl NodeMistake {
         let tail_beat = parcel.kind == Kind::Beat && matches!(parcel.to, Address::Gateway(_));
         self.mistake != Some(Mistake::NoTailBeat) || !tail_beat
     }
+}
+
+/// The settings of the namespaces, as the processes know them.
+pub fn rules(scenario: &Scenario) -> Rules {
+    let mut rules = scenario.rules;
+    for settings in &mut rules.0 {
+        settings.is_closed &= scenario.mistake != Some(Mistake::ClientHistoryIgnored);
+    }
+    rules
 }
 
 fn remove_tags(batch: &mut Batch) {

@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use super::clock::Moment;
 use super::random::Random;
+use super::scenario::Scenario;
 use super::trace::Process;
+
+/// A path without a delay of its own, and without a limit of its bandwidth.
+pub const LOCAL: (u64, u64) = (0, u64::MAX);
 
 /// The kind of a message, and so the subscription by which it arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +68,8 @@ pub struct Line {
 /// Decides whether and when each message arrives.
 #[derive(Debug)]
 pub struct Network {
-    random: Random,
+    /// The stream of the present event.
+    pub random: Random,
     nodes: usize,
     processes: usize,
     /// The current behaviour of the bus.
@@ -79,8 +84,14 @@ pub struct Network {
     lanes: Vec<Moment>,
     /// By (from, to): whether messages between these nodes are lost.
     cuts: Vec<bool>,
+    /// By (from, to): the delay in microseconds, and the bandwidth in kB per second.
+    paths: Vec<(u64, u64)>,
+    /// By node: what a fault adds to the delay of its paths, and leaves of their bandwidth.
+    pub remote: Vec<(u64, u64)>,
     /// Loss per thousand between nodes.
     pub peer_loss: u32,
+    /// How many of a thousand messages on a stream between nodes arrive much later.
+    pub retransmissions: u32,
     /// By node: whether its datagrams are lost.
     pub muffled: Vec<bool>,
     /// By node: whether it receives neither datagrams nor requests for leases.
@@ -106,10 +117,20 @@ pub struct Way {
 
 impl Network {
     /// A network without faults.
-    pub fn new(random: Random, nodes: usize, gateways: usize, stragglers_until: Moment) -> Self {
-        let processes = nodes + gateways;
+    pub fn new(scenario: &Scenario) -> Self {
+        let nodes = usize::from(scenario.nodes);
+        let processes = nodes + usize::from(scenario.gateways);
+        let mut paths = vec![LOCAL; nodes * nodes];
+        for path in &scenario.paths {
+            let [first, second] = path.nodes.map(usize::from);
+            paths[first * nodes + second] =
+                (path.delay_ms * 1_000, path.kb_per_s.unwrap_or(LOCAL.1));
+            paths[second * nodes + first] = paths[first * nodes + second];
+        }
         Self {
-            random,
+            random: Random::new(scenario.seed),
+            paths,
+            remote: vec![LOCAL; nodes],
             nodes,
             processes,
             faults: BusFaults::default(),
@@ -119,11 +140,12 @@ impl Network {
             lanes: vec![Moment(0); processes * processes * SUBJECTS],
             cuts: vec![false; nodes * nodes],
             peer_loss: 0,
+            retransmissions: 0,
             muffled: vec![false; nodes],
             deaf: vec![false; nodes],
             shared_lost: vec![false; processes],
             at_second: vec![false; processes],
-            stragglers_until,
+            stragglers_until: scenario.faults_end,
         }
     }
 
@@ -203,6 +225,25 @@ impl Network {
         !cut(a, b) && !cut(b, a)
     }
 
+    /// What the path between two nodes adds to the delay of each message.
+    pub fn delay(&self, from: usize, to: usize) -> Duration {
+        let remote = if from == to {
+            0
+        } else {
+            self.remote[from].0 + self.remote[to].0
+        };
+        Duration::from_micros(self.paths[from * self.nodes + to].0 + remote)
+    }
+
+    /// How long the path between two nodes is busy with a message of this length.
+    pub fn transfer(&self, from: usize, to: usize, bytes: usize) -> Duration {
+        let kb_per_s = self.paths[from * self.nodes + to]
+            .1
+            .min(self.remote[from].1)
+            .min(self.remote[to].1);
+        Duration::from_micros(bytes as u64 * 1_000 / kb_per_s)
+    }
+
     /// When a datagram from one node to another arrives.
     pub fn datagram(&mut self, now: Moment, from: u8, to: u8) -> Option<Moment> {
         if self.cuts[usize::from(from) * self.nodes + usize::from(to)]
@@ -212,6 +253,7 @@ impl Network {
         {
             return None;
         }
-        Some(now + Duration::from_micros(100 + self.random.below(900)))
+        let latency = Duration::from_micros(100 + self.random.below(900));
+        Some(now + latency + self.delay(from.into(), to.into()))
     }
 }

@@ -6,53 +6,50 @@ mod ingress;
 pub(crate) mod inheriting;
 mod memory;
 mod standing_by;
-mod webhooks;
+pub(crate) mod webhooks;
 mod writing;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use node_core::cluster::Cluster;
 use node_core::cluster::agreed::Agreed;
-use node_core::cluster::detection::Beats;
-use node_core::cluster::detection::bus::BusOutages;
-use node_core::cluster::detection::judge::GatewayJudge;
-use node_core::cluster::detection::stalls::Stalls;
-use node_core::cluster::gateways::Gateways;
-use node_core::cluster::gateways::LiveGateways;
 use node_core::cluster::gossip::{self, Gossip, GossipStates, NodeReport};
-use node_core::cluster::lease::{LeaseTable, NodeLease};
-use node_core::cluster::neighbours::Neighbours;
-use node_core::cluster::placement::Outages;
+use node_core::cluster::lease::NodeLease;
 use node_core::disk::recovery::RecoveredShard;
 use node_core::serving::checkpoint::{ShardCheckpoint, latest};
+use node_core::serving::ingress::Ingress;
 use node_core::serving::outbound::{Outbound, Parcel};
 use node_core::serving::pairs::{Echo, Pairs};
 use node_core::serving::replicas::Replicas;
-use node_core::serving::shards::{Input, Part, Shards};
+use node_core::serving::shards::{Input, Part, Recruiter, Shards};
 use node_core::serving::wake::PauseDetector;
 use node_core::shard::effect::{Count, Effect, Proposal, ToEgress, ToWorker};
 use node_core::shard::replication::Leases;
+use node_core::shard::work::Meter;
 use proto::channel::ChannelKey;
-use proto::codec;
 use proto::id::{GatewayRef, NodeRef};
 use proto::inspection::{Answer, ChannelState};
-use proto::message::{Message, Reply};
-use proto::namespace::Namespaces;
+use proto::message::Reply;
 use proto::position::Position;
 use proto::shard::{ShardId, ShardMap};
 use proto::time::Timestamp;
 
+use super::Setup;
 use super::agreement::State;
-use super::features::Features;
+use super::coverage::Case;
+use super::features::Feature;
 use super::mistakes::{Mistake, NodeMistake};
 use super::trace::{Fact, Trace};
 use super::workload::{channel_of, is_traced, order_of};
 
 /// Tasks that own shards.
 const WORKERS: usize = 2;
+/// Most mails that a worker takes at one moment. More are an endless loop.
+const ROUNDS_MAX: u32 = 100_000;
 /// The task that sends messages.
 pub const EGRESS: usize = WORKERS;
 /// Tasks that can be paused.
@@ -61,6 +58,8 @@ pub const TASKS: usize = WORKERS + 1;
 pub const MAILBOX: usize = 1_024;
 /// Rounds of effects that are sent together at most.
 const ROUND: usize = 256;
+/// A worker without progress for this long stops the beats, as in the shell.
+const STALLED: Duration = Duration::from_millis(300);
 
 /// One incarnation of a registered node.
 #[derive(Debug)]
@@ -69,13 +68,10 @@ pub struct Node {
     pub number: u8,
     /// Its name and incarnation.
     pub me: NodeRef,
-    namespaces: Arc<Namespaces>,
     /// The map, as the tasks for the bus see it.
     pub map: Arc<ShardMap>,
-    gateways: Gateways,
-    /// The live gateways, as the workers know them.
-    around: Arc<LiveGateways>,
-    neighbours: Neighbours,
+    /// The processes from which it receives messages.
+    pub ingress: Ingress,
     workers: Vec<Worker>,
     outbound: Outbound,
     pairs: Pairs,
@@ -83,16 +79,8 @@ pub struct Node {
     leases: Arc<Leases>,
     wakes: PauseDetector,
     replicas: Replicas,
-    /// The last beats of other nodes; used while this node leads.
-    pub beats: Beats,
-    /// Reports of nodes about silent gateways; used while this node leads.
-    pub judge: GatewayJudge,
-    /// Reports of nodes about their own bus connection.
-    pub buses: BusOutages,
     lease: NodeLease,
     renewed_at: Option<Timestamp>,
-    /// Leases that may still be valid; used while this node leads.
-    pub table: LeaseTable,
     /// The last log entry that it has applied.
     applied: u64,
     agreed: Arc<Agreed>,
@@ -114,14 +102,10 @@ pub struct Node {
     memory: Option<memory::Memory>,
     /// `None`: the cluster serves no Mastodon instance.
     pub subscriber: Option<feed::Subscriber>,
-    /// `None`: no channel is durable.
+    /// `None`: there are neither durable channels nor webhooks.
     pub log: Option<writing::Log>,
-    /// The nodes for which it waits; used while this node leads.
-    pub outages: Outages,
-    /// Reports of nodes about their disks; used while this node leads.
-    pub stalls: Stalls,
-    /// Whether its earlier incarnation left a checkpoint.
-    pub follows_planned_stop: bool,
+    meter: Meter,
+    measured_at: Option<Timestamp>,
     buffer: Vec<Effect>,
 }
 
@@ -130,6 +114,8 @@ struct Worker {
     shards: Shards,
     mail: VecDeque<Vec<Input>>,
     is_paused: bool,
+    paused_at: Timestamp,
+    recruiter: Recruiter,
     /// An agreed state that it has not taken yet.
     agreed: Option<Arc<Agreed>>,
 }
@@ -141,16 +127,12 @@ pub struct Start {
     pub number: u8,
     /// What it reports about itself to other nodes.
     pub news: NodeReport,
-    /// What channels keep.
-    pub namespaces: Arc<Namespaces>,
-    /// Its planted mistake.
-    pub mistake: Option<Mistake>,
+    /// The settings of the world.
+    pub setup: Setup,
     /// The seed for choices that should differ between nodes.
     pub seed: u64,
     /// The current time.
     pub now: Timestamp,
-    /// The features of the world.
-    pub features: Features,
     /// The checkpoint of its earlier incarnation, and when it was made.
     pub checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
     /// The shards in its log.
@@ -176,6 +158,8 @@ pub struct Outgoing {
     pub echoes: Vec<(NodeRef, Bytes)>,
     /// Commands to be committed.
     pub proposals: Vec<Proposal>,
+    /// The number of shards that have continued from a partial copy.
+    pub partial_shards: u32,
 }
 
 impl Outgoing {
@@ -191,11 +175,14 @@ impl Node {
         let Start {
             number,
             news,
-            namespaces,
-            mistake,
+            setup:
+                Setup {
+                    features,
+                    namespaces,
+                    mistake,
+                },
             seed,
             now,
-            features,
             checkpoint,
             recovered,
             budget,
@@ -204,6 +191,7 @@ impl Node {
             cluster,
             map,
             agreed,
+            ..
         } = state;
         let map = Arc::clone(map);
         let me = NodeRef {
@@ -214,12 +202,15 @@ impl Node {
             node: Timestamp(0),
             pairs: BTreeMap::new(),
         });
-        let followers_min = if features.has_shared_links {
+        let followers_min = if features.has(Feature::SharedLinks) {
             1
         } else {
             usize::MAX
         };
-        let webhooks = features.has_webhooks.then(|| webhooks::Webhooks::new(seed));
+        let webhooks = features
+            .has(Feature::Webhooks)
+            .then(|| webhooks::Webhooks::new(seed));
+        let has_log = namespaces.has_durable() || webhooks.is_some();
         let worker = |index| {
             let part = Part { index, of: WORKERS };
             let mut shards = Shards::new(
@@ -230,7 +221,7 @@ impl Node {
                 Arc::clone(&leases),
             )
             .sharing_from(followers_min);
-            if namespaces.has_durable() {
+            if has_log {
                 shards.handle(now, Input::UseDisk, &mut Vec::new());
             }
             if let Some(webhooks) = &webhooks {
@@ -244,25 +235,21 @@ impl Node {
                 shards,
                 mail: VecDeque::new(),
                 is_paused: false,
+                paused_at: now,
+                recruiter: Recruiter::default(),
                 agreed: Some(Arc::clone(agreed)),
             }
         };
         let mut node = Self {
             number,
-            gateways: Gateways::default(),
-            around: Arc::default(),
-            neighbours: Neighbours::new(me.clone(), namespaces.digest()),
+            ingress: Ingress::new(me.clone(), Arc::clone(&namespaces), WORKERS),
             workers: (0..WORKERS).map(worker).collect(),
             leases,
             wakes: PauseDetector::default(),
             outbound: Outbound::new(me.clone(), namespaces.digest(), Arc::clone(&map)),
             pairs: Pairs::new(me.clone()),
-            beats: Beats::default(),
-            judge: GatewayJudge::default(),
-            buses: BusOutages::default(),
             lease: NodeLease::default(),
             renewed_at: None,
-            table: LeaseTable::default(),
             applied: 0,
             replicas: Replicas::new(me.clone(), Arc::clone(&namespaces), Arc::clone(agreed)),
             agreed: Arc::clone(agreed),
@@ -278,14 +265,12 @@ impl Node {
             buffer: Vec::new(),
             memory: budget.map(memory::Memory::new),
             subscriber: features
-                .has_mastodon
+                .has(Feature::Mastodon)
                 .then(|| feed::Subscriber::new(seed, now)),
-            log: namespaces.has_durable().then(Default::default),
-            outages: Outages::default(),
-            stalls: Stalls::default(),
-            follows_planned_stop: checkpoint.is_some(),
+            log: has_log.then(|| writing::Log::new(namespaces.has_durable())),
+            meter: Meter::default(),
+            measured_at: None,
             me,
-            namespaces,
             map,
         };
         // As in the shell, this comes first, before there is anything to send.
@@ -293,7 +278,7 @@ impl Node {
             node.work(Timestamp(0), worker, trace, &mut Outgoing::default());
         }
         node.effects.clear();
-        node.gateways.lose(&node.agreed.gone);
+        node.ingress.gateways.lose(&node.agreed.gone);
         if node.log.is_some() {
             node.replicas.use_disk(now);
             node.replicas.recover(now, recovered);
@@ -310,7 +295,11 @@ impl Node {
 
     /// Stops serving. Returns the checkpoints of its shards.
     pub fn rest(&mut self, now: Timestamp, trace: &mut Trace) -> Vec<ShardCheckpoint> {
+        let replicas = self.replicas.shards().count();
         let mut kept = self.replicas.rest(now);
+        if kept.len() < replicas {
+            trace.count(Case::StoppedWithPartialCopy);
+        }
         // A paused task does not answer.
         let workers = self.workers.iter_mut().filter(|worker| !worker.is_paused);
         kept.extend(workers.flat_map(|worker| worker.shards.rest(now, &mut Vec::new())));
@@ -334,6 +323,7 @@ impl Node {
             cluster,
             map,
             agreed,
+            ..
         } = state;
         self.applied = applied as u64;
         self.gossip(now, gossip::Input::Members(members(cluster)), out);
@@ -352,7 +342,7 @@ impl Node {
             return;
         }
         self.agreed = Arc::clone(agreed);
-        self.gateways.lose(&agreed.gone);
+        self.ingress.gateways.lose(&agreed.gone);
         if !Arc::ptr_eq(map, &self.map) {
             self.map = Arc::clone(map);
             self.news_of_map = Some(leads);
@@ -376,24 +366,6 @@ impl Node {
             worker.agreed = Some(Arc::clone(&self.agreed));
         }
         self.send_leases();
-    }
-
-    /// A message has arrived from the bus.
-    pub fn receive(
-        &mut self,
-        now: Timestamp,
-        bytes: &[u8],
-        trace: &mut Trace,
-        out: &mut Outgoing,
-    ) -> Result<(), Superseded> {
-        match codec::decode(bytes) {
-            Ok(Message::Requests(requests)) => self.requests(now, requests),
-            Ok(Message::GatewayBeat(beat)) => self.gateway_beat(now, beat),
-            Ok(Message::NodeBeat(beat)) => self.node_beat(now, &beat)?,
-            other => panic!("no process sends this to a node: {other:?}"),
-        }
-        self.run(now, trace, out);
-        Ok(())
     }
 
     /// A second has passed for the shard workers.
@@ -457,11 +429,38 @@ impl Node {
     }
 
     /// Pauses a task, or lets it continue.
-    pub fn stall(&mut self, task: usize, is_paused: bool) {
+    pub fn stall(&mut self, now: Timestamp, task: usize, is_paused: bool) {
         match self.workers.get_mut(task) {
-            Some(worker) => worker.is_paused = is_paused,
+            Some(worker) => (worker.is_paused, worker.paused_at) = (is_paused, now),
             None => self.is_egress_paused = is_paused,
         }
+    }
+
+    /// Whether a worker has made no progress for so long that the node sends no beats.
+    pub fn is_stalled(&self, now: Timestamp) -> bool {
+        self.workers
+            .iter()
+            .any(|worker| worker.is_paused && now.since(worker.paused_at) >= STALLED)
+    }
+
+    /// The work of its shards per second, once in a period.
+    pub fn measure_work(
+        &mut self,
+        now: Timestamp,
+        period: Duration,
+    ) -> Option<Vec<(ShardId, u32)>> {
+        if self.measured_at.is_some_and(|at| now.since(at) < period) {
+            return None;
+        }
+        self.measured_at = Some(now);
+        let served = self
+            .workers
+            .iter()
+            .flat_map(|worker| worker.shards.served());
+        Some(self.meter.read(
+            now,
+            served.map(|(id, shard)| (id, shard.fence(), shard.work())),
+        ))
     }
 
     /// Runs every task until it has nothing to do.
@@ -511,7 +510,7 @@ impl Node {
 
     /// The live gateways, as the node knows them.
     pub fn gateways(&self, now: Timestamp) -> Vec<GatewayRef> {
-        let known = self.gateways.describe(now).into_iter();
+        let known = self.ingress.gateways.describe(now).into_iter();
         let life = |known: proto::inspection::GatewayInfo| GatewayRef {
             id: known.name,
             incarnation: known.incarnation,
@@ -578,7 +577,11 @@ impl Node {
             let input = Input::Agreed(agreed);
             worker.shards.handle(now, input, &mut effects);
         }
-        loop {
+        for round in 0.. {
+            assert!(
+                round < ROUNDS_MAX,
+                "a worker does not come to rest: {effects:?}"
+            );
             self.balance_worker(now, at, &mut effects, trace);
             if !effects.is_empty() {
                 let mut round = Vec::new();
@@ -613,7 +616,9 @@ impl Node {
                 }
             }
             let worker = &mut self.workers[at];
-            let Some(inputs) = worker.mail.pop_front() else {
+            let want =
+                |worker: &mut Worker| Some(vec![worker.recruiter.next(now, &worker.shards)?]);
+            let Some(inputs) = worker.mail.pop_front().or_else(|| want(worker)) else {
                 break;
             };
             for input in inputs {

@@ -11,6 +11,12 @@ impl Random {
         Self(seed)
     }
 
+    /// The stream for one purpose at one moment of a run. It does not depend on anything else that
+    /// happens, so the removal of a client or a fault leaves the others as they were.
+    pub fn at(seed: u64, purpose: u64, moment: u64) -> Self {
+        Self(Self(Self(seed).draw() ^ purpose).draw() ^ moment).fork()
+    }
+
     /// An independent stream. A part of the world that has its own stream does not depend
     /// on the others.
     pub fn fork(&mut self) -> Self {

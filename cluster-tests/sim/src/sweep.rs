@@ -1,90 +1,148 @@
-//! Runs many seeds on all cores.
+//! Runs many scenarios on all cores, and groups their failures. Reads saved scenarios.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::coverage::Coverage;
-use super::{Options, run};
+use crate::coverage::{Case, Coverage};
+use crate::scenario::Scenario;
+use crate::{Broken, Judgement, judge, known};
+
+/// The promise that a panic breaks.
+pub const NO_PANIC: &str = "no_panic";
 
 /// The result of a sweep.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sweep {
-    /// The number of seeds.
-    pub seeds: u64,
-    /// The duration.
+    /// The number of scenarios.
+    pub runs: u64,
     pub took: Duration,
-    /// Failures in the order of their seeds: the seed and its report.
-    pub failures: Vec<(u64, String)>,
-    /// What has happened in the seeds that have not failed.
+    /// The scenarios that have failed, by [`Broken::group`], each in the order of their seeds.
+    pub failures: BTreeMap<String, Vec<(Scenario, Broken)>>,
+    /// For each entry of [`known::ALL`]: the seeds that have shown it.
+    pub known: [Vec<u64>; known::ALL.len()],
+    /// What has happened in all runs.
     pub coverage: Coverage,
 }
 
-/// Runs seeds until one fails, or all of them if `all` is set.
-pub fn sweep(first: u64, count: u64, options: &Options, all: bool) -> Sweep {
+/// Runs scenarios until there are no more, or until `ends` returns true for one.
+pub fn sweep(
+    scenarios: impl Iterator<Item = Scenario> + Send,
+    ends: impl Fn(&Scenario, &Judgement) -> bool + Sync,
+) -> Sweep {
     let began = Instant::now();
-    let next = AtomicU64::new(0);
-    let stop = AtomicBool::new(false);
-    let failures = Mutex::new(Vec::new());
-    let coverage = Mutex::new(Coverage::default());
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let shared = Mutex::new((Some(scenarios), Sweep::default()));
+    let lock = || shared.lock().expect("no thread panics with the lock");
+    let next = || lock().0.as_mut()?.next();
     std::thread::scope(|scope| {
-        for _ in 0..threads {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                while !stop.load(Ordering::Relaxed) {
-                    let nth = next.fetch_add(1, Ordering::Relaxed);
-                    if nth >= count {
-                        return;
+                while let Some(scenario) = next() {
+                    let judgement = guarded(&scenario);
+                    let (scenarios, swept) = &mut *lock();
+                    if ends(&scenario, &judgement) {
+                        *scenarios = None;
                     }
-                    let seed = first + nth;
-                    match guarded(seed, options) {
-                        Ok(cases) => coverage
-                            .lock()
-                            .expect("no thread panics with it")
-                            .add(cases),
-                        Err(report) => {
-                            stop.store(!all, Ordering::Relaxed);
-                            let mut failures = failures.lock().expect("no thread panics with it");
-                            failures.push((seed, report));
-                        }
-                    }
+                    swept.add(scenario, judgement);
                 }
             });
         }
     });
-    let mut failures = failures.into_inner().expect("no thread panicked with it");
-    failures.sort();
+    let mut swept = std::mem::take(&mut lock().1);
+    swept
+        .failures
+        .values_mut()
+        .for_each(|group| group.sort_by_key(|(scenario, _)| scenario.seed));
+    swept
+        .known
+        .iter_mut()
+        .for_each(|seeds| seeds.sort_unstable());
     Sweep {
-        seeds: next.into_inner().min(count),
         took: began.elapsed(),
-        coverage: coverage.into_inner().expect("no thread panicked with it"),
-        failures,
+        ..swept
     }
 }
 
-/// Runs a seed. A panic in a core is a failure like any other.
-fn guarded(seed: u64, options: &Options) -> Result<Coverage, String> {
-    match catch_unwind(AssertUnwindSafe(|| run(seed, options))) {
-        Ok(Ok(coverage)) => Ok(coverage),
-        Ok(Err(failure)) => Err(failure.to_string()),
-        Err(panic) => Err(format!(
-            "seed {seed} panics: {}\nagain: make reproduce SEED={seed}",
-            message(&*panic)
-        )),
-    }
+/// Runs and judges a scenario. A panic in a core is a failure like any other.
+pub fn guarded(scenario: &Scenario) -> Judgement {
+    catch_unwind(AssertUnwindSafe(|| judge(scenario))).unwrap_or_else(|panic| {
+        let broken = Broken {
+            promise: NO_PANIC,
+            what: message(&*panic).into(),
+            entry: None,
+        };
+        Judgement {
+            broken: vec![broken],
+            ..Judgement::default()
+        }
+    })
 }
 
 fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     let owned = || panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(owned).unwrap_or("without a word")
+    text.or_else(owned).unwrap_or("without a message")
+}
+
+/// Reads the scenario in a file.
+///
+/// # Errors
+/// If the file cannot be read, or is no valid scenario.
+pub fn read(path: &Path) -> Result<Scenario, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+    text.and_then(|text| text.parse())
+        .map_err(|error| format!("could not read {}: {error}", path.display()))
+}
+
+/// The scenarios in the folder `scenarios`, with their files.
+///
+/// # Errors
+/// As [`read`].
+pub fn saved() -> Result<Vec<(PathBuf, Scenario)>, String> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let unreadable = |error| format!("could not read {}: {error}", folder.display());
+    let files = std::fs::read_dir(&folder).map_err(unreadable)?;
+    let paths = files.map(|file| file.map(|file| file.path()).map_err(unreadable));
+    paths
+        .map(|path| path.and_then(|path| read(&path).map(|scenario| (path, scenario))))
+        .collect()
 }
 
 impl Sweep {
-    /// Seeds per second.
+    /// The cases that neither this sweep nor a saved scenario reaches.
+    ///
+    /// # Errors
+    /// As [`read`].
+    pub fn missing(&self) -> Result<Vec<Case>, String> {
+        let (mut missing, saved) = (self.coverage.missing(), saved()?);
+        missing.retain(|case| {
+            saved
+                .iter()
+                .all(|(_, scenario)| scenario.reaches != Some(*case))
+        });
+        Ok(missing)
+    }
+
+    /// Scenarios per second.
     pub fn rate(&self) -> f64 {
-        self.seeds as f64 / self.took.as_secs_f64().max(1e-9)
+        self.runs as f64 / self.took.as_secs_f64().max(1e-9)
+    }
+
+    fn add(&mut self, scenario: Scenario, judgement: Judgement) {
+        self.runs += 1;
+        self.coverage.add(judgement.coverage);
+        judgement
+            .known
+            .iter()
+            .for_each(|index| self.known[*index].push(scenario.seed));
+        if let Some(first) = judgement.broken.into_iter().next() {
+            self.failures
+                .entry(first.group())
+                .or_default()
+                .push((scenario, first));
+        }
     }
 }

@@ -8,28 +8,48 @@ mod lineage;
 mod mastodon;
 mod session;
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
 use proto::error::ErrorCode;
+use proto::id::NodeId;
 use proto::position::{Epoch, Offset, Position};
 use proto::publication::Publication;
 
+use serde::{Deserialize, Serialize};
+
 use super::clock::Moment;
+use super::coverage::{Case, Coverage};
+use super::rules::Rules;
 use super::workload::CHANNELS;
-pub use fact::{Fact, MemorySample};
+pub use fact::{Fact, MemorySample, Missed};
 pub use history::{HistoryFact, Page};
 pub use mastodon::MastodonFact;
 pub use session::SessionFact;
 
 /// A process of the world.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Process {
     /// A node, by number.
     Node(u8),
     /// A gateway, by number.
     Gateway(u8),
+}
+
+impl Process {
+    /// Its name, if it is a node.
+    pub fn node_id(self) -> NodeId {
+        self.to_string().parse().expect("a valid id")
+    }
+
+    /// The number in the name of a process.
+    pub fn number_of(name: &NodeId) -> usize {
+        name.as_str()[1..]
+            .parse()
+            .expect("our ids are a letter and a number")
+    }
 }
 
 impl fmt::Display for Process {
@@ -101,6 +121,12 @@ pub struct Trace {
     pub entries: Vec<Entry>,
     /// The shard of each channel.
     pub shards: Vec<u16>,
+    /// The settings of the channels.
+    pub rules: Rules,
+    /// From then on, the models of databases and endpoints answer all requests.
+    pub faults_end: Moment,
+    /// The rare paths that the run has taken, and the excuses that its checks have needed.
+    pub cases: RefCell<Coverage>,
     /// The positions that clients remember: the latest, and the one before.
     cursors: HashMap<(Connection, Channel), [Position; 2]>,
     /// The last offset of each epoch, and its fence.
@@ -113,10 +139,6 @@ pub struct Trace {
     pub recorded: HashMap<Position, (Arc<Publication>, Moment)>,
     /// For the entries about inherited publications: when the earlier owner recorded them.
     backdated: HashMap<usize, Moment>,
-    /// The entries in which a client is attached before a join or leave that its gateway lacks.
-    pub attached_behind: HashSet<usize>,
-    /// The offsets and times of the branches behind the message at a position.
-    pub branched: HashMap<Position, Vec<(Offset, Moment)>>,
     now: Moment,
     step: u64,
 }
@@ -223,12 +245,54 @@ impl Trace {
         *cursors = [position, cursors[0]];
     }
 
+    /// Counts a case. Returns `true`, so that a check can count an excuse in its condition.
+    pub fn count(&self, case: Case) -> bool {
+        self.cases.borrow_mut().record(case);
+        true
+    }
+
+    /// A member of a channel that only counts its members is a subscriber, without a position.
+    fn without_members(&self, fact: Fact) -> Fact {
+        match fact {
+            Fact::Enters {
+                connection,
+                channel,
+                ..
+            } if self.rules.of(channel).counts_members => Fact::Subscribed {
+                connection,
+                channel,
+                cursor: None,
+            },
+            Fact::Entered {
+                connection,
+                channel,
+                ..
+            } if self.rules.of(channel).counts_members => {
+                let position = Position {
+                    epoch: Epoch(0),
+                    offset: Offset::ZERO,
+                };
+                Fact::Attached {
+                    connection,
+                    channel,
+                    position,
+                }
+            }
+            Fact::Exits {
+                connection,
+                channel,
+            } if self.rules.of(channel).counts_members => Fact::Unsubscribed {
+                connection,
+                channel,
+            },
+            fact => fact,
+        }
+    }
+
     /// Adds a fact.
     pub fn add(&mut self, fact: Fact) {
+        let fact = self.without_members(fact);
         self.remember(&fact);
-        if matches!(fact, Fact::Attached { position, .. } if self.lineage.skips_next(position)) {
-            self.attached_behind.insert(self.entries.len());
-        }
         self.entries.push(Entry {
             at: self.now,
             step: self.step,
@@ -239,9 +303,6 @@ impl Trace {
     /// A channel has a new epoch from this position on. `from` is the epoch that it continues.
     pub fn branch(&mut self, from: Option<Epoch>, at: Position, fence: u64) {
         self.lineage.insert(from, at);
-        let made = self.recorded.get(&at).map_or(self.now, |(_, made)| *made);
-        let branches = self.branched.entry(self.lineage.plain(at)).or_default();
-        branches.push((at.offset, made));
         self.heads.entry(at.epoch).or_insert((at.offset, fence));
     }
 
@@ -255,8 +316,6 @@ impl Trace {
         self.heads.insert(at.epoch, (at.offset, fence));
         if entry.is_clear() {
             self.add(HistoryFact::Cleared(at).of(channel));
-        } else if entry.change().is_some() {
-            self.add(HistoryFact::MemberChanged(at, at.offset).of(channel));
         }
     }
 

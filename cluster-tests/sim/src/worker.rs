@@ -19,15 +19,16 @@ use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening};
 use gateway_core::workers::WorkerId;
 use proto::app::App;
 use proto::id::GatewayRef;
+use proto::namespace::Namespaces;
 use proto::position::{Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 
 use super::client::{self, Client, Command, Handshake, Peer, Socket, Tokens};
-use super::features::Features;
+use super::features::Feature;
 use super::gateway::Query;
 use super::mistakes::Mistake;
 use super::trace::{Connection, Fact, Trace};
-use super::{instance, workload};
+use super::{Setup, instance};
 
 /// Inputs that may wait for a worker, as in the shell.
 pub const MAILBOX: usize = 4_096;
@@ -58,6 +59,8 @@ pub struct Worker {
     pub stream_changes: Vec<Change>,
     /// Queries for owners, with their times, until the gateway takes them.
     pub queries: Vec<(Timestamp, Query)>,
+    /// The clients that have resumed with a gap.
+    pub late_resumes: u32,
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
@@ -70,13 +73,13 @@ pub struct Worker {
 
 impl Worker {
     /// A worker without connections.
-    pub fn new(
-        number: u8,
-        gateway: GatewayRef,
-        now: Timestamp,
-        features: Features,
-        mistake: Option<Mistake>,
-    ) -> Self {
+    pub fn new(number: u8, gateway: GatewayRef, now: Timestamp, setup: &Setup) -> Self {
+        let Setup {
+            features,
+            namespaces,
+            mistake,
+        } = setup;
+        let (counts, mistake) = (features.has(Feature::Counts), *mistake);
         let id = WorkerId(number);
         let config = worker::Config {
             gateway,
@@ -85,19 +88,16 @@ impl Worker {
             outbox_bytes_max: 4 * 1_024,
             outbox_age_max: Duration::from_secs(20),
             budget_bytes: 64 * 1_024,
-            namespaces: if features.has_history && mistake != Some(Mistake::ClientHistoryIgnored) {
-                workload::closed_namespaces()
-            } else {
-                workload::namespaces()
-            },
+            namespaces: Namespaces::clone(namespaces),
         };
         Self {
             id,
             core: worker::Worker::new(id, config, now),
-            app: Arc::new(client::app(features.has_counts)),
-            protected_app: Arc::new(client::protected_app(features.has_counts)),
+            app: Arc::new(client::app(counts)),
+            protected_app: Arc::new(client::protected_app(counts)),
             mistake,
             queries: Vec::new(),
+            late_resumes: 0,
             clients: Vec::new(),
             lookups: Vec::new(),
             stream_changes: Vec::new(),
@@ -329,6 +329,7 @@ impl Worker {
                 Effect::Count(worker::Count::Panicked) => {
                     panic!("a session or an encoder has panicked")
                 }
+                Effect::Count(worker::Count::ResumedWithGap(_)) => self.late_resumes += 1,
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
                 Effect::TooSlow(..) | Effect::Observed(_) => {}

@@ -9,54 +9,41 @@ use gateway_core::uplink::Action;
 use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::message::{Digest, Idempotency};
-use proto::namespace::{ClientHistory, HistoryLimits, Namespace, Namespaces, Slow, Standby};
 use proto::position::Position;
 use proto::publication::Publication;
 use proto::time::UnixTime;
 
 use super::payloads;
 use super::random::Random;
+use super::rules::{NAMES, namespace_of};
 use super::trace::{Channel, Connection, Order, User};
 
-/// The number of ordinary channels. Most keep a long history, some a short one, some none.
+/// The number of ordinary channels.
 pub const CHANNELS: Channel = 12;
-/// The first channel with a short history.
-const BRIEF: Channel = 8;
-/// The first channel without history.
-const BARE: Channel = 10;
-/// Channels without a standby: a busy one, and a quiet one.
-const ALONE: [Channel; 2] = [3, 7];
 /// A cache channel.
 pub const CACHE: Channel = 2;
-/// A busy channel whose history is closed to clients, in worlds that use histories.
-pub const CLOSED: Channel = 1;
-/// How long the next owner of such a channel has its history: as long as the repair log
-/// keeps it.
-const TAKEN_ALONG: Duration = Duration::from_secs(10);
+/// No client subscribes to these. They only have publications, so their state is created and removed
+/// again and again.
+const UNFOLLOWED: [Channel; 2] = [9, 11];
+
 /// The number of presence channels, after the ordinary ones. Nothing is published there.
 pub const ROOMS: Channel = 3;
 /// The channels by number.
 pub fn channels() -> Vec<ChannelKey> {
     let key = |channel: Channel| {
         let kind = match channel {
-            CHANNELS.. => "presence-room",
-            BARE.. => "bare",
-            BRIEF.. => "brief",
-            _ if is_alone(channel) => "alone",
-            CACHE => "cache-room",
-            _ => "room",
+            CHANNELS.. => "presence-",
+            CACHE => "cache-",
+            _ => "",
         };
         ChannelKey {
             app: "app".parse().expect("a valid id"),
-            channel: format!("{kind}-{channel}").parse().expect("a valid name"),
+            channel: format!("{kind}{}-{channel}", NAMES[namespace_of(channel)])
+                .parse()
+                .expect("a valid name"),
         }
     };
     (0..CHANNELS + ROOMS).map(key).collect()
-}
-
-/// Whether a channel is not replicated.
-pub fn is_alone(channel: Channel) -> bool {
-    ALONE.contains(&channel)
 }
 
 /// The number of a channel.
@@ -81,85 +68,12 @@ pub fn order_of(publication: &Publication) -> Order {
     payloads::order_of(publication.content().expect("a message"))
 }
 
-/// The history of a channel.
-pub fn kept(channel: Channel) -> HistoryLimits {
-    let (publications, age) = match channel {
-        BARE.. => (0, Duration::from_secs(60)),
-        BRIEF.. => (4, Duration::from_secs(3)),
-        _ => return HistoryLimits::default(),
-    };
-    HistoryLimits {
-        publications,
-        age,
-        ..HistoryLimits::default()
-    }
-}
-
-/// The part of the history that every later owner has.
-pub fn kept_by_all(channel: Channel) -> HistoryLimits {
-    let limits = kept(channel);
-    let age = if is_alone(channel) {
-        TAKEN_ALONG
-    } else {
-        limits.age
-    };
-    HistoryLimits { age, ..limits }
-}
-
 /// How often a publisher repeats a request with the same key at most.
 pub const REPEATS: u8 = 5;
 
 /// Whether a publish has an idempotency key.
 pub fn is_keyed(order: Order) -> bool {
     order.is_multiple_of(3)
-}
-
-/// The namespaces of the world.
-pub fn namespaces() -> Namespaces {
-    Namespaces::new(namespaces_with(false))
-}
-
-/// The namespaces of a worker that closes the history of [`CLOSED`] to clients.
-pub fn closed_namespaces() -> Namespaces {
-    let mut all = namespaces_with(false);
-    let closed = Namespace {
-        pattern: format!("room-{CLOSED}").as_str().into(),
-        client_history: ClientHistory::None,
-        ..all.last().expect("the last one has the rooms").clone()
-    };
-    all.insert(0, closed);
-    Namespaces::new(all)
-}
-
-fn namespaces_with(is_durable: bool) -> Vec<Namespace> {
-    let namespace = |pattern: &str, channel| Namespace {
-        slow: Default::default(),
-        presence: Default::default(),
-        client_history: Default::default(),
-        is_durable: is_durable && !is_alone(channel),
-        pattern: pattern.into(),
-        app: None,
-        history: kept(channel),
-        standby: if is_alone(channel) {
-            Standby::None
-        } else {
-            Standby::Prefer
-        },
-    };
-    vec![
-        namespace("brief-*", BRIEF),
-        namespace("bare-*", BARE),
-        namespace("alone-*", ALONE[0]),
-        Namespace {
-            slow: Slow::Gap,
-            ..namespace("room-*", 0)
-        },
-    ]
-}
-
-/// The namespaces of the world, with all replicated channels of the clients' app on disk.
-pub fn durable_namespaces() -> Namespaces {
-    Namespaces::new(namespaces_with(true)).durable_by_default(true)
 }
 
 /// The order for a publish request.
@@ -211,6 +125,8 @@ pub struct Client {
     pub resumes: bool,
     /// Whether it does not read at the moment.
     pub stalls: bool,
+    /// Whether its present connection speaks the Centrifuge protocol.
+    pub speaks_centrifuge: bool,
     /// Its presence channels. It keeps them while it is disconnected.
     pub rooms: BTreeSet<Channel>,
 }
@@ -238,6 +154,7 @@ impl Client {
             wants,
             resumes: random.chance(700),
             stalls: false,
+            speaks_centrifuge: false,
             rooms: BTreeSet::new(),
         }
     }
@@ -258,12 +175,10 @@ impl Client {
     }
 }
 
-/// No client subscribes to the last channel of each kind. It only has publications, so its
-/// state is created and removed again and again.
 fn some_channel(random: &mut Random) -> Channel {
     loop {
         let channel = random.below(u64::from(CHANNELS)) as Channel;
-        if channel != BARE - 1 && channel != CHANNELS - 1 {
+        if !UNFOLLOWED.contains(&channel) {
             return channel;
         }
     }

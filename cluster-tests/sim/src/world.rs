@@ -7,15 +7,19 @@ mod clients;
 mod faults;
 mod history;
 mod judging;
+mod leading;
 mod leases;
 mod machines;
 mod mastodon;
 mod messages;
+mod operating;
 mod processes;
+mod registering;
 mod samples;
+mod service;
 mod split;
-mod timing;
-mod voting;
+mod status;
+mod strikes;
 mod ways;
 
 use std::cmp::Reverse;
@@ -24,40 +28,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_core::cluster::detection::BeatContent;
 use node_core::cluster::gateways::Silence;
 use node_core::cluster::lease::Grant;
-use node_core::cluster::{Command, Founding};
+use node_core::cluster::{Founding, RaftId};
 use node_core::serving::checkpoint::ShardCheckpoint;
 use proto::channel::ChannelKey;
 use proto::id::{ClusterUuid, NodeRef};
-use proto::namespace::Namespaces;
 use proto::shard::{ShardId, Sharding};
 use proto::time::Timestamp;
 
-use super::Options;
+use super::Setup;
 use super::agreement::Agreement;
 use super::clock::{Clock, Moment};
-use super::faults::{Fault, Plan, Profile, Window};
-use super::features::Features;
-use super::gateway;
-use super::gateway::{ClientInput, Gateway};
-use super::machines::Machines;
-use super::mistakes::Mistake;
+use super::faults::Fault;
+use super::features::Feature;
+use super::gateway::{self, ClientInput, Gateway};
+use super::mistakes;
 use super::network::{Network, SUBJECTS, Subject};
-use super::node as nodes;
-use super::node::Node;
+use super::node::{self as nodes, Node};
 use super::random::Random;
+use super::scenario::{CLIENTS_MAX, Scenario};
 use super::trace::{Channel, Connection, Fact, Order, Process, Trace};
-use super::workload;
-use super::workload::{CHANNELS, Client};
-use super::zones::Zones;
-use timing::Timing;
-use voting::Votes;
+use super::workload::{self, CHANNELS, Client};
+use agreeing::Proposal;
+use leading::Membership;
+use leases::Beat;
 use ways::{Passage, Ways};
 
-/// When the last fault ends.
-pub const FAULTS_END: Moment = Moment::ms(46_000);
 /// How long healing may take after every process runs.
 pub const HEALING: Duration = Duration::from_secs(10);
 /// How long a probe may take.
@@ -71,8 +68,8 @@ const SAMPLE: Duration = Duration::from_millis(250);
 const STEPS_MAX: u64 = 3_000_000;
 /// Messages that a subscription holds, as on the bus.
 const SUBSCRIPTION: usize = 65_536;
-/// Shards at most.
-const SHARDS_MAX: u16 = 16;
+/// How often status is asked.
+const STATUS: Duration = Duration::from_secs(1);
 
 /// A scheduled event.
 #[derive(Debug)]
@@ -85,7 +82,7 @@ enum Event {
         bytes: Bytes,
     },
     Way(Passage),
-    Beat(usize, u32, NodeRef, BeatContent),
+    Beat(usize, u32, Box<Beat>),
     /// The report of a node about gateways arrives at a node that considers itself the leader.
     Report(usize, u32, NodeRef, Silence),
     Renewal(usize, u32, NodeRef, u64),
@@ -122,6 +119,9 @@ enum Event {
     /// A backend reads or clears a history.
     History,
     Mastodon(mastodon::Event),
+    /// An operator tries again to remove a node.
+    Remove(usize),
+    Status,
     Begin(usize),
     End(usize),
     Sample,
@@ -172,15 +172,24 @@ impl Ticker {
     }
 }
 
-#[derive(Debug)]
-struct Proposal {
-    by: usize,
-    life: u32,
-    commands: Vec<Command>,
-    /// Nodes that receive no lease until the command is committed.
-    withheld: BTreeSet<NodeRef>,
-    /// A plan of a leader, in this term. The leader makes no other plan meanwhile.
-    plan: Option<u64>,
+impl Event {
+    /// Distinguishes the random numbers of events that happen at the same moment.
+    fn purpose(&self) -> u64 {
+        let (kind, actor) = match *self {
+            Self::Tick(slot, _, ticker) => (ticker as usize, slot),
+            Self::Arrive { to, subject, .. } => (20 + subject as usize, to),
+            Self::Start(slot) => (30, slot),
+            Self::Work(slot, _, worker) => (31, slot << 8 | usize::from(worker)),
+            Self::Client(client) => (32, client),
+            Self::Member(client) => (33, client),
+            Self::Stall(client) => (34, client),
+            Self::Publish => (35, 0),
+            Self::Status => (36, 0),
+            Self::Beat(slot, ..) | Self::CatchUp(slot) | Self::Register(slot, _) => (37, slot),
+            _ => (38, 0),
+        };
+        (kind as u64) << 32 | actor as u64
+    }
 }
 
 #[derive(Debug)]
@@ -226,9 +235,12 @@ struct Slot {
     most: [usize; 3],
     /// For a node: the id of its data directory, the number of applied log entries, and
     /// whether it applies more.
-    raft_id: u64,
+    raft_id: RaftId,
     applied: usize,
     lags: bool,
+    /// The voters, as far as it knows.
+    voters: BTreeSet<RaftId>,
+    membership: Membership,
     /// Until then it receives no new log entries.
     deaf_until: Moment,
     /// It is paused after its next beats to its standbys.
@@ -236,6 +248,31 @@ struct Slot {
     /// Its checkpoint, if it stopped by itself, and when it was made.
     checkpoint: Option<(Timestamp, Vec<ShardCheckpoint>)>,
     machine: machines::Machine,
+}
+
+impl Slot {
+    fn new(scenario: &Scenario, process: Process, random: &mut Random) -> Self {
+        let raft_id = random.draw() | 1;
+        Self {
+            process,
+            life: 0,
+            clock: Clock::new(random),
+            program: Program::Down,
+            switcher: split::Switcher::new(process),
+            pause: None,
+            woken: [false; gateway::WORKERS],
+            most: [0; 3],
+            raft_id,
+            applied: 0,
+            lags: false,
+            voters: BTreeSet::new(),
+            membership: Membership::new(scenario, raft_id, false),
+            deaf_until: Moment(0),
+            pauses_after_beat: false,
+            checkpoint: None,
+            machine: machines::Machine::default(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -263,13 +300,10 @@ struct Pause {
 /// The state of one run.
 #[derive(Debug)]
 pub struct World {
-    options: Options,
+    scenario: Scenario,
+    setup: Setup,
+    /// The stream of the present event.
     random: Random,
-    /// Which members enter and leave which presence channels.
-    of_rooms: Random,
-    /// Which clients stop reading, and when.
-    of_readers: Random,
-    features: Features,
     mastodon: mastodon::Population,
     now: Moment,
     step: u64,
@@ -277,38 +311,30 @@ pub struct World {
     queue: BinaryHeap<Reverse<Scheduled>>,
     network: Network,
     agreement: Agreement,
-    votes: Votes,
-    zones: Zones,
+    /// An entry that the last leader has in its log, and could not commit.
+    kept: Option<Proposal>,
     /// Connections between nodes.
     ways: Ways,
     /// Nodes, then gateways.
     slots: Vec<Slot>,
-    plan: Plan,
-    machines: Machines,
+    service: service::Service,
+    records: status::Records,
     /// The version of the rows when the flood began.
     rows_before_flood: Option<u64>,
-    /// By fault of the plan: whether it is active.
+    /// By fault of the scenario: whether it is active.
     open: Vec<bool>,
+    /// By number, also those that the scenario leaves out.
     clients: Vec<Client>,
     connections: Connection,
     orders: Order,
     /// Requests that publishers may repeat with the same key: the channel, and the
     /// remaining repetitions.
     keyed: BTreeMap<Order, (Channel, u8)>,
-    /// Milliseconds between publishes, on average.
-    publish_every_ms: u64,
-
     channels: Vec<ChannelKey>,
     shards: Vec<ShardId>,
-    namespaces: Arc<Namespaces>,
     founding: Founding,
     /// By gateway and channel: whether gateway and owner disagree about the interest.
     differs: Vec<bool>,
-    /// How many of a thousand moves kill the next owner at once.
-    moves_kill: u32,
-    timing: Timing,
-    /// One in this number of shards has no standby.
-    bare_every: Option<u16>,
     subscription_bound: usize,
     /// By gateway: the beginning of its current incarnation.
     lives_since: Vec<Moment>,
@@ -324,108 +350,60 @@ pub struct World {
 }
 
 impl World {
-    /// The world of a seed at its beginning.
-    pub fn new(seed: u64, options: &Options) -> Self {
-        let mut random = Random::new(seed);
-
-        let mut of_plan = random.fork();
-        let of_network = random.fork();
-        let mut plan = Plan::draw(&mut of_plan, FAULTS_END, options.nodes, options.gateways);
-        let zones = Zones::draw(seed, options.nodes, &mut plan);
-        let is_zone_alone = zones.lone_death.is_some();
-        if !is_zone_alone {
-            split::draw(seed, options, &mut plan.windows);
-        }
-        let machines = Machines::draw(seed, options, &mut plan, is_zone_alone);
-        let features = Features::of(seed, options, machines.format);
-        if features.has_history {
-            // Pages show the rest of such a log in an epoch that the trace cannot relate to any other.
-            plan.windows
-                .retain(|window| !matches!(window.fault, Fault::LostEnd(_)));
-        }
-        if options.mistake == Some(Mistake::SharedAssumed) {
-            // Only a gateway that cannot read shared links reveals it. The fault outlasts the run.
-            plan.windows.push(Window {
-                from: Moment(0),
-                to: Moment(u64::MAX),
-                fault: Fault::SharedLost(0),
-            });
-        }
-        let profile = plan.profile;
-        let sharding = Sharding {
-            seed: random.draw(),
-            count: *random.pick(&[8, 12, SHARDS_MAX]),
+    /// The world of a scenario at its beginning.
+    pub fn new(scenario: &Scenario) -> Self {
+        let mut random = Random::new(scenario.seed);
+        let founding = Founding {
+            uuid: ClusterUuid(u128::from(random.draw())),
+            sharding: Sharding {
+                seed: random.draw(),
+                count: scenario.shards,
+            },
+            expect: u16::from(scenario.nodes),
         };
-        let nodes = (0..options.nodes).map(Process::Node);
-        let processes = nodes.chain((0..options.gateways).map(Process::Gateway));
-        let slots: Vec<Slot> = processes
-            .map(|process| Slot {
-                process,
-                life: 0,
-                clock: Clock::new(&mut random),
-                program: Program::Down,
-                switcher: split::Switcher::new(process),
-                pause: None,
-                woken: [false; gateway::WORKERS],
-                most: [0; 3],
-                raft_id: random.draw() | 1,
-                applied: 0,
-                lags: false,
-                deaf_until: Moment(0),
-                pauses_after_beat: false,
-                checkpoint: None,
-                machine: Default::default(),
-            })
+        let clients = (0..CLIENTS_MAX).map(|_| Client::new(&mut random)).collect();
+        let processes = (0..scenario.nodes)
+            .map(Process::Node)
+            .chain((0..scenario.gateways).map(Process::Gateway));
+        let mut slots: Vec<_> = processes
+            .map(|process| Slot::new(scenario, process, &mut random))
             .collect();
+        let founders: BTreeSet<_> = slots[..scenario.nodes.into()]
+            .iter()
+            .map(|slot| slot.raft_id)
+            .collect();
+        slots
+            .iter_mut()
+            .for_each(|slot| slot.voters.clone_from(&founders));
         let channels = workload::channels();
-        let count = random.between(4, 9);
-        let clients: Vec<Client> = (0..count).map(|_| Client::new(&mut random)).collect();
         let mut world = Self {
-            options: options.clone(),
+            setup: Setup {
+                features: scenario.features,
+                namespaces: Arc::new(mistakes::rules(scenario).namespaces()),
+                mistake: scenario.mistake,
+            },
             now: Moment(0),
             step: 0,
             scheduled: 0,
             queue: BinaryHeap::new(),
-            network: Network::new(
-                of_network,
-                usize::from(options.nodes),
-                usize::from(options.gateways),
-                FAULTS_END,
-            ),
-            agreement: Agreement::new(usize::from(options.nodes)),
-            votes: Votes::new(usize::from(options.nodes)),
+            network: Network::new(scenario),
+            agreement: Agreement::new(founders),
+            kept: None,
             ways: Ways::default(),
-            open: vec![false; plan.windows.len()],
-            plan,
+            service: service::Service::default(),
+            records: status::Records::default(),
+            open: vec![false; scenario.faults.len()],
             connections: 0,
             orders: 0,
             keyed: BTreeMap::new(),
-            publish_every_ms: random.between(20, 120),
-
-            shards: channels.iter().map(|key| sharding.shard_of(key)).collect(),
-            namespaces: Arc::new(if machines.is_durable {
-                workload::durable_namespaces()
-            } else {
-                workload::namespaces()
-            }),
-            features,
-            machines,
+            shards: channels
+                .iter()
+                .map(|key| founding.sharding.shard_of(key))
+                .collect(),
             rows_before_flood: None,
-            founding: Founding {
-                uuid: ClusterUuid(u128::from(random.draw())),
-                sharding,
-                expect: u16::from(options.nodes),
-            },
-            differs: vec![false; usize::from(options.gateways) * usize::from(CHANNELS)],
-            moves_kill: match profile {
-                Profile::Crashes | Profile::Everything => *random.pick(&[0, 50, 300]),
-                _ => 0,
-            },
-            timing: Timing::draw(&mut random, profile),
-            bare_every: (random.chance(500) && zones.lone_death.is_none()).then_some(2),
-            zones,
+            differs: vec![false; usize::from(scenario.gateways) * usize::from(CHANNELS)],
             subscription_bound: SUBSCRIPTION,
-            lives_since: vec![Moment(0); usize::from(options.gateways)],
+            lives_since: vec![Moment(0); usize::from(scenario.gateways)],
             healing: None,
             is_whole: false,
             is_placed: false,
@@ -433,15 +411,16 @@ impl World {
             trace: Trace::default(),
             node_out: nodes::Outgoing::default(),
             gateway_out: gateway::Outgoing::default(),
+            mastodon: mastodon::Population::new(scenario.seed),
+            scenario: scenario.clone(),
+            founding,
             channels,
             clients,
             slots,
-            of_rooms: Random::new(!seed),
-            mastodon: mastodon::Population::new(seed),
-            of_readers: Random::new(seed.rotate_left(32) ^ 0x5eed),
             random,
         };
         world.trace.shards = world.shards.iter().map(|shard| shard.0).collect();
+        (world.trace.rules, world.trace.faults_end) = (scenario.rules, scenario.faults_end);
         world.begin();
         world
     }
@@ -455,13 +434,17 @@ impl World {
             self.now = next.at;
             self.step += 1;
             self.trace.set_now(self.now, self.step);
+            self.random = Random::at(self.scenario.seed, next.event.purpose(), self.now.0);
+            self.network.random = self.random.fork();
             self.handle(next.event);
         }
     }
 
-    /// The kinds of faults.
-    pub fn profile(&self) -> Profile {
-        self.plan.profile
+    /// Runs until the trace has this entry, which a whole run has.
+    pub fn run_to_entry(&mut self, entry: usize) {
+        while self.trace.entries.len() <= entry {
+            self.run(self.step + 1);
+        }
     }
 
     /// The state of every process, for reports.
@@ -483,6 +466,9 @@ impl World {
                     slot.applied,
                     self.agreement.length()
                 ));
+                if self.agreement.all_voters().contains(&slot.raft_id) {
+                    line.push_str(", votes");
+                }
                 if self.agreement.believes[usize::from(number)] {
                     line.push_str(", believes to lead");
                 }
@@ -497,20 +483,23 @@ impl World {
             let at = self.soon(0, 200_000);
             self.schedule(at, Event::Start(slot));
         }
-        for client in 0..self.clients.len() {
-            let at = self.soon(0, 2_000_000);
-            self.schedule(at, Event::Client(client));
-            let mistake = self.options.mistake;
-            if self.features.has_slow_clients {
-                let at = Moment(self.of_readers.between(4_000_000, 30_000_000));
-                self.schedule(at, Event::Stall(client));
+        for client in self.scenario.clients.clone().into_iter().map(usize::from) {
+            self.random = Random::at(self.scenario.seed, client as u64, u64::MAX);
+            let times = [
+                (0, 2_000_000),
+                (4_000_000, 30_000_000),
+                (500_000, 4_000_000),
+            ];
+            let [connects, stalls, enters] = times.map(|(from, to)| self.soon(from, to));
+            self.schedule(connects, Event::Client(client));
+            if self.scenario.features.has(Feature::SlowClients) {
+                self.schedule(stalls, Event::Stall(client));
             }
-            if !mistake.is_some_and(Mistake::spoils_rooms) {
-                let at = Moment(self.of_rooms.between(500_000, 4_000_000));
-                self.schedule(at, Event::Member(client));
+            if self.scenario.features.has(Feature::Members) {
+                self.schedule(enters, Event::Member(client));
             }
         }
-        for (number, window) in self.plan.windows.clone().into_iter().enumerate() {
+        for (number, window) in self.scenario.faults.clone().into_iter().enumerate() {
             self.schedule(window.from, Event::Begin(number));
             self.schedule(window.to, Event::End(number));
         }
@@ -519,13 +508,18 @@ impl World {
         self.schedule(Moment(0), Event::Election);
         self.schedule(Moment::ms(1_000), Event::Publish);
         self.schedule(Moment::ms(1_000), Event::Sample);
-        self.schedule(FAULTS_END + Duration::from_micros(1), Event::Heal);
+        self.schedule(Moment::ms(1_100), Event::Status);
+        self.schedule(
+            self.scenario.faults_end + Duration::from_micros(1),
+            Event::Heal,
+        );
     }
 
     fn schedule(&mut self, at: Moment, event: Event) {
         self.scheduled += 1;
         self.queue.push(Reverse(Scheduled {
-            at: at.max(self.now),
+            // Later than the present event, which would otherwise draw the same numbers again.
+            at: at.max(Moment(self.now.0 + 1)),
             order: self.scheduled,
             event,
         }));
@@ -540,8 +534,20 @@ impl World {
         self.slots[slot].clock.timestamp(self.now)
     }
 
+    /// The node at this place, if it is registered and not paused.
+    fn serving(&self, at: usize) -> Option<&Node> {
+        match &self.slots[at] {
+            Slot {
+                program: Program::Node(node),
+                pause: None,
+                ..
+            } => Some(node),
+            _ => None,
+        }
+    }
+
     fn nodes(&self) -> usize {
-        usize::from(self.options.nodes)
+        usize::from(self.scenario.nodes)
     }
 
     fn handle(&mut self, event: Event) {
@@ -558,7 +564,7 @@ impl World {
                 }
             }
             Event::Way(passage) => self.passage(passage),
-            Event::Beat(to, life, from, word) => self.beat(to, life, &from, word),
+            Event::Beat(to, life, beat) => self.beat(to, life, *beat),
             Event::Report(to, life, from, silence) => self.reported(to, life, from, silence),
             Event::Renewal(to, life, from, number) => self.renewal(to, life, from, number),
             Event::Round(at, life, read_index) => self.round_ended(at, life, read_index),
@@ -574,7 +580,7 @@ impl World {
             Event::Blink(slot, life) => self.blink(slot, life),
             Event::Wake(slot, life) => self.go_on(slot, life),
             Event::Stand(window) => {
-                let fault = self.plan.windows[window].fault;
+                let fault = self.scenario.faults[window].fault;
                 if let (true, Fault::Pause { process, .. }) = (self.open[window], fault) {
                     self.pause(self.network.index(process));
                 }
@@ -595,6 +601,11 @@ impl World {
             Event::Again(first) => self.publish_again(first),
             Event::Begin(window) => self.fault(window, true),
             Event::End(window) => self.fault(window, false),
+            Event::Remove(window) => self.remove(window),
+            Event::Status => {
+                self.schedule(self.now + STATUS, Event::Status);
+                self.ask_status();
+            }
             Event::Sample => self.sample(),
             Event::Heal => {
                 self.healing = Some(self.now);

@@ -292,6 +292,9 @@ impl Attachment {
     pub(crate) fn exit(&mut self, connection: ConnectionId) {
         if let Some(presence) = &mut self.presence {
             presence.exit(connection);
+            if let Some(counting) = self.counting.as_mut().filter(|_| !presence.has_list()) {
+                counting.lose_member();
+            }
         }
     }
 

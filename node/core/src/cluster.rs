@@ -101,6 +101,14 @@ pub enum Command {
     },
 }
 
+impl Command {
+    /// Whether a node needs this command to become a member. A leader without beats from a majority
+    /// proposes nothing else. It has to propose these, because only members send beats.
+    pub fn admits_node(&self) -> bool {
+        matches!(self, Self::Register(_) | Self::Forget(_))
+    }
+}
+
 /// The permanent settings of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
@@ -319,6 +327,11 @@ impl Cluster {
     /// Whether a claim with this fence would give the shard of a row back to this node.
     pub(crate) fn would_return(&self, row: &Row, node: &NodeRef, fence: Fence) -> bool {
         rows::reclaimed(self, row, node, fence, u64::MAX).is_some()
+    }
+
+    /// Whether a claim with this fence would make this node a standby of the row again.
+    pub(crate) fn would_restore(&self, row: &Row, node: &NodeRef, fence: Fence) -> bool {
+        rows::restored(self, row, node, fence, u64::MAX).is_some()
     }
 
     /// The gateways that were declared dead and are still remembered. The `Arc` is replaced

@@ -161,11 +161,20 @@ impl Pusher {
                 if let Some(ids) = data["presence"]["ids"].as_array() {
                     let users = ids.iter().map(|id| 1 << user(id));
                     let users = users.fold(0, |all, user: Users| all | user);
-                    return trace.add(Fact::Entered {
+                    trace.add(Fact::Entered {
                         connection,
                         channel,
                         users,
                     });
+                    if trace.rules.of(channel).counts_members {
+                        let count = data["presence"]["count"].as_u64().expect("a number") as u32;
+                        trace.add(Fact::Count {
+                            connection,
+                            channel,
+                            count,
+                        });
+                    }
+                    return;
                 }
                 if data["recovered"] == false {
                     return self.with_gap.push(name.parse().expect("a valid name"));

@@ -11,7 +11,6 @@ use crate::mistakes::Mistake;
 use crate::random::Random;
 use crate::trace::{Fact, MastodonFact, Trace};
 use crate::worker::{PendingLookup, Worker};
-use crate::world::FAULTS_END;
 use gateway_core::workers::Workers;
 
 /// The end of a query.
@@ -39,7 +38,7 @@ impl Database {
 
     /// Begins a query. `slow`: how many of a thousand such queries take seconds.
     pub(super) fn query(&mut self, now: Timestamp, slow: u32, trace: &Trace) -> Query {
-        let is_faulty = trace.now() < FAULTS_END;
+        let is_faulty = trace.now() < trace.faults_end;
         let ms_max = if is_faulty && self.random.chance(slow) {
             6_000
         } else {

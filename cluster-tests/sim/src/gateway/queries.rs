@@ -17,12 +17,13 @@ use gateway_core::workers::WorkerId;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::message::{HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
+use proto::namespace::Namespaces;
 use proto::position::{Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 
 use crate::mistakes::Mistake;
 use crate::trace::{Fact, HistoryFact, Page, Trace};
-use crate::workload::{self, channel_of, order_of};
+use crate::workload::{channel_of, order_of};
 
 /// The pause of a backend between two pages, and that before a worker learns of a failed rewind.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -74,8 +75,8 @@ impl Queries {
     pub(super) fn receive(
         &mut self,
         now: Timestamp,
-        ticket: Ticket,
-        result: Result<QueryAnswer, ErrorCode>,
+        (ticket, result): (Ticket, Result<QueryAnswer, ErrorCode>),
+        namespaces: &Namespaces,
         mistake: Option<Mistake>,
         facts: &mut Vec<Fact>,
     ) {
@@ -100,7 +101,7 @@ impl Queries {
             (Query::Rewind(worker, rewinder), Ok(QueryAnswer::History(page))) => {
                 record(&rewinder.read, &page, requested_at, facts);
                 let key = &rewinder.read.key;
-                let page = Arc::new(Rewound::new(key, &page, &workload::namespaces().rules(key)));
+                let page = Arc::new(Rewound::new(key, &page, &namespaces.rules(key)));
                 self.answers
                     .push((now, worker, Input::Rewound(rewinder, Ok(page))));
             }

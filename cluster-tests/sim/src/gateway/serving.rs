@@ -1,6 +1,6 @@
 //! A gateway that has its map: what passes between its edge, its workers and its clients.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,23 +12,25 @@ use gateway_core::workers::Workers;
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::error::ErrorCode;
-use proto::id::{GatewayRef, NodeId};
+use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::link::Receiver;
 use proto::message::{Batch, CommandKind, QueryAnswer};
+use proto::namespace::Namespaces;
 use proto::position::Position;
-use proto::publication::Body;
 use proto::time::Timestamp;
 
 use super::database::Database;
 use super::filter::{Filter, Item};
 use super::queries::{Queries, Query};
+use super::vitals::Vitals;
 use super::{Action, ClientInput, Outgoing, PublishRequest, WORKERS};
-use crate::features::Features;
+use crate::Setup;
+use crate::coverage::Case;
 use crate::mistakes::{FirstJoins, Mistake, Statements, UnansweredPublishes, Windows};
 use crate::payloads;
-use crate::trace::{Answer, Channel, Fact, HistoryFact, Trace};
+use crate::trace::{Answer, Channel, Fact, HistoryFact, MastodonFact, Trace};
 use crate::worker::Worker;
-use crate::workload::{Place, channel_of, is_traced};
+use crate::workload::{Place, channel_of};
 
 #[derive(Debug)]
 pub(super) struct Serving {
@@ -36,7 +38,13 @@ pub(super) struct Serving {
     mistake: Option<Mistake>,
     database: Database,
     filter: Filter,
+    namespaces: Arc<Namespaces>,
+    /// The unanswered requests that require a standby.
+    requiring: HashSet<Ticket>,
     pub(super) me: GatewayRef,
+    pub(super) first_incarnation: Incarnation,
+    pub(super) rebirths: u64,
+    pub(super) vitals: Vitals,
     pub(super) edge: Edge,
     pub(super) workers: Vec<Worker>,
     pub(super) queries: Queries,
@@ -62,16 +70,21 @@ impl Serving {
         number: u8,
         me: GatewayRef,
         edge: Edge,
-        features: Features,
-        mistake: Option<Mistake>,
+        setup: &Setup,
     ) -> Self {
+        let mistake = setup.mistake;
         Self {
+            namespaces: Arc::clone(&setup.namespaces),
+            first_incarnation: me.incarnation,
+            rebirths: 0,
+            vitals: Vitals::default(),
+            requiring: HashSet::new(),
             mistake,
             database: Database::new(me.incarnation.0, mistake),
             filter: Filter::default(),
             edge,
             workers: (0..WORKERS as u8)
-                .map(|number| Worker::new(number, me.clone(), now, features, mistake))
+                .map(|number| Worker::new(number, me.clone(), now, setup))
                 .collect(),
             me,
             number,
@@ -107,6 +120,13 @@ impl Serving {
             }
             ClientInput::Publish(request, order) => {
                 self.orders.insert(ticket, request);
+                self.requiring.extend(
+                    trace
+                        .rules
+                        .of(channel_of(&order.key))
+                        .requires_standby
+                        .then_some(ticket),
+                );
                 order
             }
             ClientInput::Clear(key) => {
@@ -120,8 +140,14 @@ impl Serving {
 
     /// The edge answers the order of a backend.
     pub(super) fn published(&mut self, (ticket, result): uplink::Answer, out: &mut Outgoing) {
+        let is_alone =
+            self.requiring.remove(&ticket) && result.is_ok_and(|accepted| accepted.copies < 2);
         let result = result.map(|accepted| accepted.position);
         if let Some(request) = self.orders.remove(&ticket) {
+            out.facts.extend(is_alone.then_some(Fact::OneCopy {
+                order: request.order,
+            }));
+            self.vitals.count_publish(result.err());
             out.answers.push((
                 request,
                 result.map_or_else(Answer::Failed, Answer::Accepted),
@@ -140,8 +166,13 @@ impl Serving {
         result: Result<QueryAnswer, ErrorCode>,
         out: &mut Outgoing,
     ) {
-        self.queries
-            .receive(now, ticket, result, self.mistake, &mut out.facts);
+        self.queries.receive(
+            now,
+            (ticket, result),
+            &self.namespaces,
+            self.mistake,
+            &mut out.facts,
+        );
         self.return_answers(now, out);
     }
 
@@ -207,19 +238,28 @@ impl Serving {
     /// Passes a step of the edge to its workers, or to the filter.
     pub(super) fn step(&mut self, now: Timestamp, key: ChannelKey, step: Step, out: &mut Outgoing) {
         record_arrivals(&key, &step, out);
+        if let Step::Gap { gap, kept, .. } = &step {
+            let is_ahead = kept
+                .as_ref()
+                .is_some_and(|kept| kept.publication.offset > gap.latest.offset);
+            out.facts
+                .extend(is_ahead.then_some(Fact::Reached(Case::RetainedAhead)));
+            let is_fed = key.app == proto::mastodon::app();
+            self.vitals.count_gap(gap.reason, is_fed);
+            out.facts
+                .extend(is_fed.then_some(Fact::Mastodon(MastodonFact::Gap {
+                    gateway: self.number,
+                })));
+        }
         if let Step::Deliver {
             epoch, publication, ..
         } = &step
         {
             let (epoch, offset) = (*epoch, publication.offset);
             let at = Position { epoch, offset };
-            let fact = match publication.body {
-                Body::Clear => Some(HistoryFact::ClearDelivered(self.number, at)),
-                Body::Member(_) | Body::Branch(_) if is_traced(&key) => {
-                    Some(HistoryFact::EntryDelivered(self.number, at, offset))
-                }
-                _ => None,
-            };
+            let fact = publication
+                .is_clear()
+                .then_some(HistoryFact::ClearDelivered(self.number, at));
             out.facts.extend(fact.map(|fact| fact.of(channel_of(&key))));
         }
         let workers = step.workers();

@@ -4,17 +4,17 @@
 //!
 //! A gap may be announced only for what has left the history. Otherwise an implementation
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
-//! whose cursors stay behind joins and leaves. A gap is allowed if an expired branch, join or leave
-//! directly follows the client's last message, and its gateway has not received that entry since.
+//! whose cursors stay behind joins and leaves.
 
 use std::collections::HashMap;
 
-use proto::position::{Gap, GapReason, Offset, Position};
+use proto::namespace::HistoryLimits;
+use proto::position::{Gap, GapReason, Position};
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
+use crate::coverage::Case;
 use crate::trace::{Answer, Channel, Connection, Fact, HistoryFact, Order, Protocol, Trace};
-use crate::workload::kept_by_all;
 
 /// How much faster than real time the clock of an owner may be, in percent.
 const CLOCKS_PERCENT: u32 = 3;
@@ -29,10 +29,8 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
     let mut cleared = HashMap::new();
-    let mut others = OtherEntries::default();
     let centrifuge = trace.connections_of(Protocol::Centrifuge);
     for (entry, fact) in trace.facts() {
-        others.track(entry, fact);
         match fact {
             Fact::Published {
                 channel,
@@ -76,19 +74,18 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 let now = trace.entries[entry].at;
                 let before = positions.get(&(*connection, *channel));
-                let needless = before.is_some_and(|(at, since)| {
+                let needless = before.is_some_and(|(at, _)| {
                     let missed = Position {
                         epoch: at.epoch,
                         offset: at.offset.next(),
                     };
-                    let is_behind =
-                        trace.attached_behind.contains(since) && !centrifuge.contains(connection);
-                    let lacked = others.oldest_lacked(trace, *connection, (*at, *since), is_behind);
-                    let missed_at = placed_at
-                        .get(&missed)
-                        .map(|at| lacked.unwrap_or(*at).min(*at));
-                    cleared.get(&at.epoch) < Some(&at.offset)
-                        && is_kept(*channel, *at, gap, missed_at, now)
+                    let (limits, missed_at) = (
+                        trace.rules.of(*channel).kept_by_all(),
+                        placed_at.get(&missed).copied(),
+                    );
+                    is_kept(&limits, *at, gap, missed_at, now)
+                        && !(cleared.get(&at.epoch) >= Some(&at.offset)
+                            && trace.count(Case::ExcusedCleared))
                 });
                 if needless {
                     return broken(
@@ -104,69 +101,10 @@ pub fn check(trace: &Trace) -> Verdict {
     Ok(())
 }
 
-/// The joins, leaves and branches, by the position of the message before them.
-#[derive(Default)]
-struct OtherEntries {
-    gateways: HashMap<Connection, u8>,
-    /// Their offsets, and their indices in the trace.
-    member_changes: HashMap<Position, Vec<(Offset, usize)>>,
-    /// The index in the trace at which a gateway has passed one to its workers.
-    delivered: HashMap<(u8, Position, Offset), usize>,
-}
-
-impl OtherEntries {
-    fn track(&mut self, entry: usize, fact: &Fact) {
-        match *fact {
-            Fact::Connected {
-                connection,
-                gateway,
-                ..
-            } => {
-                self.gateways.insert(connection, gateway);
-            }
-            Fact::History(_, HistoryFact::MemberChanged(after, offset)) => {
-                let changes = self.member_changes.entry(after).or_default();
-                changes.push((offset, entry));
-            }
-            Fact::History(_, HistoryFact::EntryDelivered(gateway, after, offset)) => {
-                self.delivered.insert((gateway, after, offset), entry);
-            }
-            _ => {}
-        }
-    }
-
-    /// When the oldest one that a subscription lacks began to age. `is_behind`: the subscription
-    /// has begun before a join or leave that the owner already had.
-    fn oldest_lacked(
-        &self,
-        trace: &Trace,
-        connection: Connection,
-        (at, since): (Position, usize),
-        is_behind: bool,
-    ) -> Option<Moment> {
-        let changes = self.member_changes.get(&at).into_iter().flatten();
-        let earlier = changes
-            .clone()
-            .rfind(|(_, entry)| is_behind && *entry < since);
-        let delivered = |offset: Offset| {
-            self.delivered
-                .get(&(*self.gateways.get(&connection)?, at, offset))
-        };
-        changes
-            .filter(|(_, entry)| *entry > since)
-            .chain(earlier)
-            .map(|(offset, entry)| (*offset, trace.aging_since(*entry)))
-            .chain(trace.branched.get(&at).into_iter().flatten().copied())
-            .filter(|(offset, _)| delivered(*offset) < Some(&since))
-            .map(|(_, made)| made)
-            .min()
-    }
-}
-
 /// Whether the owner must still have the publications after `at`, although `gap` says
 /// that they have left the history.
 fn is_kept(
-    channel: Channel,
+    limits: &HistoryLimits,
     at: Position,
     gap: &Gap,
     missed_at: Option<Moment>,
@@ -175,7 +113,6 @@ fn is_kept(
     if gap.reason != GapReason::Expired || gap.latest.epoch != at.epoch {
         return false;
     }
-    let limits = kept_by_all(channel);
     let missed = gap.latest.offset.0.saturating_sub(at.offset.0);
     let is_young = missed_at
         .is_some_and(|missed_at| now.since(missed_at) < limits.age * (100 - CLOCKS_PERCENT) / 100);
@@ -278,7 +215,7 @@ mod tests {
             let gap = [gap(1, u64::from(count)), Fact::Settled];
             check(&Trace::of(begin.into_iter().chain(published).chain(gap)))
         };
-        let limit = kept_by_all(0).publications;
+        let limit = HistoryLimits::default().publications;
         assert_eq!(many(limit + 1), Ok(()));
         assert_eq!(many(limit).unwrap_err().entry, limit as usize + 2);
         let aged = [
@@ -288,36 +225,6 @@ mod tests {
             (400_000, gap(1, 1)),
         ];
         assert_eq!(check(&Trace::timed(aged)), Ok(()));
-    }
-
-    #[test]
-    fn only_an_expired_leave_that_the_gateway_lacks_explains_a_gap() {
-        let Fact::Attached { position, .. } = attached(1, 0) else {
-            panic!("it is attached")
-        };
-        let connected = Fact::Connected {
-            connection: 1,
-            gateway: 0,
-            protocol: Protocol::Pusher,
-        };
-        let with_leave_at = |ms, receiver| {
-            let received = HistoryFact::EntryDelivered(receiver, position, Offset(1));
-            let mut facts = [
-                (1, connected),
-                (10, subscribed()),
-                (11, attached(1, 0)),
-                (ms, HistoryFact::MemberChanged(position, Offset(1)).of(0)),
-                (ms, received.of(0)),
-                (400_000, published(1, 1, 1)),
-                (400_001, gap(1, 1)),
-            ];
-            facts.sort_by_key(|(ms, _)| *ms);
-            check(&Trace::timed(facts))
-        };
-        assert_eq!(with_leave_at(12, 1), Ok(()));
-        assert!(with_leave_at(12, 0).is_err());
-        assert!(with_leave_at(9, 1).is_err());
-        assert!(with_leave_at(399_000, 1).is_err());
     }
 
     #[test]

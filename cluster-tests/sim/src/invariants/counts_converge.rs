@@ -47,16 +47,17 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 count,
             } => {
-                counts = true;
+                counts |= !trace.rules.of(*channel).counts_members;
                 if let Some(known) = known.get_mut(&(*channel, *connection)) {
                     *known = Some(*count);
                 }
             }
-            Fact::Settled if counts => {
+            Fact::Settled => {
                 for ((channel, connection), count) in &known {
                     let of = known.range((*channel, 0)..=(*channel, Connection::MAX));
                     let right = of.count() as u32;
-                    if *count != Some(right) && !uninformed.contains(connection) {
+                    let is_counted = counts || trace.rules.of(*channel).counts_members;
+                    if is_counted && *count != Some(right) && !uninformed.contains(connection) {
                         let what = format!(
                             "channel {channel} has {right} subscribers, and connection {connection} knows {count:?}"
                         );

@@ -2,11 +2,12 @@
 //! they agree again within 10 s. This is checked after the faults have ended, and between
 //! faults if there is enough time without any.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
+use crate::coverage::Case;
 use crate::trace::{Channel, Fact, Process, Trace};
 
 /// Longest time that a difference may last.
@@ -16,13 +17,17 @@ const SLACK: Duration = Duration::from_millis(500);
 /// More time for the cluster to give shards back to a node that has just started.
 const AGREEMENT: Duration = Duration::from_secs(3);
 
+/// How long the gateways may take to follow a planned move.
+const MOVE: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 struct Checker {
-    differs: HashMap<(u8, Channel), Moment>,
+    differs: BTreeMap<(u8, Channel), Moment>,
     faults: usize,
     known: BTreeSet<Process>,
     running: BTreeSet<Process>,
     calm_since: Moment,
+    moved_at: Option<Moment>,
 }
 
 impl Checker {
@@ -74,8 +79,19 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::Ended { process } => {
                 checker.running.remove(process);
             }
+            Fact::Row {
+                change: Case::ShardMoved,
+                ..
+            } => checker.moved_at = Some(at),
             Fact::Settled => {
-                if let Some((gateway, channel)) = checker.differs.keys().next() {
+                // Shards move to a node ten seconds after its disk has recovered.
+                let moves = checker
+                    .moved_at
+                    .is_some_and(|moved_at| at.since(moved_at) < MOVE);
+                let is_old = |(_, since): &(_, &Moment)| {
+                    !(moves && at.since(**since) < MOVE && trace.count(Case::ExcusedMovingShard))
+                };
+                if let Some(((gateway, channel), _)) = checker.differs.iter().find(is_old) {
                     return broken(
                         entry,
                         format!("g{gateway} and the owner of channel {channel} still disagree"),

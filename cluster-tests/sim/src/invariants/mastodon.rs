@@ -7,6 +7,8 @@ use proto::mastodon::BEGINS_WITHIN;
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
+use crate::coverage::Case;
+use crate::faults::{Fault, Harm};
 use crate::instance::{Account, Post, Timeline};
 use crate::trace::{Connection, Fact, MastodonFact, Trace};
 
@@ -107,6 +109,33 @@ pub fn loss_ends_connection(trace: &Trace) -> Verdict {
     Ok(())
 }
 
+/// No timeline has a gap as long as shards only move as planned.
+pub fn moves_lose_no_event(trace: &Trace) -> Verdict {
+    const PLANNED: [Case; 5] = [
+        Case::FirstOwner,
+        Case::StandbyAdded,
+        Case::StandbyDropped,
+        Case::OwnerConfirmed,
+        Case::ShardMoved,
+    ];
+    for (entry, fact) in trace.facts() {
+        match *fact {
+            Fact::Begins(Fault::RedisCut(_)) => break,
+            Fact::Row { change, .. } if !PLANNED.contains(&change) => break,
+            Fact::Begins(fault)
+                if fault.harm() != Harm::None && !matches!(fault, Fault::Restart(_)) =>
+            {
+                break;
+            }
+            Fact::Mastodon(MastodonFact::Gap { .. }) => {
+                return broken(entry, format!("{fact}, although nothing has failed"));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 type StreamId = (Connection, Timeline);
 /// A moment, and the last post before it.
 type Mark = (Moment, Option<Post>);
@@ -189,7 +218,7 @@ impl Streams {
                     stream.received.insert(post);
                 }
             }
-            MastodonFact::RedisLost { .. } => {}
+            MastodonFact::Gap { .. } => {}
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{Verdict, broken};
 use crate::clock::Moment;
+use crate::coverage::Case;
 use crate::trace::{Fact, Trace};
 
 /// How long a node may exceed its budget with history: a second, and the time between reports.
@@ -37,7 +38,9 @@ pub fn within_budget(trace: &Trace) -> Verdict {
         let Fact::Memory { node, sample } = fact else {
             continue;
         };
-        if sample.pinned > sample.budget && !sample.is_disturbed {
+        if sample.pinned > sample.budget
+            && !(sample.is_disturbed && trace.count(Case::ExcusedTakenShards))
+        {
             return broken(
                 entry,
                 format!("n{node} has pinned more than its budget: {sample:?}"),

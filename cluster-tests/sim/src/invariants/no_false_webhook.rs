@@ -1,4 +1,5 @@
-//! No channel is reported as vacated while it has an acknowledged subscriber, and no user as
+//! No channel is reported as vacated while it has an acknowledged subscriber at a gateway that the
+//! nodes hear, and no user as
 //! removed who was present all the time.
 
 use std::collections::BTreeMap;
@@ -6,6 +7,7 @@ use std::collections::BTreeMap;
 use super::one_leave_per_lost_member::Silences;
 use super::rooms::Rooms;
 use super::{Verdict, broken};
+use crate::coverage::Case;
 use crate::trace::{Fact, Hook, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
@@ -18,8 +20,10 @@ pub fn check(trace: &Trace) -> Verdict {
         let Fact::HookDecided { channel, hook } = *fact else {
             continue;
         };
+        let is_heard =
+            |gateway| !(silences.hide(now, gateway) && trace.count(Case::ExcusedSilentGateway));
         match hook {
-            Hook::Vacated if rooms.is_surely_occupied(channel) => {
+            Hook::Vacated if rooms.is_surely_occupied(channel, is_heard) => {
                 return broken(
                     entry,
                     format!("channel {channel} is vacated, but has a subscriber"),

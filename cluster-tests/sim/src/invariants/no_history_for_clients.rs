@@ -5,23 +5,22 @@ use std::collections::{HashMap, HashSet};
 
 use super::subscriptions::Subscriptions;
 use super::{Verdict, broken};
-use crate::trace::{Fact, HistoryFact, Trace};
+use crate::trace::{Fact, Protocol, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut subscriptions = Subscriptions::default();
-    let mut closed = Vec::new();
-    let mut awaiting_gap = HashSet::new();
+    let is_closed = |channel| trace.rules.of(channel).is_closed;
+    let (mut awaiting_gap, mut streams) = (HashSet::new(), HashSet::new());
     let mut first_deliveries = HashMap::new();
     for (entry, fact) in trace.facts() {
         let now = trace.entries[entry].at;
         subscriptions.see(now, fact);
         match *fact {
-            Fact::History(channel, HistoryFact::ClosedToClients) => closed.push(channel),
             Fact::Subscribed {
                 connection,
                 channel,
                 cursor: Some(_),
-            } if closed.contains(&channel) => {
+            } if is_closed(channel) => {
                 awaiting_gap.insert((connection, channel));
             }
             Fact::Gap {
@@ -35,7 +34,19 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 awaiting_gap.remove(&(connection, channel));
             }
+            Fact::Connected {
+                connection,
+                protocol: Protocol::EventStream,
+                ..
+            } => drop(streams.insert(connection)),
+            // The id of an event repeats the cursors of the channels that have not begun.
+            Fact::Attached { connection, .. } if streams.contains(&connection) => {}
             Fact::Attached {
+                connection,
+                channel,
+                ..
+            }
+            | Fact::Delivered {
                 connection,
                 channel,
                 ..
@@ -50,7 +61,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 position,
                 ..
-            } if closed.contains(&channel) => {
+            } if is_closed(channel) => {
                 if let Some(beginning) = subscriptions.beginning(connection, channel)
                     && beginning.is_after(
                         *first_deliveries
@@ -72,7 +83,11 @@ mod tests {
     use super::super::testing::{at, attached, broken_at, delivered, gap, subscribed};
     use super::*;
 
-    const CLOSED: Fact = Fact::History(0, HistoryFact::ClosedToClients);
+    fn closed(facts: impl IntoIterator<Item = (u64, Fact)>) -> Option<usize> {
+        let mut trace = Trace::timed(facts);
+        trace.rules.0[0].is_closed = true;
+        check(&trace).err().map(|broken| broken.entry)
+    }
 
     #[test]
     fn a_cursor_without_a_gap_is_a_violation() {
@@ -83,19 +98,15 @@ mod tests {
         };
         assert_eq!(broken_at(check, [resumes, attached(1, 2)]), None);
         assert_eq!(
-            broken_at(check, [CLOSED, resumes, gap(1, 2), attached(1, 2)]),
+            closed((0..).zip([resumes, gap(1, 2), attached(1, 2)])),
             None
         );
-        assert_eq!(broken_at(check, [CLOSED, resumes, attached(1, 2)]), Some(2));
+        assert_eq!(closed((0..).zip([resumes, attached(1, 2)])), Some(1));
     }
 
     #[test]
     fn a_message_from_before_the_subscription_is_a_violation() {
         let visit = |ms| [(ms, subscribed()), (ms, delivered(1, 1, 7))];
-        let facts = [(0, CLOSED)]
-            .into_iter()
-            .chain(visit(0))
-            .chain(visit(2_000));
-        assert_eq!(check(&Trace::timed(facts)).unwrap_err().entry, 4);
+        assert_eq!(closed(visit(0).into_iter().chain(visit(2_000))), Some(3));
     }
 }

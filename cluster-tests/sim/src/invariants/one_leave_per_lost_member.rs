@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::rooms::Rooms;
 use super::{Verdict, broken};
 use crate::clock::Moment;
+use crate::coverage::Case;
 use crate::faults::Fault;
 use crate::trace::{Fact, Process, Trace};
 
@@ -110,14 +111,15 @@ pub fn check(trace: &Trace) -> Verdict {
                 // gateway may also send late that a user has joined and left.
                 let hidden = |gateway| silences.hide(now, gateway);
                 if rooms.is_only_at(channel, user, hidden) {
+                    if rooms.users(channel) >> user & 1 == 1 {
+                        trace.count(Case::ExcusedSilentGateway);
+                    }
                     rooms.see(fact);
                     continue;
                 }
                 let absences = rooms.absences.get(&(channel, user)).copied();
                 let notified = member.went.get(&user).copied().unwrap_or_default();
-                // A gateway that was declared gone is one more reason for its users to
-                // leave.
-                if notified >= absences.unwrap_or_default() + rooms.gone {
+                if notified >= absences.unwrap_or_default() {
                     let what = format!(
                         "connection {connection} was notified that user {user} left, who was present all the time"
                     );
@@ -162,13 +164,6 @@ mod tests {
     fn a_leave_of_a_present_user_is_noticed() {
         let early = [enters(1, 0), enters(2, 1), entered(1, 0b11), went(1, 1)];
         assert_eq!(judged(&early), Some(3));
-        let over = Fact::Gone {
-            gateway: 0,
-            incarnation: 1,
-            needlessly: false,
-        };
-        let declared = [&early[..3], &[over, went(1, 1)]].concat();
-        assert_eq!(judged(&declared), None);
     }
 
     /// While a gateway counts as gone, a user has only the connections at other gateways.
@@ -195,7 +190,7 @@ mod tests {
             enters(3, 1),
             entered(3, 0b11),
         ];
-        let again = [over, went(3, 0), came(3, 0), exits(2), went(3, 0)];
+        let again = [over, exits(2), went(3, 0)];
         assert_eq!(judged(&[&there[..], &again].concat()), None);
         let never_lost = [went(3, 0)];
         let other = [&there[..], &[exits(2)], &never_lost].concat();

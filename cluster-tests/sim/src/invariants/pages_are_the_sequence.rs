@@ -7,16 +7,26 @@ use std::collections::HashMap;
 use proto::position::{Offset, Position};
 
 use super::{Verdict, broken};
+use crate::coverage::Case;
 use crate::trace::{Fact, HistoryFact, Page, Trace};
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut published = HashMap::new();
-    let mut messages = Vec::new();
+    let (mut messages, mut is_truncated) = (Vec::new(), false);
     for (entry, fact) in trace.facts() {
         match *fact {
             Fact::Published {
                 position, order, ..
             } => drop(published.insert(position, (order, entry))),
+            // The rest of a log that has lost its end has an epoch of its own, and a gap follows it.
+            Fact::History(_, HistoryFact::Message(position, order))
+                if position.epoch.is_truncated() =>
+            {
+                if !published.values().any(|(released, _)| *released == order) {
+                    return broken(entry, format!("no owner has released order {order}"));
+                }
+                is_truncated = trace.count(Case::PageOfTruncatedLog);
+            }
             Fact::History(_, HistoryFact::Message(position, order)) => {
                 if published.get(&position).map(|(order, _)| *order) != Some(order) {
                     return broken(
@@ -31,7 +41,12 @@ pub fn check(trace: &Trace) -> Verdict {
                 if later.is_some_and(|(_, at)| *at < page.requested_at) {
                     return broken(entry, "the page is older than its request");
                 }
-                if !is_seamless(&page, &messages) {
+                let borders = page.start.iter().chain(&page.next);
+                let has_gap = std::mem::take(&mut is_truncated)
+                    || borders
+                        .into_iter()
+                        .any(|border| border.epoch.is_truncated());
+                if !has_gap && !is_seamless(&page, &messages) {
                     return broken(entry, "the page leaves out or repeats a message");
                 }
                 messages.clear();

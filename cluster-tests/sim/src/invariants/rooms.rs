@@ -155,13 +155,29 @@ impl Rooms {
         self.users(channel) != 0 || self.subscribers.keys().any(|(of, _)| *of == channel)
     }
 
-    /// Whether any client has an acknowledged subscription.
-    pub(super) fn is_surely_occupied(&self, channel: Channel) -> bool {
-        self.of(channel).any(|member| member.view.is_some())
-            || self
-                .subscribers
+    /// Whether any client at one of these gateways has an acknowledged subscription.
+    pub(super) fn is_surely_occupied(
+        &self,
+        channel: Channel,
+        gateways: impl Fn(u8) -> bool,
+    ) -> bool {
+        let members = self
+            .members
+            .iter()
+            .map(|(key, member)| (key, member.view.is_some()));
+        let mut all = members.chain(
+            self.subscribers
                 .iter()
-                .any(|((of, _), is_acknowledged)| *of == channel && *is_acknowledged)
+                .map(|(key, is_acknowledged)| (key, *is_acknowledged)),
+        );
+        all.any(|((of, connection), is_acknowledged)| {
+            *of == channel
+                && is_acknowledged
+                && self
+                    .at
+                    .get(connection)
+                    .is_none_or(|gateway| gateways(*gateway))
+        })
     }
 
     /// The users that are really present.

@@ -1,19 +1,23 @@
 //! Each event that an owner has decided reaches the endpoint at least once, in the order of its
 //! channel. In the end the endpoint knows which channels are occupied, and by which users.
 //!
-//! A shard that starts empty, or from a log without its end, has lost jobs.
+//! A shard that starts empty, or from a log without its end, has lost jobs. Without durable
+//! channels nothing waits for the log, so a shard that continues from it may lack the last jobs, and
+//! its knowledge of what the endpoint has received.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::rooms::Rooms;
 use super::{Verdict, broken};
+use crate::coverage::Case;
+use crate::rules::Ack;
 use crate::trace::{Channel, Fact, Hook, Trace, Users};
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut rooms = Rooms::default();
     let mut owed: BTreeMap<Channel, VecDeque<Hook>> = BTreeMap::new();
     let mut known: BTreeMap<Channel, (bool, Users)> = BTreeMap::new();
-    let mut emptied = BTreeSet::new();
+    let (mut emptied, mut outdated) = (BTreeSet::new(), BTreeSet::new());
     for (entry, fact) in trace.facts() {
         rooms.see(fact);
         match *fact {
@@ -29,11 +33,19 @@ pub fn check(trace: &Trace) -> Verdict {
                     Hook::Removed(user) => *users &= !(1 << user),
                 }
             }
-            Fact::StartedEmpty { shard, .. } => {
-                let lost = owed.extract_if(.., |channel, _| {
-                    trace.shards[usize::from(*channel)] == shard
-                });
-                emptied.extend(lost.map(|(channel, _)| channel));
+            Fact::StartedPartial { .. } if trace.rules.has(Ack::Disk) => {}
+            Fact::StartedEmpty { shard, .. } | Fact::StartedPartial { shard, .. } => {
+                let is_of_shard =
+                    |channel: &Channel, _: &mut _| trace.shards[usize::from(*channel)] == shard;
+                for (channel, jobs) in owed.extract_if(.., is_of_shard) {
+                    emptied.insert(channel);
+                    if matches!(fact, Fact::StartedPartial { .. }) {
+                        outdated.insert(channel);
+                    }
+                    if !jobs.is_empty() {
+                        trace.count(Case::ExcusedLostJobs);
+                    }
+                }
             }
             Fact::End if !owed.is_empty() => {
                 for channel in 0..=Channel::MAX {
@@ -48,7 +60,9 @@ pub fn check(trace: &Trace) -> Verdict {
                     if emptied.contains(&channel) {
                         told = (told.0 && real.0, told.1 & real.1);
                     }
-                    if told != real {
+                    if told != real
+                        && !(outdated.contains(&channel) && trace.count(Case::ExcusedLostJobs))
+                    {
                         return broken(
                             entry,
                             format!(

@@ -22,6 +22,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
 use super::{Mistake, NodeMistake};
+use crate::rules::Ack;
 use crate::trace::Trace;
 use crate::workload;
 
@@ -110,7 +111,9 @@ impl NodeMistake {
             let known = self.mentioned.values().filter(is_in);
             let is_here = trace.shards[usize::from(channel)] == succession.tenure.shard.0;
             let last = known.max_by_key(|position| trace.head(position.epoch).1);
-            if let Some(position) = last.filter(|_| is_here && workload::is_alone(channel)) {
+            if let Some(position) =
+                last.filter(|_| is_here && trace.rules.of(channel).ack == Ack::Owner)
+            {
                 shard.replay(
                     now,
                     Record::Create {

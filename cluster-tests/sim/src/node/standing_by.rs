@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use node_core::cluster::Cluster;
 use node_core::cluster::agreed::Agreed;
 use node_core::cluster::lease::{Grant, RENEW_PACE};
 use node_core::cluster::placement::Targets;
@@ -20,7 +19,7 @@ use proto::shard::ShardId;
 use proto::time::{Timestamp, UnixTime};
 
 use super::inheriting::{Inheritance, note_records};
-use super::{Node, Outgoing, WORKERS};
+use super::{Node, Outgoing, WORKERS, Worker};
 use crate::mistakes::Mistake;
 use crate::trace::{Fact, Process, Trace};
 use crate::workload::{self, order_of};
@@ -39,10 +38,8 @@ impl Node {
         self.run(now, trace, out);
     }
 
-    /// Checks the other nodes, and asks for a lease. Returns the number of the renewal.
-    pub fn tick_membership(&mut self, now: Timestamp, cluster: &Cluster) -> Option<u64> {
-        self.beats.observe(now, cluster);
-        self.table.tidy(now, cluster);
+    /// Asks for a lease, if it is time. Returns the number of the renewal.
+    pub fn renew(&mut self, now: Timestamp) -> Option<u64> {
         let is_soon = self.renewed_at.is_some_and(|at| now.since(at) < RENEW_PACE);
         if is_soon {
             return None;
@@ -136,10 +133,29 @@ impl Node {
         self.run(now, trace, out);
     }
 
-    /// Sets the wanted standbys of a shard.
-    pub fn want(&mut self, shard: ShardId, standbys: Vec<NodeRef>) {
-        let worker = &mut self.workers[usize::from(shard.0) % WORKERS];
-        worker.mail.push_back(vec![Input::Want { shard, standbys }]);
+    /// The workers give their shards the planned standbys, as far as these have room.
+    pub fn recruit(
+        &mut self,
+        now: Timestamp,
+        targets: &Targets,
+        trace: &mut Trace,
+        out: &mut Outgoing,
+    ) {
+        // A worker receives the targets together with the rows for which they were computed.
+        let is_current = |worker: &&mut Worker| {
+            !worker.is_paused && !self.workers_lag && worker.agreed.is_none()
+        };
+        for worker in self.workers.iter_mut().filter(is_current) {
+            worker.recruiter.plan(now, &worker.shards, targets);
+        }
+        self.run(now, trace, out);
+    }
+
+    /// Whether its shards wait for a lease.
+    pub fn lacks_lease(&self, now: Timestamp) -> bool {
+        self.workers
+            .iter()
+            .any(|worker| worker.shards.missing_lease(now).is_some())
     }
 
     /// The shards for which the node could act as the owner now.
@@ -148,14 +164,6 @@ impl Node {
         let awake = awake.filter(|worker| !worker.is_paused && worker.agreed.is_none());
         let acting = awake.flat_map(move |worker| worker.shards.acting(now));
         acting.map(|(shard, _)| shard)
-    }
-
-    /// Shards of this node whose standbys differ from the plan, with the planned ones.
-    pub fn wanted_standbys(&self, targets: &Targets) -> Vec<(ShardId, Vec<NodeRef>)> {
-        let workers = self.workers.iter();
-        workers
-            .flat_map(|worker| worker.shards.wanted_standbys(targets))
-            .collect()
     }
 
     /// The tasks that act as owners read their clocks before everything else.
@@ -228,11 +236,18 @@ impl Node {
                 replicas::Effect::Begin(mut succession) => {
                     self.mistake.begin(now, &mut succession, trace);
                     let shard = succession.tenure.shard;
+                    if succession.is_partial {
+                        out.partial_shards += 1;
+                        trace.add(Fact::StartedPartial {
+                            shard: shard.0,
+                            fence: succession.tenure.fence.0,
+                        });
+                    }
                     let inherited = succession
                         .shard
                         .as_ref()
                         .map(|state| Inheritance::of(state, trace));
-                    match (inherited, &mut self.log) {
+                    match (inherited, self.log.as_mut().filter(|log| log.is_awaited)) {
                         (Some(inherited), Some(log)) => drop(
                             log.inherited
                                 .insert((shard, succession.tenure.fence), inherited),
@@ -330,7 +345,8 @@ impl Node {
                 let proposal = self.mistake.recruited(&self.agreed, &to, &part);
                 out.proposals.extend(proposal);
                 self.fan_out(now, &part, trace);
-                if self.mistake.is(Mistake::Unconfirmed) {
+                // A dismissal has no number, and no standby confirms it.
+                if self.mistake.is(Mistake::Unconfirmed) && part.first > 0 {
                     let confirmed = pairs::Confirmation {
                         shard: part.shard,
                         fence: part.fence,

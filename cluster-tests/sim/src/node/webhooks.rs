@@ -9,7 +9,7 @@ use node_core::serving::shards;
 use node_core::webhooks::dispatcher::{Dispatcher, Effect, Input};
 use node_core::webhooks::endpoints::Endpoints;
 use node_core::webhooks::{ChannelEvent, Event, Offer};
-use proto::catalog::{Catalog, Entry};
+use proto::catalog::{Catalog, Change, Entry};
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 use proto::webhook::{self, Endpoint, Kind, Response};
@@ -17,7 +17,6 @@ use proto::webhook::{self, Endpoint, Kind, Response};
 use crate::random::Random;
 use crate::trace::{Channel, Fact, Hook, Trace};
 use crate::workload::channel_of;
-use crate::world::FAULTS_END;
 
 #[derive(Debug)]
 pub(super) struct Webhooks {
@@ -30,7 +29,9 @@ pub(super) struct Webhooks {
 
 impl Webhooks {
     pub(super) fn new(seed: u64) -> Self {
-        let endpoints = Arc::new(Endpoints::of(&catalog()));
+        let mut catalog = Catalog::default();
+        catalog.apply(stored_app());
+        let endpoints = Arc::new(Endpoints::of(&catalog));
         Self {
             mail: vec![(Timestamp(0), Input::Endpoints(Arc::clone(&endpoints)))],
             endpoints,
@@ -72,7 +73,7 @@ impl Webhooks {
                 }
                 Effect::Lost { loss, .. } => panic!("a job was given up: {loss:?}"),
                 Effect::Send(request) => {
-                    let fails = trace.now() < FAULTS_END && self.random.chance(100);
+                    let fails = trace.now() < trace.faults_end && self.random.chance(100);
                     // A request can also fail after the endpoint has processed it.
                     if !fails || self.random.chance(500) {
                         for (channel, hook) in request.events.iter().map(|event| hook(event)) {
@@ -105,7 +106,8 @@ fn hook(event: &Event) -> (Channel, Hook) {
     (channel_of(&event.key), hook)
 }
 
-fn catalog() -> Catalog {
+/// The app of the clients with its endpoint, as the first change of a catalog.
+pub(crate) fn stored_app() -> Change {
     let endpoint = Endpoint {
         name: "backend".into(),
         url: "".into(),
@@ -133,9 +135,9 @@ fn catalog() -> Catalog {
         webhooks,
         ..Entry::default()
     };
-    let entries = [("app".parse().expect("a valid id"), entry)].into();
-    Catalog {
-        version: 1,
-        entries,
+    Change {
+        version: 0,
+        id: "app".parse().expect("a valid id"),
+        entry,
     }
 }

@@ -18,6 +18,8 @@ use crate::trace::Trace;
 /// What waits for the disk.
 #[derive(Debug, Default)]
 pub struct Log {
+    /// Whether any channel is durable. Otherwise the log only has webhooks, and no standby waits for it.
+    pub(super) is_awaited: bool,
     /// The entries that no sync has begun with.
     pub next: Group,
     confirmations: Confirmations,
@@ -26,14 +28,48 @@ pub struct Log {
     pub(super) inherited: BTreeMap<(ShardId, Fence), Inheritance>,
 }
 
+impl Log {
+    pub(super) fn new(is_awaited: bool) -> Self {
+        Self {
+            is_awaited,
+            ..Self::default()
+        }
+    }
+}
+
 impl Node {
+    /// Writes the state of all shards, which replaces the earlier log. Returns `false` if a worker
+    /// cannot answer now.
+    pub fn compact(&mut self, now: Timestamp) -> bool {
+        let are_idle = self
+            .workers
+            .iter()
+            .all(|worker| !worker.is_paused && worker.mail.is_empty());
+        let Some(log) = self.log.as_mut().filter(|_| are_idle) else {
+            return false;
+        };
+        for shard in (0..self.map.sharding.count).map(ShardId) {
+            let of_owner = self.workers[usize::from(shard.0) % WORKERS]
+                .shards
+                .durable_state(now, shard);
+            log.next.entries.extend(
+                self.replicas
+                    .durable_state(now, shard)
+                    .into_iter()
+                    .chain(of_owner),
+            );
+        }
+        log.next.compacts = true;
+        true
+    }
+
     /// Writes the new records of replicas.
     pub(super) fn write_replicas(&mut self) {
         let Some(log) = &mut self.log else { return };
         for mut entry in self.replicas.take_unwritten() {
             self.mistake
                 .lose_clears(Mistake::ClearNotWritten, &mut entry.records);
-            log.next.confirmation = Some(log.confirmations.write(entry.shard));
+            log.next.confirmation = log.is_awaited.then(|| log.confirmations.write(entry.shard));
             log.next.entries.push(entry);
         }
     }

@@ -71,6 +71,41 @@ impl fmt::Display for Fact {
             Self::StartedEmpty { shard, fence } => {
                 write!(f, "shard {shard} starts empty under fence {fence}")
             }
+            Self::StartedPartial { shard, fence } => write!(
+                f,
+                "shard {shard} continues from a partial copy under fence {fence}"
+            ),
+            Self::MustServe { order, .. } => write!(f, "order {order} has to be served"),
+            Self::Unprotected { shard } => write!(f, "shard {shard} has had no standby for 10 s"),
+            Self::OneCopy { order } => write!(
+                f,
+                "order {order} is acknowledged without its required standby"
+            ),
+            Self::Status {
+                node,
+                is_served,
+                missed,
+            } => write!(
+                f,
+                "status at n{node}: served {is_served}, missed {missed:?}"
+            ),
+            Self::Reached(case) => write!(f, "{case:?}"),
+            Self::Committed { index, command } => {
+                write!(f, "entry {index} is committed: {command:?}")
+            }
+            Self::Row {
+                shard,
+                change,
+                owner,
+                standbys,
+            } => {
+                write!(f, "row {shard}: {change:?}, at n{owner}")?;
+                standbys
+                    .iter()
+                    .flatten()
+                    .try_for_each(|node| write!(f, " and n{node}"))
+            }
+            Self::Elected { node } => write!(f, "n{node} is elected"),
             Self::Voters { nodes } => {
                 f.write_str("the voters are")?;
                 let mut voters = (0..u128::BITS).filter(|node| (nodes >> node) & 1 == 1);
@@ -80,7 +115,7 @@ impl fmt::Display for Fact {
                 write!(f, "{unserved} shards are not served 5 s after a zone died")
             }
             Self::StandbyIgnored { shard, standby } => {
-                write!(f, "shard {shard} starts empty without n{standby}")
+                write!(f, "shard {shard} loses its state without n{standby}")
             }
             Self::PublishRequested {
                 order,
@@ -275,8 +310,8 @@ impl fmt::Display for Fact {
                 f,
                 "{shards} shards lack a copy beside n{node}, whose disk hangs"
             ),
-            Self::Begins(fault) => write!(f, "--- {fault}"),
-            Self::Ends(fault) => write!(f, "--- over: {fault}"),
+            Self::Begins(fault) => write!(f, "--- {fault:?}"),
+            Self::Ends(fault) => write!(f, "--- over: {fault:?}"),
             Self::Healing => f.write_str("=== no fault is left"),
             Self::Whole => f.write_str("=== every process runs"),
             Self::Unsettled(shards) => {

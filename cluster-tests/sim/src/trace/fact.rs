@@ -7,6 +7,7 @@ use super::{
     SessionFact, User, Users,
 };
 use crate::clock::Moment;
+use crate::coverage::Case;
 use crate::faults::Fault;
 
 /// A fact.
@@ -66,12 +67,45 @@ pub enum Fact {
         /// The publish request.
         order: Order,
     },
-    /// The cluster has decided that a shard starts empty, if the entry applies.
+    /// The cluster has decided that a shard starts empty.
     StartedEmpty {
         /// The shard.
         shard: u16,
         /// The fence.
         fence: u64,
+    },
+    /// A shard continues from a log, which may lack the channels that are not durable.
+    StartedPartial {
+        /// The shard.
+        shard: u16,
+        /// The fence.
+        fence: u64,
+    },
+    /// A fault has lasted for so long that the other processes have to serve this request.
+    MustServe {
+        /// The request.
+        order: Order,
+        /// The gateways without a fault, one bit for each.
+        gateways: u32,
+    },
+    /// A fault has lasted for long, and a shard has no standby although there is a node for it.
+    Unprotected {
+        /// The shard.
+        shard: u16,
+    },
+    /// A publication that requires a standby was acknowledged with one copy.
+    OneCopy {
+        /// The request.
+        order: Order,
+    },
+    /// What `dunlin status` says at a node.
+    Status {
+        /// The node.
+        node: u8,
+        /// Whether it says that everything is served.
+        is_served: bool,
+        /// Whether it says that clients have missed messages.
+        missed: Missed,
     },
     /// The cluster has decided that a shard starts empty, although a running standby has
     /// all of it.
@@ -80,6 +114,31 @@ pub enum Fact {
         shard: u16,
         /// The standby.
         standby: u8,
+    },
+    /// A rare path is taken.
+    Reached(Case),
+    /// An entry of the log is committed.
+    Committed {
+        /// Its index.
+        index: u64,
+        /// Its command.
+        command: Case,
+    },
+    /// The last entry has changed the row of a shard.
+    Row {
+        /// The shard.
+        shard: u16,
+        /// The transition.
+        change: Case,
+        /// The owner.
+        owner: u8,
+        /// The standbys.
+        standbys: [Option<u8>; 2],
+    },
+    /// A node has become the leader.
+    Elected {
+        /// The node.
+        node: u8,
     },
     /// The leader has changed the voters.
     Voters {
@@ -356,6 +415,15 @@ pub enum Fact {
     Settled,
     /// The run has ended.
     End,
+}
+
+/// The answer of status to "Did anyone miss messages?".
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Missed {
+    No,
+    OnlyByChoice,
+    /// Yes, possibly, or it is not known.
+    Other,
 }
 
 /// The memory of a node, in bytes.

@@ -1,24 +1,18 @@
 //! Facts about histories: pages, rewinds and clearing.
 
-use proto::position::{Offset, Position};
+use proto::position::Position;
 
 use super::{Channel, Connection, Order};
 
 /// A fact about the history of one channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryFact {
-    /// Its namespace has `client_history = "none"`.
-    ClosedToClients,
     /// The subscription that follows asks for earlier messages.
     Rewinds(Connection),
     /// A message of the page that follows.
     Message(Position, Order),
     /// A gateway has received a page.
     Page(Page),
-    /// An owner has put a join or a leave with this offset behind the message at this position.
-    MemberChanged(Position, Offset),
-    /// The gateway with this number has passed such an entry, or a branch, to its workers.
-    EntryDelivered(u8, Position, Offset),
     /// An owner has cleared the messages up to this position.
     Cleared(Position),
     /// The backend has received the answer to its request to clear.
@@ -52,8 +46,6 @@ impl HistoryFact {
     pub(super) fn map_positions(&mut self, map: impl Fn(Position) -> Position) {
         match self {
             Self::Message(position, _)
-            | Self::MemberChanged(position, _)
-            | Self::EntryDelivered(_, position, _)
             | Self::Cleared(position)
             | Self::ClearAnswered(position)
             | Self::ClearDelivered(_, position) => *position = map(*position),
@@ -62,7 +54,7 @@ impl HistoryFact {
                 page.next = page.next.map(&map);
                 page.head = map(page.head);
             }
-            Self::ClosedToClients | Self::Rewinds(_) => {}
+            Self::Rewinds(_) => {}
         }
     }
 }

@@ -27,12 +27,6 @@ impl Lineage {
         self.skipped.entry(at.epoch).or_default().push(at.offset);
     }
 
-    /// Whether such an entry directly follows this position.
-    pub(super) fn skips_next(&self, position: Position) -> bool {
-        let skipped = self.skipped.get(&position.epoch);
-        skipped.is_some_and(|skipped| skipped.binary_search(&position.offset.next()).is_ok())
-    }
-
     pub(super) fn plain(&self, mut position: Position) -> Position {
         if let Some(skipped) = self.skipped.get(&position.epoch) {
             position.offset.0 -=

@@ -33,8 +33,8 @@ pub enum MastodonFact {
         timeline: Timeline,
         post: Post,
     },
-    /// A node has lost its connection to Redis.
-    RedisLost { node: u8 },
+    /// A gateway has learnt that events of a timeline may be lost.
+    Gap { gateway: u8 },
 }
 
 impl fmt::Display for MastodonFact {
@@ -69,7 +69,7 @@ impl fmt::Display for MastodonFact {
                 timeline,
                 post,
             } => write!(f, "connection {connection} gets {post} of {timeline:?}"),
-            Self::RedisLost { node } => write!(f, "n{node} loses its connection to Redis"),
+            Self::Gap { gateway } => write!(f, "g{gateway} receives a gap in a timeline"),
         }
     }
 }

@@ -9,7 +9,9 @@ use proto::position::Position;
 use super::{Event, Program, World};
 use crate::client::{Bearer, Command, Handshake};
 use crate::clock::Moment;
+use crate::features::Feature;
 use crate::gateway::{self, Action, ClientInput, PublishRequest};
+use crate::rules::{History, Settings};
 use crate::trace::{Answer, Channel, Connection, Fact, Order};
 use crate::workload::{CHANNELS, Move, Place, ROOMS};
 use crate::{payloads, workload};
@@ -25,20 +27,23 @@ impl World {
             pause.inputs.push_back(input);
             return;
         }
-        let Program::Gateway(gateway) = &mut slot.program else {
-            return;
-        };
         if let ClientInput::Publish(PublishRequest { order, first }, publish) = &input
+            && let Program::Gateway(gateway) = &slot.program
             && gateway.serves()
         {
+            let (gateway, channel) = (gateway.number, workload::channel_of(&publish.key));
             self.trace.add(Fact::PublishRequested {
                 order: *order,
-                gateway: gateway.number,
-                channel: workload::channel_of(&publish.key),
+                gateway,
+                channel,
                 probe: self.is_whole,
                 repeats: (first != order).then_some(*first),
             });
+            self.require_service(*order, gateway, channel);
         }
+        let Program::Gateway(gateway) = &mut self.slots[at].program else {
+            return;
+        };
         gateway.submit(now, input, &mut self.trace, &mut self.gateway_out);
         self.perform_gateway(at);
     }
@@ -50,15 +55,21 @@ impl World {
     }
 
     fn reads_event_stream(&self, client: usize) -> bool {
-        self.features.has_event_streams && client % 3 == 2
+        self.scenario.features.has(Feature::EventStreams) && client % 3 == 2
     }
 
-    fn speaks_centrifuge(&self, client: usize) -> bool {
-        self.features.has_centrifuge && matches!(client % 6, 1 | 3 | 4)
+    /// Whether a gateway knows that the cluster has format 2.
+    pub(super) fn has_format_2(&self, at: usize) -> bool {
+        matches!(&self.slots[at].program, Program::Gateway(gateway) if gateway.has_format_2())
+    }
+
+    /// Such a client speaks Pusher until the upgrade.
+    fn prefers_centrifuge(&self, client: usize) -> bool {
+        self.scenario.features.has(Feature::Centrifuge) && matches!(client % 6, 1 | 3 | 4)
     }
 
     fn has_expiring_tokens(&self, client: usize) -> bool {
-        self.features.has_tokens && client % 4 != 3
+        self.scenario.features.has(Feature::Tokens) && client % 4 != 3
     }
 
     /// The command with which a client subscribes. `None`: a Centrifuge client would get no offsets
@@ -71,11 +82,11 @@ impl World {
     ) -> Option<Command> {
         let channel = workload::channel_of(&key);
         let is_open = !self.is_closed(channel);
-        if self.speaks_centrifuge(client) {
-            let has_offsets = is_open && workload::kept(channel).publications > 0;
+        if self.clients[client].speaks_centrifuge {
+            let has_offsets = is_open && self.scenario.rules.of(channel).history != History::Off;
             return has_offsets.then_some(Command::Subscribe(key, cursor));
         }
-        Some(match self.draw_rewind() {
+        Some(match self.draw_rewind(client) {
             Some(rewind) if is_open && cursor.is_none() => Command::Rewind(key, rewind),
             _ => Command::Subscribe(key, cursor),
         })
@@ -142,13 +153,22 @@ impl World {
 
     /// A client enters or leaves a presence channel.
     pub(super) fn member(&mut self, number: usize) {
-        let next = Moment(self.now.0 + self.of_rooms.between(300_000, 5_000_000));
+        let next = Moment(self.now.0 + self.random.between(300_000, 5_000_000));
         self.schedule(next, Event::Member(number));
-        let room = CHANNELS + self.of_rooms.below(u64::from(ROOMS)) as Channel;
+        let room = CHANNELS + self.random.below(u64::from(ROOMS)) as Channel;
         let (Some(place), None) = (self.clients[number].place, self.healing) else {
             return;
         };
-        if self.clients[number].stalls || self.reads_event_stream(number) {
+        // A Centrifuge client needs a list of members, and offsets.
+        let Settings {
+            counts_members,
+            is_closed,
+            history,
+            ..
+        } = self.scenario.rules.of(room);
+        let is_unfit = self.prefers_centrifuge(number)
+            && (counts_members || is_closed || history == History::Off);
+        if self.clients[number].stalls || self.reads_event_stream(number) || is_unfit {
             return;
         }
         let key = self.channels[usize::from(room)].clone();
@@ -167,13 +187,13 @@ impl World {
     /// the end of a token, or the webhooks about a Centrifuge client, which is a member everywhere.
     pub(super) fn stop_reading(&mut self, number: usize) {
         if self.has_expiring_tokens(number)
-            || self.features.has_webhooks && self.speaks_centrifuge(number)
+            || self.scenario.features.has(Feature::Webhooks) && self.prefers_centrifuge(number)
         {
             return;
         }
-        let next = Moment(self.now.0 + self.of_readers.between(4_000_000, 30_000_000));
+        let next = Moment(self.now.0 + self.random.between(4_000_000, 30_000_000));
         self.schedule(next, Event::Stall(number));
-        let lasts = self.of_readers.between(50_000, 4_000_000);
+        let lasts = self.random.between(50_000, 4_000_000);
         let client = &mut self.clients[number];
         let (Some(place), None) = (client.place, self.healing) else {
             return;
@@ -239,8 +259,10 @@ impl World {
     }
 
     fn connect(&mut self, number: usize, at: usize) {
-        let place = self.new_place(at);
+        let (next, place) = (self.soon(300_000, 6_000_000), self.new_place(at));
+        let speaks_centrifuge = self.prefers_centrifuge(number) && self.has_format_2(at);
         let client = &mut self.clients[number];
+        client.speaks_centrifuge = speaks_centrifuge;
         client.place = Some(place);
         let subscriptions = client.wants.iter().map(|(channel, cursor)| {
             let key = self.channels[usize::from(*channel)].clone();
@@ -259,11 +281,11 @@ impl World {
             subscriptions.sort_by(|(left, _), (right, _)| left.cmp(right));
             let mut channels = self.clients[number].wants.keys();
             let may_rewind = !channels.any(|channel| self.is_closed(*channel));
-            let rewind = self.draw_rewind().filter(|_| may_rewind);
+            let rewind = self.draw_rewind(number).filter(|_| may_rewind);
             let handshake = Handshake::EventStream(subscriptions, rewind, optional_bearer);
             self.act(place, Action::Connect(handshake));
         } else {
-            let handshake = match self.speaks_centrifuge(number) {
+            let handshake = match self.clients[number].speaks_centrifuge {
                 true => Handshake::Centrifuge(bearer),
                 false => Handshake::Pusher(optional_bearer),
             };
@@ -279,7 +301,6 @@ impl World {
             let user = workload::user_of(number);
             self.act(place, Action::Send(Command::Enter(key, user)));
         }
-        let next = self.soon(300_000, 6_000_000);
         self.schedule(next, Event::Client(number));
     }
 
@@ -287,7 +308,7 @@ impl World {
         if self.healing.is_some() {
             return;
         }
-        let next = self.soon(0, 2_000 * self.publish_every_ms);
+        let next = self.soon(0, 2_000 * self.scenario.publish_every_ms);
         self.schedule(next, Event::Publish);
         let channel = workload::published_channel(&mut self.random);
         // Sometimes many at once.
@@ -337,7 +358,9 @@ impl World {
     fn publish_as(&mut self, order: Order, first: Order, channel: Channel, at: usize) {
         let accepted_at = self.slots[at].clock.wall(self.now);
         let key = &self.channels[usize::from(channel)];
-        let content = match self.features.has_bytes_and_tags {
+        let content = match self.scenario.features.has(Feature::BytesAndTags)
+            && (!self.is_whole || self.has_format_2(at))
+        {
             true => payloads::mixed(first),
             false => payloads::text(first),
         };

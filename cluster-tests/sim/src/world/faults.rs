@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use node_core::cluster::Command;
-
 use super::{Event, Program, SUBSCRIPTION, World};
 use crate::faults::Fault;
-use crate::network::BusFaults;
+use crate::network::{BusFaults, LOCAL};
 use crate::trace::{Fact, Process};
 
 impl World {
@@ -14,13 +12,14 @@ impl World {
         let process = self.slots[at].process;
         self.open_faults().any(|fault| match fault {
             Fault::Crash { process: of, .. } => of == process,
-            Fault::Stop(node) => Process::Node(node) == process,
+            Fault::Stop(node) | Fault::Restart(node) => Process::Node(node) == process,
+            Fault::ZoneDeath(zone) => self.scenario.zones.get(at) == Some(&zone),
             _ => false,
         })
     }
 
     pub(super) fn open_faults(&self) -> impl Iterator<Item = Fault> {
-        let windows = self.plan.windows.iter().zip(&self.open);
+        let windows = self.scenario.faults.iter().zip(&self.open);
         windows
             .filter(|(_, open)| **open)
             .map(|(window, _)| window.fault)
@@ -28,7 +27,7 @@ impl World {
 
     pub(super) fn fault(&mut self, window: usize, begins: bool) {
         self.open[window] = begins;
-        let fault = self.plan.windows[window].fault;
+        let fault = self.scenario.faults[window].fault;
         self.trace.add(if begins {
             Fact::Begins(fault)
         } else {
@@ -43,6 +42,7 @@ impl World {
                 let at = self.network.index(process);
                 if begins {
                     self.end(at);
+                    let keeps_disk = keeps_disk || self.needs_vote_of(at);
                     let slot = &mut self.slots[at];
                     slot.clock.set_back(Duration::from_millis(clock_back_ms));
                     if !keeps_disk {
@@ -56,26 +56,25 @@ impl World {
                     self.start(at);
                 }
             }
-            Fault::Drain(node) => {
-                let at = usize::from(node);
-                if !begins {
-                    self.rest(at);
-                    self.end_by_itself(at);
-                } else if let Program::Node(node) = &self.slots[at].program
-                    && self.agreement.leader.is_some()
-                {
-                    let drain = Command::Drain(node.me.clone());
-                    self.decide(drain);
+            Fault::ZoneDeath(zone) => {
+                for node in Vec::from_iter(self.scenario.nodes_in(zone)) {
+                    if begins {
+                        self.end(node.into())
+                    } else {
+                        self.start(node.into())
+                    }
                 }
             }
-            Fault::Stop(node) => {
-                let at = usize::from(node);
-                if begins {
-                    self.rest(at);
-                    self.end(at);
-                } else {
-                    self.start(at);
-                }
+            Fault::Drain(_)
+            | Fault::Stop(_)
+            | Fault::Restart(_)
+            | Fault::Removal(_)
+            | Fault::Upgrade
+            | Fault::Pin(..)
+            | Fault::Move(..)
+            | Fault::AppChange => self.operate(window, begins),
+            Fault::RedisCut(node) if begins => {
+                self.cut_redis(node.into(), self.scenario.faults[window].to)
             }
             Fault::Pause {
                 process, decided, ..
@@ -108,7 +107,7 @@ impl World {
             | Fault::FailingDisk(_)
             | Fault::LostEnd(_)
             | Fault::Flood
-            | Fault::Upgrade => self.change_machines(fault, begins),
+            | Fault::Compaction(_) => self.change_machines(fault, begins),
             Fault::Stall(node, task) => self.stall(usize::from(node), task, begins),
             Fault::BusSplit { second, .. } => self.split_bus(second, begins),
             Fault::BusAway => {
@@ -123,12 +122,13 @@ impl World {
     /// Applies the combined effect of all current faults.
     pub(super) fn apply_faults(&mut self) {
         let mut faults = BusFaults::default();
-        let nodes = self.options.nodes;
+        let nodes = self.scenario.nodes;
         self.network.lines.fill_with(Default::default);
-        self.network.peer_loss = 0;
+        (self.network.peer_loss, self.network.retransmissions) = (0, 0);
         self.network.muffled.fill(false);
         self.network.shared_lost.fill(false);
         self.network.deaf.fill(false);
+        self.network.remote.fill(LOCAL);
         self.subscription_bound = SUBSCRIPTION;
         for from in 0..nodes {
             for to in 0..nodes {
@@ -136,7 +136,7 @@ impl World {
             }
         }
         let mut lags = vec![false; self.nodes()];
-        let mut leaves_lost = vec![false; usize::from(self.options.gateways)];
+        let mut leaves_lost = vec![false; usize::from(self.scenario.gateways)];
         let mut stubborn = vec![false; self.nodes()];
         let mut suspended = false;
         let open: Vec<Fault> = self.open_faults().collect();
@@ -176,7 +176,20 @@ impl World {
                 Fault::PeerLoss(permille) => {
                     self.network.peer_loss = self.network.peer_loss.max(permille);
                 }
-                Fault::PeerCut(from, to) if from != to => self.network.cut(from, to, true),
+                Fault::Retransmissions(permille) => self.network.retransmissions = permille,
+                Fault::PeerCut(from, to) => self.network.cut(from, to, true),
+                Fault::Isolated(node) => {
+                    for other in (0..nodes).filter(|other| *other != node) {
+                        self.network.cut(node, other, true);
+                        self.network.cut(other, node, true);
+                    }
+                }
+                Fault::Far(node, ms) => {
+                    self.network.remote[usize::from(node)].0 += ms.min(60_000) * 1_000
+                }
+                Fault::Narrow(node, kb_per_s) => {
+                    self.network.remote[usize::from(node)].1 = kb_per_s
+                }
                 Fault::Lag(node) => lags[usize::from(node)] = true,
                 Fault::Muffled(node) => {
                     lags[usize::from(node)] = true;
@@ -185,21 +198,7 @@ impl World {
                 Fault::Deaf(node) => self.network.deaf[usize::from(node)] = true,
                 Fault::NoLeader => suspended = true,
                 Fault::SecondLeader(node) => stubborn[usize::from(node)] = true,
-                Fault::PeerCut(..)
-                | Fault::BusSplit { .. }
-                | Fault::Crash { .. }
-                | Fault::Drain(_)
-                | Fault::Stop(_)
-                | Fault::Pause { .. }
-                | Fault::SlowDisk(..)
-                | Fault::HungDisk(_)
-                | Fault::FailingDisk(_)
-                | Fault::LostEnd(_)
-                | Fault::Flood
-                | Fault::Upgrade
-                | Fault::ClockSet(_)
-                | Fault::Stall(..)
-                | Fault::BusAway => {}
+                _ => {}
             }
         }
         self.network.faults = faults;
@@ -221,8 +220,9 @@ impl World {
                 if !std::mem::replace(&mut agreement.believes[node], true) {
                     self.elected(node);
                 }
-            } else if before && !stubborn {
-                agreement.believes[node] = agreement.leader == Some(node as u8);
+            } else if before && !stubborn && agreement.leader != Some(node as u8) {
+                agreement.believes[node] = false;
+                self.slots[node].membership.table.deposed();
             }
         }
     }
@@ -231,7 +231,7 @@ impl World {
         let now = self.timestamp(at);
         let paused = self.slots[at].pause.is_some();
         if let Program::Node(node) = &mut self.slots[at].program {
-            node.stall(task, is_paused);
+            node.stall(now, task, is_paused);
             if !paused {
                 node.run(now, &mut self.trace, &mut self.node_out);
                 self.perform_node(at);

@@ -6,14 +6,14 @@ use proto::position::{Offset, Position};
 
 use super::{Event, World};
 use crate::clock::Moment;
+use crate::features::Feature;
 use crate::gateway::ClientInput;
-use crate::trace::{Channel, HistoryFact};
-use crate::workload::{self, CLOSED};
+use crate::trace::Channel;
+use crate::workload;
 
 impl World {
     pub(super) fn begin_history(&mut self) {
-        if self.features.has_history {
-            self.trace.add(HistoryFact::ClosedToClients.of(CLOSED));
+        if self.scenario.features.has(Feature::History) {
             self.schedule(Moment::ms(1_000), Event::History);
         }
     }
@@ -22,7 +22,7 @@ impl World {
     pub(super) fn use_history(&mut self) {
         let next = self.soon(0, 600_000);
         self.schedule(next, Event::History);
-        let Some(at) = self.open_gateway() else {
+        let Some(at) = self.open_gateway().filter(|at| self.has_format_2(*at)) else {
             return;
         };
         let channel = workload::published_channel(&mut self.random);
@@ -45,23 +45,30 @@ impl World {
 
     /// Whether clients get nothing of the history of a channel.
     pub(super) fn is_closed(&self, channel: Channel) -> bool {
-        self.features.has_history && channel == CLOSED
+        self.scenario.rules.of(channel).is_closed
     }
 
     /// Every second client rewinds, if the world has that.
-    pub(super) fn draw_rewind(&mut self) -> Option<Rewind> {
+    pub(super) fn draw_rewind(&mut self, client: usize) -> Option<Rewind> {
+        let at = self.nodes() + usize::from(self.clients[client].place?.gateway);
         let rewinds = [
             Rewind::Messages(1),
             Rewind::Messages(50),
             Rewind::Seconds(2),
         ];
-        (self.features.has_history && self.random.chance(500)).then(|| *self.random.pick(&rewinds))
+        (self.scenario.features.has(Feature::History)
+            && self.has_format_2(at)
+            && self.random.chance(500))
+        .then(|| *self.random.pick(&rewinds))
     }
 
-    /// Every second cursor for a closed history is an invented, earlier one.
+    /// Every second cursor for a closed history is an invented, earlier one. A few others are
+    /// far ahead.
     pub(super) fn draw_cursor(&mut self, channel: Channel, mut cursor: Position) -> Position {
         if self.is_closed(channel) && self.random.chance(500) {
             cursor.offset = Offset(self.random.below(cursor.offset.0 + 1));
+        } else if self.random.chance(20) {
+            cursor.offset.0 += 1_000_000;
         }
         cursor
     }

@@ -1,12 +1,15 @@
-//! Silent gateways, and what the cluster decides about them.
+//! Compares the decisions of the cluster with what has really happened to nodes and gateways.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use node_core::cluster::gateways::Silence;
-use node_core::cluster::{Cluster, Command};
+use node_core::cluster::detection::Leader;
+use node_core::cluster::{Assignment, AssignmentKind, Cluster, Command, Outcome, Replica, Row};
 use proto::id::{GatewayRef, NodeRef};
+use proto::shard::ShardId;
 
-use super::{Event, Program, World};
+use super::{Program, World};
+use crate::coverage::Case;
 use crate::faults::Fault;
 use crate::trace::{Fact, Process};
 
@@ -15,56 +18,142 @@ use crate::trace::{Fact, Process};
 const BLAMELESS: Duration = Duration::from_secs(6);
 
 impl World {
-    /// A node reports silent gateways to the leader.
-    pub(super) fn report(&mut self, at: usize) {
-        let now = self.timestamp(at);
-        let Program::Node(node) = &mut self.slots[at].program else {
+    /// Records the nodes that have all of a shard which a leader is about to give up.
+    pub(super) fn judge_plan(&mut self, at: usize, cluster: &Cluster, assignments: &[Assignment]) {
+        let (now, slot) = (self.timestamp(at), &self.slots[at]);
+        let beats = slot.membership.true_beats();
+        let leader = Leader {
+            me: slot.raft_id,
+            since: now,
+            voters: &slot.voters,
+        };
+        // A node counts as running if it is only silent because the leader receives no beats, or if
+        // another node receives its beats.
+        let is_seen = |holder: &&NodeRef| {
+            let is_awake =
+                |other: usize| self.slots[other].pause.is_none() && !self.network.muffled[other];
+            self.network.deaf[at] && self.place_of(holder).is_some_and(is_awake)
+                || !beats.is_dead(now, cluster, holder)
+                || beats.reaches_another_voter(now, cluster, leader, holder)
+        };
+        let ignored = assignments.iter().filter_map(|assignment| {
+            let row = cluster
+                .rows()
+                .get(usize::from(assignment.shard.0))?
+                .as_ref()?;
+            let running = row.in_sync().chain([&row.owner]).find(is_seen);
+            let standby = running.and_then(|node| self.place_of(node));
+            let standby = standby.or_else(|| self.saved_copy(cluster, assignment.shard, row))?;
+            Some(Fact::StandbyIgnored {
+                shard: assignment.shard.0,
+                standby: standby as u8,
+            })
+        });
+        for fact in ignored.collect::<Vec<_>>() {
+            self.trace.add(fact);
+        }
+    }
+
+    /// A command is committed that its leader has planned without a majority. The leases may have
+    /// ended only because of that, so no owner that still runs may lose its state.
+    pub(super) fn judge_without_quorum(&mut self, command: &Command) {
+        let Command::Assign(assignments) = command else {
             return;
         };
-        let Some(silence) = node.tick_report(now) else {
-            return;
-        };
-        let me = node.me.clone();
-        for to in 0..self.nodes() {
-            let arrives = to == at || self.network.connected(at as u8, to as u8);
-            if self.agreement.believes[to] && arrives {
-                let at_most = *self.random.pick(&[1_000, 1_000, 1_000, 400_000]);
-                let soon = self.soon(100, at_most);
-                let life = self.slots[to].life;
-                self.schedule(soon, Event::Report(to, life, me.clone(), silence.clone()));
+        for assignment in assignments
+            .iter()
+            .filter(|assignment| assignment.how == AssignmentKind::Fresh)
+        {
+            if let Some(row) =
+                &self.agreement.last().cluster.rows()[usize::from(assignment.shard.0)]
+                && assignment.version == Some(row.version)
+                && let Some(owner) = self.place_of(&row.owner)
+            {
+                self.trace.add(Fact::StandbyIgnored {
+                    shard: assignment.shard.0,
+                    standby: owner as u8,
+                });
             }
         }
     }
 
-    pub(super) fn reported(&mut self, to: usize, life: u32, from: NodeRef, silence: Silence) {
-        let now = self.timestamp(to);
-        let slot = &mut self.slots[to];
-        if slot.life != life || slot.pause.is_some() || !self.agreement.believes[to] {
-            return;
+    /// Records what the last entry has changed.
+    pub(super) fn judge_entry(&mut self, command: &Command, outcome: &Outcome, before: &Cluster) {
+        self.trace.add(Fact::Committed {
+            index: self.agreement.length() as u64,
+            command: Case::of_command(command),
+        });
+        if !matches!(outcome, Outcome::Refused(_)) {
+            self.trace.count(Case::of_command(command));
         }
-        if let Program::Node(node) = &mut slot.program {
-            node.buses.report(now, &from, silence.hears_echo);
-            node.judge.report(now, from, silence);
+        let after = Arc::clone(&self.agreement.last().cluster);
+        if matches!(command, Command::Assign(_)) && before.rows() == after.rows() {
+            self.trace.count(Case::OutdatedAssignment);
+        }
+        for (shard, (old, new)) in (0..)
+            .map(ShardId)
+            .zip(before.rows().iter().zip(after.rows()))
+        {
+            let Some(new) = new.as_ref().filter(|new| old.as_ref() != Some(new)) else {
+                continue;
+            };
+            let case = match old {
+                None => Case::FirstOwner,
+                Some(old) if old.fence != new.fence && new.claimed.is_some() => {
+                    self.judge_claim(shard, old, new)
+                }
+                Some(old) => transition(old, new),
+            };
+            self.trace.count(case);
+            let number = |node: &NodeRef| Process::number_of(&node.id) as u8;
+            let standbys =
+                [0, 1].map(|index| new.standbys.get(index).map(|standby| number(&standby.node)));
+            self.trace.add(Fact::Row {
+                shard: shard.0,
+                change: case,
+                owner: number(&new.owner),
+                standbys,
+            });
+            if matches!(case, Case::FirstOwner | Case::StateLost) {
+                self.trace.add(Fact::StartedEmpty {
+                    shard: shard.0,
+                    fence: new.fence.0,
+                });
+            }
         }
     }
 
-    /// Gateways that a leader declares dead, and nodes that it considers disconnected from
-    /// the bus.
-    pub(super) fn declare_dead(&mut self, at: usize, cluster: &Cluster) -> Vec<Command> {
-        let now = self.timestamp(at);
-        let dead = match &self.slots[at].program {
-            Program::Node(node) => self.out(at, node, cluster).dead,
-            _ => return Vec::new(),
+    /// A claim drops the standbys. One from a log must not drop a standby that has more.
+    fn judge_claim(&mut self, shard: ShardId, old: &Row, new: &Row) -> Case {
+        let at = Process::number_of(&new.owner.id);
+        let saved = self.slots[at].checkpoint.iter().flat_map(|(_, kept)| kept);
+        let is_saved = saved.into_iter().any(|kept| kept.shard == shard);
+        let running = old.in_sync().find_map(|standby| self.place_of(standby));
+        let answers = |other: &usize| {
+            self.slots[*other].pause.is_none() && self.network.connected(at as u8, *other as u8)
         };
-        let Program::Node(node) = &mut self.slots[at].program else {
-            return Vec::new();
-        };
-        let changes = node.buses.changes(now, cluster).into_iter();
-        let changes = changes.map(|(node, hears)| Command::Bus { node, hears });
-        let mut commands: Vec<Command> = changes.collect();
-        let gone = node.judge.gone(now, cluster, || dead);
-        commands.extend((!gone.is_empty()).then_some(Command::GatewaysGone(gone)));
-        commands
+        // Until the owner knows of a standby, it acknowledges with one copy.
+        let known = self
+            .agreement
+            .state(self.slots[at].applied)
+            .cluster
+            .rows()
+            .get(usize::from(shard.0));
+        let is_known = known
+            .and_then(Option::as_ref)
+            .is_some_and(|known| known.version >= old.version);
+        if let Some(standby) = running.filter(|other| !is_saved && is_known && answers(other)) {
+            self.trace.add(Fact::StandbyIgnored {
+                shard: shard.0,
+                standby: standby as u8,
+            });
+        }
+        match (is_saved, running) {
+            (true, None) => Case::CheckpointClaimed,
+            (true, Some(_)) => Case::CheckpointClaimedBesideStandby,
+            (false, None) => Case::LogClaimed,
+            (false, Some(_)) => Case::LogClaimedBesideSilentStandby,
+        }
     }
 
     /// Records which gateways are declared dead, and whether they were running all the
@@ -73,7 +162,7 @@ impl World {
         let Command::GatewaysGone(gateways) = command else {
             return;
         };
-        let gone = std::sync::Arc::clone(self.agreement.last().cluster.gone());
+        let gone = Arc::clone(self.agreement.last().cluster.gone());
         for gateway in gateways.iter().filter(|gateway| !gone.contains(gateway)) {
             let number = gateway.id.as_str()[1..].parse().expect("a number");
             self.trace.add(Fact::Gone {
@@ -107,9 +196,28 @@ impl World {
             Fault::Pause { process: of, .. } | Fault::Crash { process: of, .. } => *of == process,
             _ => false,
         };
-        let mut windows = self.plan.windows.iter();
+        let mut windows = self.scenario.faults.iter();
         let is_excused = windows
             .any(|window| window.from <= self.now && window.to.0 >= from && excuses(&window.fault));
         lives && since.0 < from && !is_excused
+    }
+}
+
+fn transition(old: &Row, new: &Row) -> Case {
+    let restored = |row: &Row| {
+        row.standbys
+            .iter()
+            .filter(|standby| standby.state == Replica::Restored)
+            .count()
+    };
+    match new.fence != old.fence {
+        true if !new.promoted => Case::StateLost,
+        true if !old.is_in_sync(&new.owner) => Case::RestoredStandbyPromoted,
+        true if new.standbys.is_empty() => Case::StandbyPromoted,
+        true => Case::ShardMoved,
+        false if restored(new) > restored(old) => Case::StandbyRestored,
+        false if new.in_sync().any(|standby| !old.is_in_sync(standby)) => Case::StandbyAdded,
+        false if new.standbys.len() < old.standbys.len() => Case::StandbyDropped,
+        false => Case::OwnerConfirmed,
     }
 }

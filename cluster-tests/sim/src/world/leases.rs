@@ -4,64 +4,85 @@
 use std::sync::Arc;
 
 use node_core::cluster::detection::BeatContent;
+use node_core::cluster::detection::stalls::DiskReport;
 use node_core::cluster::lease::Grant;
 use proto::id::NodeRef;
-use proto::time::Timestamp;
 
-use super::{Event, Program, SHARDS_MAX, World};
-use crate::mistakes::Mistake;
+use super::{Event, Program, World};
+use crate::mistakes::{Mistake, leading};
+use crate::scenario::SHARDS_MAX;
 use crate::trace::Fact;
 
+/// The beat of a node to a voter.
+#[derive(Debug, Clone)]
+pub(super) struct Beat {
+    from: NodeRef,
+    content: BeatContent,
+    disk: Option<DiskReport>,
+    /// Whether the node announces its end.
+    leaves: bool,
+}
+
 impl World {
-    /// A node has become the leader.
-    pub(super) fn elected(&mut self, at: usize) {
-        let in_haste = self.options.mistake == Some(Mistake::NewLeaderInHaste);
-        let since = if in_haste {
-            Timestamp(0)
-        } else {
-            self.timestamp(at)
-        };
-        if let Program::Node(node) = &mut self.slots[at].program {
-            node.table.elected(since);
+    /// A node sends its beats and renews its lease, and a leader begins a quorum round.
+    pub(super) fn look_round(&mut self, at: usize) {
+        let now = self.timestamp(at);
+        self.send_beat(at, false);
+        if let Program::Node(node) = &mut self.slots[at].program
+            && let Some(number) = node.renew(now)
+        {
+            let me = node.me.clone();
+            self.renew(at, me, number);
+        }
+        if self.agreement.believes[at] && self.slots[at].membership.table.begin_round(now) {
+            let read_index = self.agreement.length() as u64;
+            let soon = self.soon(500, 40_000) + self.quorum_round_trip(at).unwrap_or_default();
+            self.schedule(soon, Event::Round(at, self.slots[at].life, read_index));
         }
     }
 
-    /// A node sends its beats, checks the others, and renews its leases.
-    pub(super) fn look_round(&mut self, at: usize) {
-        let now = self.timestamp(at);
-        let applied = self.slots[at].applied;
-        let cluster = Arc::clone(&self.agreement.state(applied).cluster);
-        let Program::Node(node) = &mut self.slots[at].program else {
+    /// Sends a beat to all voters, unless a worker of the node makes no progress.
+    pub(super) fn send_beat(&mut self, at: usize, leaves: bool) {
+        let (now, slot) = (self.timestamp(at), &self.slots[at]);
+        let Some(node) = self
+            .serving(at)
+            .filter(|node| leaves || !node.is_stalled(now))
+        else {
             return;
         };
-        let me = node.me.clone();
-        node.beats
-            .observe_vote(now, self.votes.known[at].contains(&at));
-        let word = BeatContent {
-            has_lease: node.has_lease(now),
-            misses: Some(node.beats.missed(now, &cluster)),
+        let cluster = &self.agreement.state(slot.applied).cluster;
+        let votes = slot.voters.contains(&slot.raft_id);
+        let misses = votes.then(|| slot.membership.true_beats().missed(now, cluster));
+        let sync_ms = slot.machine.disk.sync_time(self.now).as_millis() as u64;
+        let has_disk = !cluster.format().is_one()
+            && self.scenario.mistake != Some(Mistake::StalledDiskIgnored);
+        let beat = Beat {
+            from: node.me.clone(),
+            content: BeatContent {
+                has_lease: node.has_lease(now),
+                misses,
+            },
+            disk: has_disk.then_some(DiskReport {
+                sync_ms,
+                is_full: false,
+            }),
+            leaves,
         };
-        let renewal = node.tick_membership(now, &cluster);
-        let begins = self.agreement.believes[at] && node.table.begin_round(now);
-        for to in self.votes.known[at].clone() {
+        for to in 0..self.nodes() {
+            if !self.slots[at].voters.contains(&self.slots[to].raft_id) {
+                continue;
+            }
             let arrival = if to == at {
                 Some(self.now)
             } else {
                 self.network.datagram(self.now, at as u8, to as u8)
             };
             if let Some(arrival) = arrival {
-                let life = self.slots[to].life;
-                self.schedule(arrival, Event::Beat(to, life, me.clone(), word.clone()));
+                self.schedule(
+                    arrival,
+                    Event::Beat(to, self.slots[to].life, Box::new(beat.clone())),
+                );
             }
-        }
-        if let Some(number) = renewal {
-            self.renew(at, me, number);
-        }
-        if begins {
-            let read_index = self.agreement.length() as u64;
-            let soon = self.soon(500, 40_000);
-            let life = self.slots[at].life;
-            self.schedule(soon, Event::Round(at, life, read_index));
         }
     }
 
@@ -100,19 +121,43 @@ impl World {
         }
         // Some are retransmitted.
         let at_most = *self.random.pick(&[1_000, 1_000, 1_000, 800_000]);
-        let soon = self.soon(100, at_most);
+        let soon = self.soon(100, at_most) + self.network.delay(at, to);
         let life = self.slots[to].life;
         self.schedule(soon, Event::Renewal(to, life, me, number));
     }
 
-    pub(super) fn beat(&mut self, to: usize, life: u32, from: &NodeRef, word: BeatContent) {
+    pub(super) fn beat(
+        &mut self,
+        to: usize,
+        life: u32,
+        Beat {
+            from,
+            content,
+            disk,
+            leaves,
+        }: Beat,
+    ) {
         let now = self.timestamp(to);
         let slot = &mut self.slots[to];
         if slot.life != life || slot.pause.is_some() {
             return;
         }
-        if let Program::Node(node) = &mut slot.program {
-            node.beats.beat(now, from, word);
+        let observations = &mut slot.membership.observations;
+        disk.into_iter()
+            .for_each(|disk| observations.stalls.report(now, &from, disk));
+        let falsified = leading::beat(self.scenario.mistake, content.clone());
+        let tables = [
+            (Some(&mut observations.beats), falsified),
+            (slot.membership.true_beats.as_mut(), Some(content)),
+        ];
+        for (beats, content) in tables
+            .into_iter()
+            .filter_map(|(beats, content)| beats.zip(content))
+        {
+            beats.beat(now, &from, content);
+            if leaves {
+                beats.leave(&from);
+            }
         }
     }
 
@@ -126,9 +171,7 @@ impl World {
             self.schedule(later, Event::Renewal(to, life, from, number));
             return;
         }
-        if let Program::Node(node) = &mut self.slots[to].program {
-            node.table.asked(now, from, number);
-        }
+        self.slots[to].membership.table.asked(now, from, number);
     }
 
     /// The quorum round of a leader has ended, successfully or not.
@@ -141,25 +184,23 @@ impl World {
             self.schedule(later, Event::Round(at, life, read_index));
             return;
         }
-        let leads = self.agreement.leader == Some(at as u8)
-            && self.has_majority(at)
-            && !self.agreement.suspended;
         let applied = self.slots[at].applied as u64;
-        let read_index = match self.options.mistake {
+        let read_index = match self.scenario.mistake {
             Some(Mistake::NoRound) => Some(applied),
-            _ => (leads && applied >= read_index).then_some(read_index),
+            _ => (self.leads(at) && applied >= read_index).then_some(read_index),
         };
         let cluster = Arc::clone(&self.agreement.state(self.slots[at].applied).cluster);
-        let Program::Node(node) = &mut self.slots[at].program else {
-            return;
-        };
-        for grant in node.table.round_ended(read_index, &cluster) {
+        for grant in self.slots[at]
+            .membership
+            .table
+            .round_ended(read_index, &cluster)
+        {
             let Some(to) = self.place_of(&grant.node) else {
                 continue;
             };
             if to == at || self.network.connected(at as u8, to as u8) {
                 let at_most = *self.random.pick(&[1_000, 1_000, 1_000, 800_000]);
-                let soon = self.soon(100, at_most);
+                let soon = self.soon(100, at_most) + self.network.delay(at, to);
                 self.schedule(soon, Event::Grant(grant));
             }
         }

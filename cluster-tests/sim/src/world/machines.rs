@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use node_core::cluster::detection::Unavailable;
-use node_core::cluster::detection::stalls::DiskReport;
-use node_core::cluster::placement::{AwaitedNodes, NodeObservations, Targets, WaitLimits};
+use node_core::cluster::placement::Targets;
 use node_core::cluster::{Cluster, Command, Outcome, Registration, Row, inspection};
 use node_core::disk::claims::{ClaimStep, Claimant, LivingStandbys};
 use node_core::disk::recovery::{Label, RecoveredShard};
@@ -15,19 +12,17 @@ use proto::id::{Incarnation, NodeRef};
 use proto::inspection::Answer;
 use proto::shard::{Fence, ShardId};
 
+use super::leading::SHORT_DISK_WAIT;
 use super::{Program, World};
 use crate::clock::Moment;
-use crate::disk::{Disk, Health};
+use crate::coverage::Case;
+use crate::disk::{Disk, Group, Health};
 use crate::faults::Fault;
+use crate::features::Feature;
 use crate::mistakes::Mistake;
 use crate::node::inheriting::Inheritance;
+use crate::rules::Ack;
 use crate::trace::{Fact, Process};
-
-/// The default of `disk_wait_s`. Every node of a world returns sooner.
-const DISK_WAIT: Duration = Duration::from_secs(600);
-
-/// After this time with a hung disk, the other nodes have all shards and their standbys.
-const REPLACED_AFTER: Duration = Duration::from_secs(12);
 
 /// What stays on a machine when its node ends.
 #[derive(Debug, Default)]
@@ -41,6 +36,8 @@ pub(super) struct Machine {
     intact_from: u64,
     /// The incarnation that has drained and stopped, and the copies that it had then.
     stopped: Option<(NodeRef, BTreeMap<ShardId, Fence>)>,
+    /// When its recent incarnations have ended.
+    pub(super) ends: BTreeMap<Incarnation, Moment>,
 }
 
 impl World {
@@ -55,7 +52,14 @@ impl World {
                 machine.disk.lose_end(groups);
                 machine.intact_from = u64::MAX;
             }
-            Fault::Upgrade if begins => drop(self.decide(Command::Format(Format::Two))),
+            Fault::Compaction(node) if begins => {
+                let now = self.timestamp(node.into());
+                if let Program::Node(node) = &mut self.slots[usize::from(node)].program
+                    && node.compact(now)
+                {
+                    self.trace.count(Case::Compaction);
+                }
+            }
             Fault::Flood if begins => {
                 self.rows_before_flood = Some(self.agreement.last().cluster.rows_version())
             }
@@ -94,77 +98,20 @@ impl World {
             node.flood();
             node.run(now, &mut self.trace, &mut self.node_out);
         }
-        if let Some(log) = &mut node.log {
-            let disk = &mut slot.machine.disk;
-            if disk.health == Health::Failing && !log.next.entries.is_empty() {
-                return self.end_by_itself(at);
-            }
-            let group = disk.sync(self.now, self.namespaces.durable_digest(), &mut log.next);
-            node.synced(now, group, &mut self.trace, &mut self.node_out);
+        let disk = &mut slot.machine.disk;
+        let mut probe = Group::default();
+        let next = node.log.as_mut().map_or(&mut probe, |log| &mut log.next);
+        if disk.health == Health::Failing && !next.entries.is_empty() {
+            return self.end_by_itself(at);
         }
+        let group = disk.sync(self.now, self.setup.namespaces.durable_digest(), next);
+        node.synced(now, group, &mut self.trace, &mut self.node_out);
         self.perform_node(at);
-    }
-
-    /// The disks that a leader marks as stalled, or as usable, after the beats that reach it.
-    pub(super) fn judge_disks(&mut self, at: usize, cluster: &Cluster) -> Vec<Command> {
-        if !self.machines.is_durable || self.options.mistake == Some(Mistake::StalledDiskIgnored) {
-            return Vec::new();
-        }
-        let report = |other: usize| {
-            let slot = &self.slots[other];
-            let (Program::Node(node), None) = (&slot.program, &slot.pause) else {
-                return None;
-            };
-            let sync_ms = slot.machine.disk.sync_time(self.now).as_millis() as u64;
-            let is_heard = self.network.connected(at as u8, other as u8);
-            is_heard.then(|| {
-                (
-                    node.me.clone(),
-                    DiskReport {
-                        sync_ms,
-                        is_full: false,
-                    },
-                )
-            })
-        };
-        let (now, reports) = (
-            self.timestamp(at),
-            (0..self.nodes()).filter_map(report).collect::<Vec<_>>(),
-        );
-        let Program::Node(node) = &mut self.slots[at].program else {
-            return Vec::new();
-        };
-        for (from, report) in reports {
-            node.stalls.report(now, &from, report);
-        }
-        let changes = node.stalls.changes(now, cluster).into_iter();
-        changes
-            .map(|(node, is_stalled)| Command::Disk { node, is_stalled })
-            .collect()
-    }
-
-    /// Counts the shards that are not on two other nodes, some time after the only fault, a hung disk.
-    pub(super) fn check_hung_disk(&mut self) {
-        let (now, has_choice) = (self.now, self.nodes() >= 3);
-        let is_due = |(since, _): &mut (Moment, u8)| has_choice && now >= *since + REPLACED_AFTER;
-        let Some((_, node)) = self.machines.lone_hang.take_if(is_due) else {
-            return;
-        };
-        let name = Process::Node(node).to_string();
-        let rows = (0..)
-            .map(ShardId)
-            .zip(self.agreement.last().cluster.rows().iter().flatten());
-        let lacks_copy = |(shard, row): &(ShardId, &Row)| {
-            !self.is_bare(*shard)
-                && row.copies().filter(|copy| copy.id.as_str() != name).count() < 2
-        };
-        let shards = rows.filter(lacks_copy).count();
-        self.trace.add(Fact::DiskHung { node, shards });
     }
 
     pub(super) fn sample_memory(&mut self) {
         let cluster = &self.agreement.last().cluster;
-        let is_disturbed = self.machines.format.is_one() || self.rows_before_flood != Some(cluster.rows_version())
+        let is_disturbed = self.scenario.format.is_one() || self.rows_before_flood != Some(cluster.rows_version())
             // The next owners get their copies before the rows change.
             || cluster.members().values().any(|member| member.drains || member.off_bus);
         for (node, slot) in (0..).zip(&self.slots) {
@@ -179,20 +126,20 @@ impl World {
     /// A starting node reads its log.
     pub(super) fn read_log(&mut self, at: usize) {
         self.slots[at].machine.claimant = None;
-        if !self.machines.is_durable {
+        if !self.scenario.has_log() {
             return;
         }
         let now = (self.timestamp(at), self.now);
         let slot = &mut self.slots[at];
         slot.machine.disk.cut();
-        if self.options.mistake == Some(Mistake::LostEndIgnored) {
+        if self.scenario.mistake == Some(Mistake::LostEndIgnored) {
             slot.machine.disk.has_lost_end = false;
         }
-        let name = slot.process.to_string().parse().expect("a valid id");
-        slot.machine.recovered = slot
-            .machine
-            .disk
-            .recover(name, Arc::clone(&self.namespaces), now);
+        let name = slot.process.node_id();
+        slot.machine.recovered =
+            slot.machine
+                .disk
+                .recover(name, Arc::clone(&self.setup.namespaces), now);
     }
 
     /// What a starting node may claim of its checkpoint and its log.
@@ -204,7 +151,7 @@ impl World {
         };
         let labels = slot.machine.recovered.iter().map(|copy| copy.label);
         let labels = labels.filter(|label| {
-            self.options.mistake != Some(Mistake::StandbyNotClaimed) || owned(label)
+            self.scenario.mistake != Some(Mistake::StandbyNotClaimed) || owned(label)
         });
         let has_lost_end = slot.machine.disk.has_lost_end;
         Claimant::new(self.claims(at, cluster), labels.collect(), has_lost_end)
@@ -212,6 +159,9 @@ impl World {
 
     /// The answers of the other nodes to a starting one.
     fn living_standbys(&self, at: usize) -> LivingStandbys {
+        if self.scenario.mistake == Some(Mistake::LogBeatsStandby) {
+            return LivingStandbys::default();
+        }
         let answer = |other: usize| {
             let slot = &self.slots[other];
             let (Program::Node(node), None) = (&slot.program, &slot.pause) else {
@@ -241,7 +191,10 @@ impl World {
         let first_start = registration.start;
         let served = loop {
             registration.start = first_start.wrapping_add(repeats);
-            registration.kept = claimant.claims(&living);
+            registration.kept = claimant.claims(
+                &self.agreement.state(self.slots[at].applied).cluster,
+                &living,
+            );
             let Outcome::Registered(incarnation) =
                 self.decide(Command::Register(registration.clone()))
             else {
@@ -254,7 +207,22 @@ impl World {
             match claimant.next(now, &self.agreement.last().cluster, &me, &living) {
                 ClaimStep::Serve => break Some(incarnation),
                 ClaimStep::Wait => break None,
-                ClaimStep::Register => repeats += 1,
+                ClaimStep::Register => {
+                    let is_missing =
+                        |row: &Row| row.promotable().any(|node| node.id == me.id && *node != me);
+                    if self
+                        .agreement
+                        .last()
+                        .cluster
+                        .rows()
+                        .iter()
+                        .flatten()
+                        .any(is_missing)
+                    {
+                        self.trace.count(Case::StandbyRestoredLate);
+                    }
+                    repeats += 1;
+                }
             }
         };
         self.slots[at].machine.claimant = Some((claimant, repeats));
@@ -266,6 +234,7 @@ impl World {
         let now = self.timestamp(at);
         let machine = &mut self.slots[at].machine;
         let mut recovered = std::mem::take(&mut machine.recovered);
+        machine.disk.writer = Incarnation(incarnation);
         machine.intact_from = machine.intact_from.min(incarnation + 1);
         if std::mem::take(&mut machine.disk.has_lost_end) {
             for copy in &mut recovered {
@@ -277,8 +246,7 @@ impl World {
                 {
                     Inheritance::of(&copy.shard, &self.trace).record(at as u8, &mut self.trace);
                 }
-                copy.shard
-                    .replace_epochs(now, Format::Two, self.random.draw());
+                copy.lose_end(now, Format::Two, self.random.draw());
                 for state in self
                     .channels
                     .iter()
@@ -289,7 +257,7 @@ impl World {
                 let entry = copy.rewrite(now);
                 machine
                     .disk
-                    .append(self.now, self.namespaces.durable_digest(), &[entry]);
+                    .append(self.now, self.setup.namespaces.durable_digest(), &[entry]);
                 // The shard does not start empty, but its channels lose their epochs as if it did.
                 self.trace.add(Fact::StartedEmpty {
                     shard: copy.label.shard.0,
@@ -307,44 +275,21 @@ impl World {
             .members()
             .get(&me.id)
             .is_some_and(|member| member.drains);
-        if drains && cluster.is_current(&me) && !self.machines.format.is_one() {
+        if drains && cluster.is_current(&me) && !self.scenario.format.is_one() {
             self.slots[at].machine.stopped = Some((me, copies));
         }
-    }
-
-    /// The nodes for which a leader waits.
-    pub(super) fn awaited(
-        &mut self,
-        at: usize,
-        cluster: &Cluster,
-        out: &Unavailable,
-    ) -> AwaitedNodes {
-        let now = self.timestamp(at);
-        let Program::Node(node) = &mut self.slots[at].program else {
-            return AwaitedNodes::default();
-        };
-        let patience = WaitLimits::new(DISK_WAIT, self.machines.is_durable, false);
-        let seen = NodeObservations {
-            out,
-            beats: &node.beats,
-            follows_planned_stop: node.follows_planned_stop,
-        };
-        let mut awaited = node.outages.awaited(now, patience, cluster, seen);
-        if self.options.mistake == Some(Mistake::StopNotAwaited) {
-            awaited.stopped.clear();
-        }
-        awaited
     }
 
     /// A node that has the complete state of a shard in its checkpoint or its log, as far as a leader
     /// with this state of the cluster can know.
     pub(super) fn saved_copy(&self, cluster: &Cluster, shard: ShardId, row: &Row) -> Option<usize> {
         row.copies().find_map(|node| {
-            let at: usize = node.id.as_str()[1..].parse().ok()?;
+            let at: usize = Process::number_of(&node.id);
             let Machine {
                 disk,
                 intact_from,
                 stopped,
+                ends,
                 ..
             } = &self.slots[at].machine;
             let is_known = cluster.has_ended(node) || cluster.members().get(&node.id)?.drains;
@@ -352,12 +297,22 @@ impl World {
                 .as_ref()
                 .filter(|(stopped, _)| stopped == node && is_known);
             let saved = stopped.and_then(|(_, copies)| copies.get(&shard).copied());
-            let logged = disk
-                .copy(shard)
-                .filter(|_| node.incarnation.0 >= *intact_from);
+            let logged = disk.copy(shard).filter(|_| {
+                node.incarnation.0 >= *intact_from && self.scenario.rules.has(Ack::Disk)
+            });
             // An owner that began without state may have ended before it had any.
-            let fence = saved.max(logged)?;
-            (row.promoted || fence == row.fence).then_some(at)
+            // Format 1 cannot restore the copy of a standby.
+            let fence = saved
+                .max(logged)
+                .filter(|_| *node == row.owner || !self.scenario.format.is_one())?;
+            let is_overdue = || {
+                // The leader's clock may be fast.
+                let is_recent = |end: &Moment| self.now.since(*end) < SHORT_DISK_WAIT * 9 / 10;
+                self.scenario.features.has(Feature::ShortDiskWait)
+                    && !ends.get(&node.incarnation).is_some_and(is_recent)
+                    && self.trace.count(Case::ExcusedDiskWaitOver)
+            };
+            ((row.promoted || fence == row.fence) && !is_overdue()).then_some(at)
         })
     }
 }

@@ -8,6 +8,8 @@ use proto::time::UnixTime;
 
 use super::{Program, Slot, World};
 use crate::client::{Command, Handshake};
+use crate::clock::Moment;
+use crate::features::Feature;
 use crate::gateway::Action;
 use crate::instance::{ACCOUNTS, Account, Post, Timeline};
 use crate::node::feed::Subscriber;
@@ -24,8 +26,6 @@ pub(super) enum Event {
     Reader(usize),
     /// Rails publishes.
     Post,
-    /// A node loses its connection to Redis.
-    RedisFault,
 }
 
 /// The clients of the instance, and its posts.
@@ -119,9 +119,9 @@ impl Population {
 
 impl World {
     pub(super) fn begin_mastodon(&mut self) {
-        if self.features.has_mastodon {
+        if self.scenario.features.has(Feature::Mastodon) {
             let readers = (0..READERS).map(Event::Reader);
-            for event in readers.chain([Event::Post, Event::RedisFault]) {
+            for event in readers.chain([Event::Post]) {
                 self.schedule_mastodon(event);
             }
         }
@@ -131,7 +131,6 @@ impl World {
         let ms_max = match event {
             Event::Reader(_) => 3_000,
             Event::Post => 300,
-            Event::RedisFault => 60_000,
         };
         let delay = Duration::from_millis(self.mastodon.random.between(1, ms_max));
         self.schedule(self.now + delay, super::Event::Mastodon(event));
@@ -152,18 +151,15 @@ impl World {
                 };
                 self.post(timeline, Post(self.mastodon.last_post.0 + 1));
             }
-            Event::RedisFault if self.healing.is_none() => {
-                let node = random.below(self.options.nodes.into()) as u8;
-                let outage = Duration::from_millis(random.below(4_000));
-                let until = self.timestamp(node.into()) + outage;
-                if let Some(subscriber) = subscriber(&mut self.slots[usize::from(node)]) {
-                    subscriber.disconnect(until);
-                    self.trace
-                        .add(Fact::Mastodon(MastodonFact::RedisLost { node }));
-                }
-            }
-            Event::RedisFault => {}
         }
+    }
+
+    /// A node loses its connection to Redis, until this time.
+    pub(super) fn cut_redis(&mut self, at: usize, until: Moment) {
+        let until = self.timestamp(at) + until.since(self.now);
+        subscriber(&mut self.slots[at])
+            .into_iter()
+            .for_each(|subscriber| subscriber.disconnect(until));
     }
 
     fn move_reader(&mut self, number: usize) {
@@ -194,7 +190,7 @@ impl World {
     /// Publishes a last post to each timeline, which no filter hides.
     pub(super) fn post_probes(&mut self) {
         self.mastodon.is_finished = true;
-        if self.features.has_mastodon {
+        if self.scenario.features.has(Feature::Mastodon) {
             for timeline in Timeline::ALL {
                 self.post(timeline, self.mastodon.last_post.next_ordinary());
             }
@@ -219,8 +215,10 @@ impl World {
     /// A node reads from Redis, and Redis performs its work.
     pub(super) fn tick_feed(&mut self, at: usize) {
         let now = self.timestamp(at);
-        let (Program::Node(node), true) = (&mut self.slots[at].program, self.features.has_mastodon)
-        else {
+        let (Program::Node(node), true) = (
+            &mut self.slots[at].program,
+            self.scenario.features.has(Feature::Mastodon),
+        ) else {
             return;
         };
         let mut claim_receivers = None;

@@ -74,6 +74,7 @@ impl World {
             }
         }
         (self.node_out.parcels, self.node_out.datagrams) = (parcels, datagrams);
+        self.record_partial(at);
         self.perform_ways(at);
     }
 
@@ -115,7 +116,7 @@ impl World {
             {
                 let number = at - self.nodes();
                 self.lives_since[number] = self.now;
-                let incarnation = me.incarnation.0;
+                let (incarnation, notice) = (me.incarnation.0, gateway.notice());
                 self.trace.add(if begins {
                     Fact::Started {
                         process: slot.process,
@@ -127,6 +128,9 @@ impl World {
                         incarnation,
                     }
                 });
+                notice
+                    .into_iter()
+                    .for_each(|(first, rebirths)| self.record_notice(first, rebirths));
             }
         }
         if std::mem::take(&mut self.gateway_out.superseded) {

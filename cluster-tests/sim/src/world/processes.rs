@@ -5,6 +5,7 @@ use std::sync::Arc;
 use node_core::cluster::gossip;
 use proto::id::{GatewayRef, Incarnation};
 
+use super::leading::Membership;
 use super::{Event, Pause, Program, SUBJECT_BY_NUMBER, Ticker, World};
 use crate::faults::Fault;
 use crate::gateway::Gateway;
@@ -31,6 +32,8 @@ impl World {
                     start,
                     registered: None,
                 };
+                slot.membership =
+                    Membership::new(&self.scenario, slot.raft_id, slot.checkpoint.is_some());
                 self.read_log(at);
                 let soon = self.soon(1_000, 50_000);
                 self.schedule(soon, Event::Register(at, life));
@@ -41,7 +44,7 @@ impl World {
                     id: slot.process.to_string().parse().expect("a valid id"),
                     incarnation: Incarnation(slot.clock.wall(self.now).0),
                 };
-                let gateway = Gateway::new(number, me, now, self.features, self.options.mistake);
+                let gateway = Gateway::new(number, me, now, self.setup.clone());
                 slot.program = Program::Gateway(Box::new(gateway));
                 self.schedule(self.now, Event::Tick(at, life, Ticker::Mesh));
             }
@@ -79,7 +82,12 @@ impl World {
             Process::Node(number) => {
                 let agreement = &mut self.agreement;
                 agreement.believes[usize::from(number)] = false;
-                agreement.proposing[usize::from(number)] = false;
+                if let Program::Node(node) = ended {
+                    self.slots[at]
+                        .machine
+                        .ends
+                        .insert(node.me.incarnation, self.now);
+                }
                 // A leader that is back before others notice is no longer the leader.
                 agreement.leader.take_if(|leader| *leader == number);
             }
@@ -96,7 +104,7 @@ impl World {
             let (me, owned) = (node.me.clone(), Arc::clone(&node.map));
             let mut kept = node.rest(now, &mut self.trace);
             let copies = kept.iter().map(|kept| (kept.shard, kept.fence)).collect();
-            if self.options.mistake == Some(Mistake::ReplicasNotSaved) {
+            if self.scenario.mistake == Some(Mistake::ReplicasNotSaved) {
                 kept.retain(|kept| {
                     owned
                         .owner(kept.shard)
@@ -159,7 +167,7 @@ impl World {
     pub(super) fn hold(&mut self, at: usize) {
         let now = self.timestamp(at);
         match &mut self.slots[at].program {
-            Program::Node(node) => node.stall(EGRESS, true),
+            Program::Node(node) => node.stall(now, EGRESS, true),
             Program::Gateway(gateway) => gateway.hold(now, true, &mut self.gateway_out),
             Program::Down | Program::Starting { .. } => {}
         }
@@ -228,7 +236,7 @@ impl World {
         let now = self.timestamp(at);
         match &mut self.slots[at].program {
             Program::Node(node) => {
-                node.stall(EGRESS, false);
+                node.stall(now, EGRESS, false);
                 node.run(now, &mut self.trace, &mut self.node_out);
                 self.perform_node(at);
             }
@@ -288,15 +296,21 @@ impl World {
                 }
                 if ticker == Ticker::Report {
                     self.report(at);
+                    self.report_work(at);
+                    self.recruit(at);
                 }
                 if ticker == Ticker::Tell {
-                    self.recruit(at);
+                    self.record_machine(at);
                 }
                 if ticker == Ticker::Membership {
                     self.catch_up(at);
+                }
+                // It may have learnt that it was removed.
+                if ticker == Ticker::Membership && self.slots[at].life == life {
+                    self.observe(at);
                     self.look_round(at);
                     self.lead(at);
-                    self.change_voters(at);
+                    self.follow_stop(at);
                 }
             }
         }

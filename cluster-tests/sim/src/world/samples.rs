@@ -8,6 +8,7 @@ use proto::id::GatewayRef;
 
 use super::{Event, HEALING, PROBING, Program, RUNNING, SAMPLE, SUBSCRIPTION, Slot, World};
 use crate::clock::Moment;
+use crate::features::Feature;
 use crate::node as nodes;
 use crate::trace::{Channel, Fact};
 use crate::worker;
@@ -17,7 +18,7 @@ impl World {
     pub(super) fn sample(&mut self) {
         let next = self.now + SAMPLE;
         self.schedule(next, Event::Sample);
-        for gateway in 0..self.options.gateways {
+        for gateway in 0..self.scenario.gateways {
             for channel in 0..CHANNELS {
                 self.compare(gateway, channel);
             }
@@ -25,8 +26,7 @@ impl World {
         self.look_for_ghosts();
         self.measure_queues();
         self.sample_memory();
-        self.check_hung_disk();
-        self.check_zone_death();
+        self.sample_service();
         if let Some(healing) = self.healing {
             self.see_whether_whole(healing);
             self.is_placed |= self.is_whole && self.unsettled() == 0;
@@ -142,7 +142,11 @@ impl World {
             Program::Gateway(gateway) => gateway.serves(),
             Program::Down | Program::Starting { .. } => false,
         };
-        let connected = self.clients.iter().all(|client| client.place.is_some());
+        let connected = self
+            .scenario
+            .clients
+            .iter()
+            .all(|client| self.clients[usize::from(*client)].place.is_some());
         if !self.is_whole && connected && self.slots.iter().all(runs) {
             self.is_whole = true;
             self.trace.add(Fact::Whole);
@@ -152,17 +156,14 @@ impl World {
         }
     }
 
-    /// The number of shards without their planned owner and standby. Some shards are
-    /// planned without a standby.
+    /// The number of shards without their planned owner and standby. Shards are balanced only while all
+    /// have a standby, so a world with bare shards has no plan.
     fn unsettled(&self) -> usize {
         let cluster = &self.agreement.last().cluster;
-        let mut targets = placement::targets(cluster, &BTreeSet::new());
-        for (shard, target) in &mut targets {
-            if self.is_bare(*shard) {
-                target.standby = None;
-            }
+        match self.scenario.features.has(Feature::BareShards) {
+            true => 0,
+            false => placement::unsettled(cluster, &placement::targets(cluster, &BTreeSet::new())),
         }
-        placement::unsettled(cluster, &targets)
     }
 
     pub(super) fn settle(&mut self) {
@@ -170,13 +171,14 @@ impl World {
             self.trace.add(Fact::Unsettled(self.unsettled()));
         }
         self.trace.add(Fact::Settled);
+        self.ask_status();
         for channel in 0..CHANNELS {
             if let Some(at) = self.open_gateway() {
                 self.publish_to(channel, at);
             }
         }
         self.post_probes();
-        let last_webhooks = 2 * u32::from(self.features.has_webhooks) * DOUBT;
+        let last_webhooks = 2 * u32::from(self.scenario.features.has(Feature::Webhooks)) * DOUBT;
         self.schedule(self.now + PROBING + last_webhooks, Event::Finish);
     }
 }

@@ -3,19 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use node_core::cluster::neighbours;
+use node_core::cluster::{inspection, neighbours};
 use proto::codec;
 use proto::id::NodeId;
 use proto::message::Message;
 use proto::pace::Pace;
 use proto::split::{CHECK, LISTEN, Split};
 
-use super::{FAULTS_END, Program, World};
-use crate::Options;
+use super::{Program, World};
 use crate::clock::Moment;
-use crate::faults::{Fault, Window};
+use crate::faults::Fault;
+use crate::features::Feature;
 use crate::mistakes::Mistake;
-use crate::random::Random;
 use crate::trace::Process;
 
 /// The rule in one incarnation of a process.
@@ -30,41 +29,13 @@ impl Switcher {
     pub(super) fn new(process: Process) -> Self {
         Self {
             split: match process {
-                Process::Node(_) => Split::of_node(node_id(process)),
+                Process::Node(_) => Split::of_node(process.node_id()),
                 Process::Gateway(_) => Split::default(),
             },
             checks: Pace::new(CHECK * 4 / 5),
             search_ends: None,
         }
     }
-}
-
-/// Adds the split of a seed, if it has one. It has its own random numbers, so the other faults stay
-/// the same.
-pub(super) fn draw(seed: u64, options: &Options, windows: &mut Vec<Window>) {
-    let mut random = Random::new(seed.rotate_left(16) ^ 0x6222);
-    let is_split = match options.mistake {
-        Some(Mistake::OwnEchoTrusted) => {
-            // The promise is checked only without other faults.
-            windows.clear();
-            true
-        }
-        Some(_) => false,
-        None => random.chance(300),
-    };
-    let length_ms = match random.chance(700) {
-        true => random.between(18_000, 30_000),
-        false => random.between(500, 8_000),
-    };
-    let from_ms = random.between(5_000, FAULTS_END.0 / 1_000 - length_ms);
-    windows.extend(is_split.then_some(Window {
-        from: Moment::ms(from_ms),
-        to: Moment::ms(from_ms + length_ms),
-        fault: Fault::BusSplit {
-            second: random.draw() as u32,
-            nodes_switch: random.chance(500),
-        },
-    }));
 }
 
 impl World {
@@ -85,7 +56,7 @@ impl World {
     /// A process checks which nodes it receives, and may begin or end a search.
     pub(super) fn check_split(&mut self, at: usize) {
         let now = self.timestamp(at);
-        let is_skipped = self.options.mistake == Some(Mistake::OwnEchoTrusted);
+        let is_skipped = self.scenario.mistake == Some(Mistake::OwnEchoTrusted);
         if is_skipped || !self.slots[at].switcher.checks.allows(now) {
             return;
         }
@@ -104,17 +75,23 @@ impl World {
         }
         let slot = &mut self.slots[at];
         if let Program::Node(node) = &mut slot.program {
-            node.set_side(now, &slot.switcher.split);
+            node.ingress.gateways.set_side(now, &slot.switcher.split);
         }
     }
 
     fn expected_nodes(&self, at: usize) -> BTreeSet<NodeId> {
         let (now, slot) = (self.timestamp(at), &self.slots[at]);
         match &slot.program {
+            Program::Node(node) if !slot.voters.contains(&slot.raft_id) => {
+                let cluster = &self.agreement.state(slot.applied).cluster;
+                let members =
+                    inspection::members(cluster, &self.raft_status(at), &node.gossip_states);
+                neighbours::expected_by_learner(cluster, &node.me, &members)
+            }
             Program::Node(node) => {
                 let cluster = &self.agreement.state(slot.applied).cluster;
                 neighbours::expected_by_voter(cluster, &node.me, |other| {
-                    node.beats.silence(now, other)
+                    slot.membership.observations.beats.silence(now, other)
                 })
             }
             Program::Gateway(gateway) => gateway.owners(),
@@ -129,7 +106,7 @@ impl World {
             _ => None,
         })?;
         // A node that cannot switch must hand its shards to standbys, which some worlds lack.
-        let nodes_switch = nodes_switch || self.bare_every.is_some();
+        let nodes_switch = nodes_switch || self.scenario.features.has(Feature::BareShards);
         let network = &self.network;
         if at < self.nodes() && !nodes_switch || network.lines[at].cut_in {
             return None;
@@ -140,10 +117,6 @@ impl World {
             let sends = runs && !network.lines[*other].cut_out;
             sends && network.at_second[*other] != network.at_second[at]
         });
-        Some(there.map(|at| node_id(self.slots[at].process)).collect())
+        Some(there.map(|at| self.slots[at].process.node_id()).collect())
     }
-}
-
-fn node_id(process: Process) -> NodeId {
-    process.to_string().parse().expect("a valid id")
 }

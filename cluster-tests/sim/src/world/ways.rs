@@ -1,16 +1,17 @@
 //! Connections from owners to standbys. They are ordered, and reliable until they break. A
 //! break loses all messages on their way, in both directions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use node_core::cluster::placement;
 use node_core::cluster::{Command, Replica, ReplicaSet, Standby};
 use proto::id::NodeRef;
 use proto::shard::ShardId;
 
-use super::{Event, Program, Proposal, World};
+use super::{Event, Program, World};
 use crate::clock::Moment;
+use crate::features::Feature;
 
 /// By the places of owner and standby.
 #[derive(Debug, Default)]
@@ -23,6 +24,8 @@ struct Way {
     is_open: bool,
     /// When the last message arrives, in each direction.
     arrivals: [Moment; 2],
+    /// Until when the path is busy, in each direction.
+    busy_until: [Moment; 2],
 }
 
 /// A message on a connection.
@@ -63,8 +66,11 @@ impl World {
                 continue;
             }
             let way = self.ways.0.entry((at, to)).or_default();
-            way.generation += 1;
-            way.is_open = true;
+            *way = Way {
+                generation: way.generation + 1,
+                is_open: true,
+                ..Way::default()
+            };
             if let Program::Node(other) = &mut self.slots[to].program {
                 other.welcomed(&me);
             }
@@ -112,24 +118,19 @@ impl World {
                 .collect(),
         };
         let sets = proposals.into_iter().map(set).collect();
-        let at_most = *self.random.pick(&[5_000, 20_000, 300_000]);
-        let proposal = Proposal {
-            by: at,
-            life: self.slots[at].life,
-            commands: vec![Command::Replicas(sets)],
-            withheld: BTreeSet::new(),
-            plan: None,
-        };
-        let soon = self.soon(500, at_most);
-        self.schedule(soon, Event::Commit(Box::new(proposal)));
+        self.propose(at, Command::Replicas(sets));
     }
 
     fn send_on_way(&mut self, (owner, standby): (usize, usize), back: bool, bytes: Bytes) {
-        // Some are retransmitted.
-        let latency = match self.random.chance(3) {
-            true => self.random.between(1_000, 350_000),
-            false => self.random.between(100, 1_000),
+        let us_max = match (
+            self.random.chance(self.network.retransmissions),
+            self.random.chance(3),
+        ) {
+            (true, _) => 350_000,
+            (false, true) => 100_000,
+            (false, false) => 1_000,
         };
+        let latency = self.random.between(100, us_max);
         let connected = self.network.connected(owner as u8, standby as u8);
         let Some(way) = self.ways.0.get_mut(&(owner, standby)) else {
             return;
@@ -142,8 +143,12 @@ impl World {
             self.break_way(owner, standby);
             return;
         }
+        let busy_until = &mut way.busy_until[usize::from(back)];
+        *busy_until =
+            self.now.max(*busy_until) + self.network.transfer(owner, standby, bytes.len());
         let last = &mut way.arrivals[usize::from(back)];
-        let arrival = Moment(self.now.0 + latency).max(Moment(last.0 + 1));
+        let arrival = (Moment(busy_until.0 + latency) + self.network.delay(owner, standby))
+            .max(Moment(last.0 + 1));
         *last = arrival;
         let passage = Passage {
             owner,
@@ -225,24 +230,25 @@ impl World {
 
     /// Whether a shard has no standby in this run.
     pub(super) fn is_bare(&self, shard: ShardId) -> bool {
-        let every = self.bare_every;
-        every.is_some_and(|every| shard.0.is_multiple_of(every))
+        self.scenario.features.has(Feature::BareShards) && shard.0.is_multiple_of(2)
     }
 
     /// A node looks for standbys for its shards.
     pub(super) fn recruit(&mut self, at: usize) {
-        let applied = self.slots[at].applied;
-        let Program::Node(node) = &self.slots[at].program else {
-            return;
-        };
-        let cluster = &self.agreement.state(applied).cluster;
-        let targets = placement::targets(cluster, &BTreeSet::new());
-        let mut differing = node.wanted_standbys(&targets);
-        differing.retain(|(shard, _)| !self.is_bare(*shard));
+        self.update_targets(at);
+        let mut targets = Arc::clone(&self.slots[at].membership.targets);
+        if self.scenario.features.has(Feature::BareShards) {
+            // Such a shard has a standby only while it moves.
+            let bare = Arc::make_mut(&mut targets)
+                .iter_mut()
+                .filter(|(shard, _)| self.is_bare(**shard));
+            bare.filter(|(_, target)| target.owner.is_none())
+                .for_each(|(_, target)| target.standby = None);
+        }
+        let now = self.timestamp(at);
         if let Program::Node(node) = &mut self.slots[at].program {
-            for (shard, standbys) in differing {
-                node.want(shard, standbys);
-            }
+            node.recruit(now, &targets, &mut self.trace, &mut self.node_out);
+            self.perform_node(at);
         }
     }
 }

@@ -2,7 +2,8 @@
 //! receive it.
 //!
 //! The owner sends it with the answer to the first join. From then on it is derived from
-//! the delivered publications, so it always belongs to the current position.
+//! the delivered publications, so it belongs to the current position. It can be ahead only while
+//! the gateway catches up after a gap.
 
 use std::sync::Arc;
 
@@ -33,11 +34,15 @@ impl Cache {
         self.kept = kept;
     }
 
-    /// Takes the publication of the owner unless it is after this position. A later one is
-    /// retained when it is delivered.
-    pub(super) fn set_up_to(&mut self, position: Position, kept: Option<Retained>) {
-        self.kept = kept.filter(|kept| {
-            kept.epoch == position.epoch && kept.publication.offset <= position.offset
+    /// Takes the publication of the owner, for a stream that continues at this position. One that is
+    /// after the position is not sent to new subscribers, but shows that they get no miss.
+    pub(super) fn set_at(&mut self, position: Position, kept: Option<Retained>) {
+        self.kept = kept.map(|kept| match kept.publication.offset <= position.offset {
+            true => Retained {
+                epoch: position.epoch,
+                ..kept
+            },
+            false => kept,
         });
     }
 
@@ -159,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn after_a_gap_no_later_publication_is_retained() {
-        for (cached, expected) in [(Some(2), Some(2)), (Some(4), None), (None, None)] {
+    fn after_a_gap_workers_know_the_retained_publication_even_if_it_is_ahead() {
+        for cached in [Some(2), Some(4), None] {
             let (mut attachment, _) = attached(Some(5));
             let _ = attachment.detach();
             attachment.set_asked(2);
@@ -176,7 +181,7 @@ mod tests {
             let answer = joined(epoch, 4, MissedPublications::Gap(gap), cached);
             let mut steps = Vec::new();
             let _ = attachment.joined(NOW, answer, &mut steps);
-            assert_eq!(told(&steps), expected);
+            assert_eq!(told(&steps), cached);
         }
     }
 }

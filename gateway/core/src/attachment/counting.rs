@@ -11,6 +11,8 @@ pub(crate) struct Counting {
     stated: Option<u32>,
     /// Subscribers at all gateways, by the last answer of the owner.
     total: Option<u32>,
+    /// Whether a member may have another total, so that the next one is sent even if it is the same.
+    is_total_due: bool,
 }
 
 impl Counting {
@@ -43,8 +45,14 @@ impl Counting {
         self.stated = (!is_repeated || !self.is_outdated()).then(|| self.local());
     }
 
-    /// Returns whether the number has changed.
+    /// A member has left. The first count of a later member includes all members of this gateway, so it
+    /// is too high now, although the numbers of gateway and owner may end where they began.
+    pub(super) fn lose_member(&mut self) {
+        (self.stated, self.is_total_due) = (None, true);
+    }
+
+    /// Returns whether subscribers need the number.
     pub(super) fn set_total(&mut self, count: u32) -> bool {
-        self.total.replace(count) != Some(count)
+        std::mem::take(&mut self.is_total_due) | (self.total.replace(count) != Some(count))
     }
 }

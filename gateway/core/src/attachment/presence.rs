@@ -278,7 +278,8 @@ impl Entrant {
     /// Whether its worker has the channel, and it is a member at this position, to which the
     /// view belongs. Without a view, clients are members at once.
     fn is_admitted(&self, position: Position, view: Option<&Arc<Users>>, stream: &Stream) -> bool {
-        let is_reached = |at: Position| stream.window().has_passed(at, position);
+        // The stream may have begun after a branch that has ended the epoch of the confirmation.
+        let is_reached = |at: Position| at.offset < position.offset || at == position;
         let is_member = match (&self.user, view) {
             (Some(user), Some(view)) => {
                 self.confirmed_at.is_some_and(is_reached) && view.contains(&user.id)

@@ -125,7 +125,7 @@ impl Stream {
     pub(super) fn skip(&mut self, gap: Gap, kept: Option<Retained>, steps: &mut Vec<Step>) {
         self.position = Some(gap.latest);
         self.window.clear();
-        self.cache.set_up_to(gap.latest, kept);
+        self.cache.set_at(gap.latest, kept);
         let workers = self.followers.confirmed();
         if !workers.is_empty() {
             let kept = self.kept();

@@ -310,7 +310,7 @@ impl Channels {
         self.acknowledge(clients, index, key, position, None);
         if self.rules(key).is_cache {
             let kept = self.hub.kept(key, clients.now);
-            self.send_cached(clients, index, key, kept.as_deref());
+            self.send_cached(clients, index, key, position, kept.as_deref());
         }
     }
 
@@ -377,9 +377,14 @@ impl Channels {
         clients: &mut Clients<S>,
         index: ConnectionIndex,
         key: &ChannelKey,
+        position: Option<Position>,
         broadcast: Option<&Broadcast>,
     ) {
         match broadcast {
+            // The gateway is catching up, and the subscriber receives this publication in its turn.
+            Some(cached) if position.is_some_and(|at| at.offset < cached.position().offset) => {
+                return;
+            }
             Some(cached) => self.hub.start_with_cached(index, cached),
             None => self.misses.report(clients, index, key),
         }

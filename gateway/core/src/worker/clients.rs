@@ -311,6 +311,16 @@ impl<S: io::Write> Clients<S> {
         self.tasks.push_back((index, task));
     }
 
+    /// Whether the last call of a session has ended a subscription, which the hub still has.
+    pub(super) fn has_just_unsubscribed(
+        &self,
+        index: ConnectionIndex,
+        channel: &ChannelName,
+    ) -> bool {
+        let mut latest = self.tasks.iter().rev().take_while(|(of, _)| *of == index);
+        latest.any(|(_, task)| matches!(task, Task::Unsubscribe(ended) if ended == channel))
+    }
+
     pub(super) fn next_task(&mut self) -> Option<(ConnectionIndex, Task)> {
         self.tasks.pop_front()
     }

@@ -167,6 +167,12 @@ impl<S: io::Write> Delivery<'_, S> {
                 let (sent, saved) = self.filter(index, broadcast, is_direct);
                 counts.add(transport, sent, saved);
                 counts.gone += u64::from(self.clients.get(index).is_none());
+                if self
+                    .clients
+                    .has_just_unsubscribed(index, &broadcast.key.channel)
+                {
+                    break;
+                }
             } else {
                 if let Some(Encoded::Position(frame)) = shared {
                     client.output.push_shared(frame, None, now);

@@ -374,9 +374,13 @@ impl Welcome {
         }
         if is_cache {
             let kept = kept.map(|kept| Broadcast::kept(key.clone(), kept));
-            delivery
-                .channels
-                .send_cached(delivery.clients, index, key, kept.as_deref());
+            delivery.channels.send_cached(
+                delivery.clients,
+                index,
+                key,
+                Some(position),
+                kept.as_deref(),
+            );
         }
     }
 }

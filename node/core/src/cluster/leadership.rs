@@ -1,7 +1,7 @@
 //! The work of the leader: what it decides, in which order, and which leases it withholds meanwhile.
 //!
 //! The leader works in **rounds**. A round looks at one state of the cluster, and takes the
-//! [steps](STEPS) in order. [`Leadership::next`] returns one decision at a time, so that the next one
+//! steps in order. [`Leadership::next`] returns one decision at a time, so that the next one
 //! sees the current status of Raft. A round ends when a decision fails, or when its term ends.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -37,7 +37,7 @@ pub struct LivingStandbys {
 }
 
 /// The claims of one start.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Claimant {
     /// Claimed in every further registration, whichever standbys live.
     decided: Claims,
@@ -97,9 +97,18 @@ impl Claimant {
     }
 
     /// The claims of a registration. A log that has lost its end waits for [`Self::next`].
-    pub fn claims(&self, living: &LivingStandbys) -> Claims {
+    /// `known` is what this node has applied. If it was the leader, it may be the only node that
+    /// knows of a new standby.
+    pub fn claims(&self, known: &Cluster, living: &LivingStandbys) -> Claims {
+        let is_covered = |shard: ShardId| {
+            let row = known
+                .rows()
+                .get(usize::from(shard.0))
+                .and_then(Option::as_ref);
+            living.shards.contains(&shard) || row.is_some_and(|row| living.cover(known, row))
+        };
         let labels = self.labels.iter().filter(|_| !self.has_lost_end);
-        let uncovered = labels.filter(|label| !living.shards.contains(&label.shard));
+        let uncovered = labels.filter(|label| !is_covered(label.shard));
         let of_log = by_fence(uncovered.map(|label| (label.shard, label.fence)));
         [self.decided.clone(), of_log].concat()
     }
@@ -118,6 +127,13 @@ impl Claimant {
                 continue;
             };
             match self.fence_to_claim(label, cluster, row, me) {
+                // A standby that seemed to live has restarted too, or has died since.
+                None if !self.has_lost_end
+                    && cluster.would_restore(row, me, label.fence)
+                    && !living.cover(cluster, row) =>
+                {
+                    due.push((label.shard, label.fence));
+                }
                 None => {}
                 Some(_) if living.cover(cluster, row) && self.renewals < RENEWALS_MAX => {
                     is_waiting = true;

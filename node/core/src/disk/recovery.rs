@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proto::format::Format;
 use proto::id::{ClusterUuid, Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
 use proto::shard::{Fence, ShardId};
@@ -139,6 +140,12 @@ impl Recovery {
 }
 
 impl RecoveredShard {
+    /// The log has lost its end. See [`Shard::replace_epochs`].
+    pub fn lose_end(&mut self, now: Timestamp, format: Format, seed: u64) {
+        self.shard.replace_epochs(now, format, seed);
+        self.is_partial = true;
+    }
+
     /// An entry that replaces the copy in the log with the present state.
     pub fn rewrite(&self, now: Timestamp) -> Entry {
         Entry {

@@ -197,6 +197,8 @@ impl Replicas {
     /// In format 1 it returns the others without records, for [`super::checkpoint::latest`].
     pub fn rest(&mut self, now: Timestamp) -> Vec<ShardCheckpoint> {
         self.rests = true;
+        // A checkpoint counts as complete. The next start finds these in the log, and reports the loss.
+        self.replicas.retain(|_, replica| !replica.is_partial);
         let coming = std::mem::take(&mut self.coming);
         let keeps_all = !self.agreed.format.is_one();
         let kept = self

@@ -152,6 +152,11 @@ impl Channel {
         is_next
     }
 
+    /// The epochs that the channel had before its branches.
+    pub(super) fn earlier_epochs(&self) -> impl Iterator<Item = Epoch> {
+        self.history.branches().map(|(_, before)| before)
+    }
+
     /// The position of the last publication.
     pub fn position(&self) -> Position {
         Position {

@@ -28,6 +28,8 @@ pub(super) struct Subscription {
     user: User,
     position: Option<Position>,
     is_subscribed: bool,
+    /// Whether the gateway has ended it, and has not answered the next request yet.
+    is_ended: bool,
     /// Its position each time that the gateway has ended it.
     ended_at: Vec<Option<Position>>,
     /// The command that subscribes, and then the one that reads the presence.
@@ -59,6 +61,7 @@ impl Subscription {
             user,
             position,
             is_subscribed: false,
+            is_ended: false,
             ended_at: Vec::new(),
             request: AT_ONCE,
             announced: BTreeSet::new(),
@@ -86,7 +89,7 @@ impl Subscription {
     }
 
     pub(super) fn receive_reply(&mut self, now: Timestamp, reply: &Value, trace: &mut Trace) {
-        self.request = Request::Answered;
+        (self.request, self.is_ended) = (Request::Answered, false);
         if let Some(result) = reply.get("subscribe") {
             self.subscribed(result, trace);
         } else if let Some(result) = reply.get("presence") {
@@ -105,6 +108,10 @@ impl Subscription {
     }
 
     pub(super) fn receive_push(&mut self, push: &Value, trace: &mut Trace) {
+        assert!(
+            !self.is_ended,
+            "a push follows the end of its subscription: {push}"
+        );
         // The push belongs to an earlier subscription to this channel.
         if !self.is_subscribed {
             return;
@@ -126,6 +133,7 @@ impl Subscription {
             let repeats = self.ended_at.iter().filter(|at| **at == self.position);
             assert!(repeats.count() <= REPEATS_MAX, "no progress: {self:?}");
             self.restart(trace);
+            self.is_ended = true;
         }
     }
 

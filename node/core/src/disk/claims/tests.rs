@@ -67,7 +67,7 @@ impl Restart {
 
     fn register(&mut self, living: &LivingStandbys) {
         self.apply(Command::Register(Registration {
-            kept: self.claimant.claims(living),
+            kept: self.claimant.claims(&self.cluster, living),
             ..registration("a", self.index)
         }));
         self.me = node("a", self.index);
@@ -105,6 +105,15 @@ fn a_living_standby_wins_over_the_log() {
     restart.apply(Command::Assign(plan.promotions));
     assert_eq!(restart.next(10, &b_answers()), ClaimStep::Serve);
     assert_eq!(restart.successor(), Some(&node("b", 4)));
+}
+
+#[test]
+fn a_living_standby_wins_also_if_only_this_node_knows_that_it_is_in_sync() {
+    let mut restart = Restart::new(Claims::new());
+    let living = LivingStandbys::of(vec![(node("b", 4).id, Vec::new())]);
+    restart.register(&living);
+    assert_eq!(restart.successor(), None);
+    assert_eq!(restart.next(0, &living), ClaimStep::Wait);
 }
 
 #[test]

@@ -1,0 +1,250 @@
+//! Decides when the cluster has to serve although a fault lasts.
+//!
+//! It has to once the same faults have harmed the same processes for 20 s, and a majority of the
+//! voters and a gateway have had no fault for as long. The death of a zone and a hung disk have
+//! shorter limits, if nothing else has failed before.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use node_core::cluster::Row;
+use proto::id::NodeRef;
+use proto::shard::ShardId;
+
+use super::{Program, SAMPLE, World};
+use crate::clock::Moment;
+use crate::coverage::Case;
+use crate::faults::{Fault, Harm, Window};
+use crate::features::Feature;
+use crate::invariants::served_during_fault::SERVED_WITHIN;
+use crate::scenario::SHARDS_MAX;
+use crate::trace::{Channel, Fact, Order, Process};
+
+/// How long the cluster may take to work around a fault.
+const ADAPTS_WITHIN: Duration = Duration::from_secs(20);
+/// How long a shard may be without a standby after that. A node may come and go.
+const UNPROTECTED_MAX: Duration = Duration::from_secs(10);
+/// The shards have their standbys and are balanced by then.
+const BALANCED: Moment = Moment::ms(15_000);
+/// After the death of a zone, each shard must be served at some moment between these times. The
+/// leases of the old leader have ended by the first one.
+const ZONE_SERVED: [Duration; 2] = [Duration::from_millis(3_500), Duration::from_secs(5)];
+/// After this time with a hung disk, the other nodes have all shards and their standbys.
+const DISK_REPLACED: Duration = Duration::from_secs(12);
+
+#[derive(Debug, Default)]
+pub(super) struct Service {
+    /// The processes with a lasting fault, while the others have to serve.
+    harmed: Option<BTreeSet<Process>>,
+    /// By shard: when it last had a standby.
+    protected_at: [Moment; SHARDS_MAX as usize],
+    /// The shards that were served after the death of a zone.
+    served: BTreeSet<ShardId>,
+}
+
+impl World {
+    pub(super) fn sample_service(&mut self) {
+        self.service.harmed = self.lasting_harm();
+        let rows = self.agreement.last().cluster.rows();
+        let healthy = self
+            .scenario
+            .owners()
+            .filter(|node| self.is_healthy(Process::Node(*node)))
+            .count();
+        for (shard, row) in (0..).map(ShardId).zip(rows.iter().flatten()) {
+            let runs = |node: &&NodeRef| {
+                self.place_of(node)
+                    .is_some_and(|at| self.slots[at].pause.is_none())
+            };
+            if row.in_sync().chain([&row.owner]).filter(runs).count() >= 2 {
+                self.service.protected_at[usize::from(shard.0)] = self.now;
+            }
+            let is_late = self
+                .now
+                .since(self.service.protected_at[usize::from(shard.0)])
+                > UNPROTECTED_MAX;
+            if is_late && healthy >= 2 && !self.is_bare(shard) && self.has_healthy_copy(row) {
+                self.trace.add(Fact::Unprotected { shard: shard.0 });
+            }
+        }
+        match self.scenario.faults[..] {
+            [first, ..] if first.from < BALANCED => {}
+            [
+                first @ Window {
+                    fault: Fault::ZoneDeath(_),
+                    ..
+                },
+                ..,
+            ] => self.check_zone_death(first),
+            [
+                first @ Window {
+                    fault: Fault::HungDisk(node),
+                    ..
+                },
+                ..,
+            ] => self.check_hung_disk(first, node),
+            _ => {}
+        }
+    }
+
+    /// Records whether a request that a gateway takes now has to be served.
+    pub(super) fn require_service(&mut self, order: Order, gateway: u8, channel: Channel) {
+        if !self.is_healthy(Process::Gateway(gateway)) {
+            return;
+        }
+        let shard = usize::from(self.shards[usize::from(channel)].0);
+        let row = self
+            .agreement
+            .last()
+            .cluster
+            .rows()
+            .get(shard)
+            .and_then(Option::as_ref);
+        let healthy = self
+            .scenario
+            .owners()
+            .filter(|node| self.is_healthy(Process::Node(*node)))
+            .count();
+        if !row.is_some_and(|row| self.has_healthy_copy(row)) {
+            self.trace.count(Case::ExcusedOnlyCopyHarmed);
+        } else if healthy < 2 && self.scenario.rules.of(channel).requires_standby {
+            self.trace.count(Case::ExcusedNoNodeForStandby);
+        } else {
+            let gateways = (0..self.scenario.gateways)
+                .filter(|gateway| self.is_healthy(Process::Gateway(*gateway)));
+            let gateways = gateways.fold(0, |all, gateway| all | 1 << gateway);
+            self.trace.add(Fact::MustServe { order, gateways });
+            if self
+                .service
+                .harmed
+                .as_ref()
+                .is_some_and(|harmed| !harmed.is_empty())
+            {
+                self.trace.count(Case::ServiceDuringFault);
+            }
+        }
+    }
+
+    /// `false` for all processes while no service is required.
+    fn is_healthy(&self, process: Process) -> bool {
+        self.service
+            .harmed
+            .as_ref()
+            .is_some_and(|harmed| !harmed.contains(&process))
+    }
+
+    /// A shard waits a minute for an owner that has stopped as planned, because only that node has all of it.
+    fn has_healthy_copy(&self, row: &Row) -> bool {
+        let has_stopped = |window: &Window| {
+            matches!(window.fault, Fault::Restart(node) if Process::Node(node).node_id() == row.owner.id)
+                && (window.from..=window.to).contains(&self.now)
+        };
+        let mut copies = row.copies().filter_map(|node| self.place_of(node));
+        let was_alone = || {
+            row.in_sync()
+                .all(|standby| standby.incarnation > row.owner.incarnation)
+        };
+        copies.any(|at| self.is_healthy(Process::Node(at as u8)))
+            && !(self.scenario.faults.iter().any(has_stopped) && was_alone())
+    }
+
+    /// The processes with a lasting fault. `None`: no service is required now.
+    fn lasting_harm(&self) -> Option<BTreeSet<Process>> {
+        let since = Moment(self.now.0.checked_sub(ADAPTS_WITHIN.as_micros() as u64)?);
+        let until = self.now + SAMPLE + SERVED_WITHIN;
+        let windows = &self.scenario.faults;
+        let mut harmed = BTreeSet::new();
+        for window in windows
+            .iter()
+            .filter(|window| window.to > since && window.from < until)
+        {
+            // A node that comes and goes has the same fault again and again.
+            let is_old = |earlier: &Window| {
+                earlier.fault == window.fault
+                    && earlier.from <= since
+                    && since.since(earlier.to) < ADAPTS_WITHIN / 4
+            };
+            match window.fault.harm() {
+                Harm::None => {}
+                Harm::All => return None,
+                _ if !windows.iter().any(is_old) => return None,
+                Harm::One(process) => drop(harmed.insert(process)),
+                Harm::Zone(zone) => harmed.extend(self.scenario.nodes_in(zone).map(Process::Node)),
+            }
+        }
+        let voters = self
+            .agreement
+            .voters
+            .iter()
+            .filter_map(|voter| self.place_of_raft(*voter));
+        let healthy = voters
+            .filter(|at| !harmed.contains(&Process::Node(*at as u8)))
+            .count();
+        (2 * healthy > self.agreement.voters.len() && self.healing.is_none()).then_some(harmed)
+    }
+
+    /// Whether the first fault has lasted for this time, and no other one has begun.
+    fn is_alone_for(&self, first: Window, time: Duration) -> bool {
+        let end = first.from + time;
+        first.to >= end
+            && self.scenario.faults[1..]
+                .iter()
+                .all(|other| other.from > end)
+    }
+
+    /// Records the shards that do not survive the death of a zone.
+    fn check_zone_death(&mut self, death: Window) {
+        let passed = self.now.since(death.from);
+        let is_due = (ZONE_SERVED[0]..ZONE_SERVED[1]).contains(&passed);
+        if !is_due
+            || !self.is_alone_for(death, ZONE_SERVED[1])
+            || self.scenario.features.has(Feature::BareShards)
+        {
+            return;
+        }
+        for slot in &self.slots {
+            if let Program::Node(node) = &slot.program {
+                self.service
+                    .served
+                    .extend(node.acting(slot.clock.timestamp(self.now)));
+            }
+        }
+        if passed + SAMPLE >= ZONE_SERVED[1] {
+            self.trace.count(Case::LoneZoneDeath);
+            let unserved = self.scenario.shards - self.service.served.len() as u16;
+            self.trace.add(Fact::ZoneDied {
+                at: death.from,
+                unserved,
+            });
+        }
+    }
+
+    /// Counts the shards that are not on two nodes beside the one whose disk hangs.
+    fn check_hung_disk(&mut self, hang: Window, node: u8) {
+        let is_due = (DISK_REPLACED - SAMPLE..DISK_REPLACED).contains(&self.now.since(hang.from));
+        let has_others = self
+            .scenario
+            .owners()
+            .filter(|other| *other != node)
+            .count()
+            >= 2;
+        // Format 1 cannot record a stalled disk.
+        if !is_due
+            || !has_others
+            || self.scenario.format.is_one()
+            || !self.is_alone_for(hang, DISK_REPLACED)
+        {
+            return;
+        }
+        let name = Process::Node(node).node_id();
+        let rows = (0..)
+            .map(ShardId)
+            .zip(self.agreement.last().cluster.rows().iter().flatten());
+        let lacking = rows.filter(|(shard, row)| {
+            !self.is_bare(*shard) && row.copies().filter(|copy| copy.id != name).count() < 2
+        });
+        let shards = lacking.count();
+        self.trace.count(Case::LoneHungDisk);
+        self.trace.add(Fact::DiskHung { node, shards });
+    }
+}

@@ -1,0 +1,179 @@
+//! Asks the real findings of `dunlin status` what they say about the world.
+//!
+//! The members are those that one node knows. The vitals come from the processes that reach this
+//! node on the bus. The journal is idealised: all nodes have the same one, and lose nothing of it.
+
+use std::collections::VecDeque;
+
+use admin_core::board::Board;
+use admin_core::findings::{Findings, Question, State};
+use admin_core::journal::{Entry, Journal};
+use admin_core::messages::{Clients, GatewayNotice, NodeVitals, Report};
+use admin_core::roster::Roster;
+use admin_core::seen::{ClusterView, Members};
+use node_core::cluster::{Cluster, events, inspection};
+use proto::id::GatewayRef;
+use proto::inspection::Answer;
+use proto::time::UnixTime;
+
+use super::{Program, World};
+use crate::coverage::Case;
+use crate::mistakes::Mistake;
+use crate::trace::{Fact, Missed};
+
+/// What the nodes have recorded.
+#[derive(Debug, Default)]
+pub(super) struct Records {
+    journal: Journal,
+    roster: Roster,
+}
+
+impl World {
+    fn unix_time(&self) -> UnixTime {
+        UnixTime(self.now.0)
+    }
+
+    /// Records the events of the last entry.
+    pub(super) fn record_events(&mut self, before: &Cluster) {
+        let (at, after, mut events) = (
+            self.unix_time(),
+            &self.agreement.last().cluster,
+            VecDeque::new(),
+        );
+        events::record(&mut events, at, before, after);
+        if self.scenario.mistake != Some(Mistake::LossHidden) {
+            events
+                .iter()
+                .for_each(|event| self.records.journal.add_event(event));
+        }
+        for gateway in after.gone().since(before.gone()) {
+            self.records
+                .roster
+                .declare_dead(gateway)
+                .into_iter()
+                .for_each(|what| self.records.journal.add(Entry { at, what }));
+        }
+    }
+
+    /// Records the shards that have continued from a partial copy at a node.
+    pub(super) fn record_partial(&mut self, at: usize) {
+        if let shards @ 1.. = std::mem::take(&mut self.node_out.partial_shards)
+            && let Program::Node(node) = &self.slots[at].program
+        {
+            self.records.journal.add(Entry::partial_copy(
+                self.unix_time(),
+                node.me.clone(),
+                shards,
+            ));
+        }
+    }
+
+    /// Records the notice of a gateway that has begun to serve, or continues as this incarnation.
+    pub(super) fn record_notice(&mut self, first: GatewayRef, rebirths: u64) {
+        let notice = GatewayNotice {
+            gateway: first,
+            rebirths,
+            is_new: rebirths == 0,
+            stops: false,
+            clients: Clients::default(),
+        };
+        for what in self.records.roster.receive(notice) {
+            self.records.journal.add(Entry {
+                at: self.unix_time(),
+                what,
+            });
+        }
+    }
+
+    /// Records what status says at one of the nodes that serve.
+    pub(super) fn ask_status(&mut self) {
+        let at = self.random.index(self.nodes());
+        let Some(members) = self.members_at(at) else {
+            return;
+        };
+        let (name, line) = (self.slots[at].process.to_string(), self.network.lines[at]);
+        let findings = Findings::of(&ClusterView {
+            now: self.unix_time(),
+            by: &name,
+            has_bus: self.network.bus_is_up && !(line.cut_in && line.cut_out),
+            members: Ok(&members),
+            journal: self.records.journal.entries(),
+            board: &self.board_at(at),
+            conditions: &[],
+        });
+        let answer = |question| {
+            findings
+                .answer(question)
+                .expect("all questions are answered")
+        };
+        let is_served = answer(Question::Served).state == State::Good;
+        let missed = match answer(Question::Missed).say.as_str() {
+            "No" => Missed::No,
+            "Only by choice" => Missed::OnlyByChoice,
+            _ => Missed::Other,
+        };
+        self.trace.count(if is_served {
+            Case::StatusServed
+        } else {
+            Case::StatusNotServed
+        });
+        self.trace.count(match missed {
+            Missed::No => Case::StatusNothingMissed,
+            Missed::OnlyByChoice => Case::StatusMissedByChoice,
+            Missed::Other => Case::StatusMissed,
+        });
+        self.trace.add(Fact::Status {
+            node: at as u8,
+            is_served,
+            missed,
+        });
+    }
+
+    fn members_at(&self, at: usize) -> Option<Members> {
+        let (node, slot) = (self.serving(at)?, &self.slots[at]);
+        let state = self.agreement.state(slot.applied);
+        let Answer::Standbys(standbys) =
+            inspection::standbys(&state.cluster, &slot.membership.targets)
+        else {
+            unreachable!("it answers with standbys")
+        };
+        Some(Members {
+            nodes: inspection::members(&state.cluster, &self.raft_status(at), &node.gossip_states),
+            gateways: node.ingress.gateways.describe(self.timestamp(at)),
+            map: state.map.since(0),
+            standbys,
+            pins: Vec::new(),
+            format: state.cluster.format(),
+        })
+    }
+
+    fn board_at(&self, at: usize) -> Board {
+        let (mut board, network) = (Board::default(), &self.network);
+        for (other, slot) in self.slots.iter().enumerate() {
+            // A process sends its vitals while it receives requests for them.
+            let is_cut = [at, other]
+                .iter()
+                .any(|end| network.lines[*end].cut_in || network.lines[*end].cut_out);
+            let is_apart = !network.bus_is_up || network.at_second[at] != network.at_second[other];
+            if slot.pause.is_some() || other != at && (is_cut || is_apart) {
+                continue;
+            }
+            let now = self.timestamp(other);
+            let report = match &slot.program {
+                Program::Node(node) => Some(Report::Node(
+                    node.me.id.clone(),
+                    NodeVitals {
+                        is_paused: node.lacks_lease(now),
+                        ..NodeVitals::default()
+                    },
+                )),
+                Program::Gateway(gateway) => gateway.vitals(now),
+                Program::Down | Program::Starting { .. } => None,
+            };
+            report
+                .into_iter()
+                .for_each(|report| board.receive(self.timestamp(at), report));
+        }
+        board
+    }
+}
