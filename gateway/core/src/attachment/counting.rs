@@ -45,8 +45,8 @@ impl Counting {
         self.stated = (!is_repeated || !self.is_outdated()).then(|| self.local());
     }
 
-    /// A member has left. The first count of a later member includes all members of this gateway, so it
-    /// is too high now, although the numbers of gateway and owner may end where they began.
+    /// A member has left, so the first count that a new member received may be too high. The next total
+    /// corrects it, even if that total has not changed.
     pub(super) fn lose_member(&mut self) {
         (self.stated, self.is_total_due) = (None, true);
     }

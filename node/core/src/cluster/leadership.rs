@@ -246,7 +246,7 @@ impl Leadership {
         }
     }
 
-    /// Grants the withheld leases again, once the proposal is decided or can no longer be.
+    /// Grants the withheld leases again, once the log has passed the index of the proposal.
     fn grant_again(&mut self, status: &RaftStatus, leases: &mut LeaseTable) {
         if self
             .withheld_until

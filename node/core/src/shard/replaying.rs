@@ -127,8 +127,8 @@ impl Shard {
     /// have restarted with its clock set back, and no node remembers its earlier incarnation.
     pub(crate) fn end_recovery(&mut self) {
         self.gateways.keep_only_tables();
-        // The state of a shard has the keys of all channels, also of those that the log lacks. A key names
-        // only its epoch, so that of a durable channel without history would look like one of those.
+        // The log has the idempotency keys of all channels, including the lost ones. A key names only its
+        // epoch, so a durable channel without history cannot be distinguished from a lost channel.
         let namespaces = &self.channels.namespaces;
         if !namespaces.are_replicated_channels_durable()
             && namespaces.keeps_durable_history_for(KEPT)
