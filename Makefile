@@ -149,14 +149,14 @@ cargo-profiling = cargo --config .cargo/profiling.toml
 profiling:
 	$(cargo-profiling) build --locked --profile profiling
 
-simulate = cargo run --locked --profile sim -p simulation --example sim -- \
+simulate = cargo run --locked --profile $(1) -p simulation --example sim -- \
   $(NODES:%=--nodes %) $(GATEWAYS:%=--gateways %) $(MISTAKE:%=--mistake %) $(SHRINK:%=--shrink %)
 
 sim:
-	$(simulate) $(MINUTES:%=--minutes %) $(SEEDS:%=--seeds %) $(FROM:%=--from %)
+	$(call simulate,sweep) $(MINUTES:%=--minutes %) $(SEEDS:%=--seeds %) $(FROM:%=--from %)
 
 reproduce:
-	$(simulate) $(if $(SCENARIO),--scenario '$(SCENARIO)',--seed $(or $(SEED),$(error set SEED or SCENARIO)))
+	$(call simulate,sim) $(if $(SCENARIO),--scenario '$(SCENARIO)',--seed $(or $(SEED),$(error set SEED or SCENARIO)))
 
 chaos:
 	cargo build $(workspace) --bins --test all

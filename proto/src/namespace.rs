@@ -176,14 +176,6 @@ impl Namespaces {
         self.is_durable_by_default && self.rules.iter().all(|rule| self.makes_durable(rule))
     }
 
-    /// Whether every durable channel keeps its last publication for this long.
-    pub fn keeps_durable_history_for(&self, time: Duration) -> bool {
-        let durable = self.rules.iter().filter(|rule| self.makes_durable(rule));
-        let rest = self.is_durable_by_default.then_some(&self.rest);
-        let mut limits = durable.map(|rule| &rule.history).chain(rest);
-        limits.all(|limits| limits.publications > 0 && limits.age >= time)
-    }
-
     /// Whether a log has every channel that a standby has.
     pub fn are_replicated_channels_durable(&self) -> bool {
         for rule in &self.rules {

@@ -168,6 +168,10 @@ pub enum Case {
     ExcusedMovingShard,
     /// A gap for publications that were cleared.
     ExcusedCleared,
+    /// A client has a gap, because a branch has expired.
+    ExcusedExpiredBranch,
+    /// A cleared message has returned, because a log has lost its end.
+    ExcusedLostClearing,
     /// A present user has left, because the nodes did not hear that user's gateways.
     ExcusedSilentGateway,
     /// Webhooks were lost with the state of their shard.

@@ -342,6 +342,7 @@ impl Node {
             return;
         }
         self.agreed = Arc::clone(agreed);
+        self.record_confirmed_inheritances(trace);
         self.ingress.gateways.lose(&agreed.gone);
         if !Arc::ptr_eq(map, &self.map) {
             self.map = Arc::clone(map);

@@ -290,6 +290,7 @@ enum Program {
 /// What has arrived for a paused process.
 #[derive(Debug, Default)]
 struct Pause {
+    since: Moment,
     unread: [VecDeque<Bytes>; SUBJECTS],
     datagrams: VecDeque<Bytes>,
     passages: VecDeque<Passage>,
@@ -612,10 +613,7 @@ impl World {
                 self.trace.add(Fact::Healing);
             }
             Event::Settle => self.settle(),
-            Event::Finish => {
-                self.trace.add(Fact::End);
-                self.is_over = true;
-            }
+            Event::Finish => self.finish(),
         }
     }
 }

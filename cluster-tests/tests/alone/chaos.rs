@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "shell: reads the seed")]
 
 mod plan;
+mod timelines;
 
 use std::fmt::Write;
 
@@ -13,11 +14,15 @@ use cluster_tests::nats::Folder;
 use cluster_tests::verify::{Load, Verdict, Verify};
 use futures_util::future::try_join_all;
 use rustix::process::Signal;
+use tokio::process::Command;
 use tokio::sync::Mutex;
 
+use crate::protocols::mastodon::Instance;
 use plan::{Fault, Plan, Target, Window};
+use timelines::Timelines;
 
-/// It has a durable namespace and another one, a quick restart beside a stop, and a kill of all nodes.
+/// It has a durable namespace and another one, Mastodon, a quick restart beside a stop, and a kill of
+/// all nodes.
 const SEED: u64 = 11;
 const LOAD: Load = Load {
     rate: 40,
@@ -42,6 +47,8 @@ struct Run {
     /// The faults of a round take turns to change it.
     cluster: Mutex<Cluster>,
     urls: Vec<String>,
+    /// With the addresses of its gateways.
+    mastodon: Option<(Instance, Vec<String>)>,
     files: Folder,
 }
 
@@ -50,14 +57,25 @@ async fn drawn_faults_cost_only_channels_that_lose_all_copies() -> Result<()> {
     let seed = std::env::var("SEED").map_or(Ok(SEED), |seed| seed.parse())?;
     println!("again: make chaos SEED={seed}");
     let run = Run::start(Plan::draw(seed)).await?;
+    assert!(seed != SEED || run.mastodon.is_some());
     for (number, round) in run.plan.rounds.iter().enumerate() {
         let judges = PREFIXES.map(|prefix| run.verify(prefix, number));
         let judges = try_join_all(judges).await?;
+        let timelines = match &run.mastodon {
+            Some((instance, gateways)) => Some(Timelines::start(instance, gateways, number).await?),
+            None => None,
+        };
         round
             .iter()
             .for_each(|window| println!("round {number}: {window:?}"));
         try_join_all(round.iter().map(|window| run.strike(*window))).await?;
         run.heal().await;
+        if let Some(timelines) = timelines {
+            // A panic keeps the logs of the processes.
+            let ledger = timelines.judge().await.expect("the timelines are kept");
+            println!("Mastodon: {ledger:?}");
+            assert!(ledger.gaps == 0 || plan::may_interrupt_timelines(round));
+        }
         let verdicts = try_join_all(judges.into_iter().map(Verify::judge)).await?;
         for (namespace, verdict) in run.plan.namespaces.into_iter().zip(verdicts) {
             let may_lose = run.plan.may_lose(round, namespace);
@@ -104,12 +122,18 @@ impl Run {
         let webhook = if plan.has_webhook { WEBHOOK } else { "" };
         files.file("gateway.toml", &[&shared, APP, webhook].concat())?;
         let mut cluster = Cluster::empty(plan.nodes).await?;
-        let urls = plan
-            .gateways
-            .iter()
-            .map(|name| Ok(format!("http://{}", cluster.keep_place(name)?)));
+        let mut places = |names: &[&str]| -> Result<Vec<_>> {
+            names.iter().map(|name| cluster.keep_place(name)).collect()
+        };
         let run = Self {
-            urls: urls.collect::<Result<_>>()?,
+            urls: places(plan.gateways)?
+                .iter()
+                .map(|address| format!("http://{address}"))
+                .collect(),
+            mastodon: match plan.mastodon_gateways {
+                [] => None,
+                names => Some((Instance::start().await?, places(names)?)),
+            },
             plan,
             cluster: Mutex::new(cluster),
             files,
@@ -117,7 +141,7 @@ impl Run {
         for name in run.plan.nodes {
             run.add_node(name).await?;
         }
-        for name in run.plan.gateways {
+        for name in run.plan.gateways.iter().chain(run.plan.mastodon_gateways) {
             run.add_gateway(name).await?;
         }
         run.heal().await;
@@ -142,6 +166,13 @@ impl Run {
         Verify::start_at(&self.urls, LOAD, &arguments).await
     }
 
+    fn with_mastodon(&self, command: Command) -> Command {
+        match &self.mastodon {
+            Some((instance, _)) => instance.configure(command),
+            None => command,
+        }
+    }
+
     async fn add_node(&self, name: &str) -> Result<()> {
         let mut cluster = self.cluster.lock().await;
         let mut command = cluster.node_command(name, &[]).await?;
@@ -149,15 +180,19 @@ impl Run {
         if self.plan.has_witness && self.plan.nodes.last() == Some(&name) {
             command.arg("--witness");
         }
-        cluster.add_node_by(name, command).await
+        cluster.add_node_by(name, self.with_mastodon(command)).await
     }
 
     async fn add_gateway(&self, name: &str) -> Result<()> {
         let mut cluster = self.cluster.lock().await;
         let mut command = cluster.gateway_without_apps(name);
-        command
-            .args(["--drain-window-s", "1", "--config"])
-            .arg(self.files.path("gateway.toml"));
+        command.args(["--drain-window-s", "1", "--config"]);
+        if self.plan.mastodon_gateways.contains(&name) {
+            command.arg(self.files.path("node.toml"));
+            command = self.with_mastodon(command);
+        } else {
+            command.arg(self.files.path("gateway.toml"));
+        }
         cluster.add_gateway_by(name, command).await
     }
 

@@ -36,8 +36,9 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// An entry that replaces a copy which the node no longer has, so that no start loads it.
-    pub fn empty(shard: ShardId, fence: Fence) -> Self {
+    /// An entry that ends a copy which the node has dropped, so that no start claims it. No other
+    /// entry has [`Record::Whole`]. Versions up to 0.2.0 read it as an empty copy.
+    pub fn end(shard: ShardId, fence: Fence) -> Self {
         let begin = Begin {
             forgetful: false,
             tables: Vec::new(),
@@ -45,7 +46,7 @@ impl Entry {
         Self {
             shard,
             fence,
-            records: vec![Arc::new(Record::Begin(begin))],
+            records: vec![Arc::new(Record::Begin(begin)), Arc::new(Record::Whole)],
         }
     }
 
@@ -94,7 +95,10 @@ pub(crate) fn durable_part(record: &Arc<Record>, namespaces: &Namespaces) -> Opt
                 tables: begin.tables.clone(),
             })));
         }
-        Record::Keys(_) => return namespaces.has_durable().then(|| Arc::clone(record)),
+        // A probe has no keys. `Shard::for_log` writes those of a state.
+        Record::Keys(keys) => {
+            return (keys.is_empty() && namespaces.has_durable()).then(|| Arc::clone(record));
+        }
         Record::Hook(_) | Record::Forget { .. } => return Some(Arc::clone(record)),
         // A start closes all epochs of the log.
         Record::Closed(_)

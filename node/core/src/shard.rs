@@ -280,7 +280,7 @@ impl Shard {
 
     /// This node begins to serve the shard, so gateways state their members to it.
     pub fn listen(&mut self, now: Timestamp, live: Arc<LiveGateways>) {
-        self.presence.begin(&self.channels.rosters);
+        self.presence.begin();
         self.gateways.census.began = Some(now);
         self.gateways.census.set_live(live);
     }

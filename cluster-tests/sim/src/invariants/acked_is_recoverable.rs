@@ -4,9 +4,11 @@
 //!
 //! A gap may be announced only for what has left the history. Otherwise an implementation
 //! that announces a gap for every loss would pass. This includes the recovery of Centrifuge clients,
-//! whose cursors stay behind joins and leaves.
+//! whose cursors stay behind joins and leaves. A branch expires like a publication, so a gap is allowed
+//! for a client that was away when it was made, or does not learn of branches.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use proto::namespace::HistoryLimits;
 use proto::position::{Gap, GapReason, Position};
@@ -18,6 +20,8 @@ use crate::trace::{Answer, Channel, Connection, Fact, HistoryFact, Order, Protoc
 
 /// How much faster than real time the clock of an owner may be, in percent.
 const CLOCKS_PERCENT: u32 = 3;
+/// For how long a publication may age before its owner releases it.
+const HELD: Duration = Duration::from_millis(300);
 
 /// The position of each subscription, and the entry that set it.
 type Positions = HashMap<(Connection, Channel), (Position, usize)>;
@@ -29,6 +33,8 @@ pub fn check(trace: &Trace) -> Verdict {
     let mut positions = Positions::new();
     let mut placed_at: HashMap<Position, Moment> = HashMap::new();
     let mut cleared = HashMap::new();
+    // The subscriptions with a cursor for a closed history. Their first gap is the refusal.
+    let mut forbidden = HashSet::new();
     let centrifuge = trace.connections_of(Protocol::Centrifuge);
     for (entry, fact) in trace.facts() {
         match fact {
@@ -62,6 +68,13 @@ pub fn check(trace: &Trace) -> Verdict {
             Fact::Subscribed {
                 connection,
                 channel,
+                cursor: Some(_),
+            } if trace.rules.of(*channel).is_closed => {
+                forbidden.insert((*connection, *channel));
+            }
+            Fact::Subscribed {
+                connection,
+                channel,
                 cursor: Some(cursor),
             } if centrifuge.contains(connection) => {
                 positions.insert((*connection, *channel), (*cursor, entry));
@@ -74,7 +87,7 @@ pub fn check(trace: &Trace) -> Verdict {
             } => {
                 let now = trace.entries[entry].at;
                 let before = positions.get(&(*connection, *channel));
-                let needless = before.is_some_and(|(at, _)| {
+                let needless = before.is_some_and(|(at, since)| {
                     let missed = Position {
                         epoch: at.epoch,
                         offset: at.offset.next(),
@@ -83,11 +96,17 @@ pub fn check(trace: &Trace) -> Verdict {
                         trace.rules.of(*channel).kept_by_all(),
                         placed_at.get(&missed).copied(),
                     );
+                    let lacked = trace.branched_after(*at).filter(|made| {
+                        centrifuge.contains(connection) || trace.entries[*since].at <= *made
+                    });
+                    let lacks_branch =
+                        || lacked.is_some() && !is_kept(&limits, *at, gap, lacked, now);
                     is_kept(&limits, *at, gap, missed_at, now)
+                        && !(lacks_branch() && trace.count(Case::ExcusedExpiredBranch))
                         && !(cleared.get(&at.epoch) >= Some(&at.offset)
                             && trace.count(Case::ExcusedCleared))
                 });
-                if needless {
+                if !forbidden.remove(&(*connection, *channel)) && needless {
                     return broken(
                         entry,
                         "a gap was announced for publications that the owner still has",
@@ -114,8 +133,9 @@ fn is_kept(
         return false;
     }
     let missed = gap.latest.offset.0.saturating_sub(at.offset.0);
-    let is_young = missed_at
-        .is_some_and(|missed_at| now.since(missed_at) < limits.age * (100 - CLOCKS_PERCENT) / 100);
+    let is_young = missed_at.is_some_and(|missed_at| {
+        now.since(missed_at) + HELD < limits.age * (100 - CLOCKS_PERCENT) / 100
+    });
     missed <= u64::from(limits.publications) && is_young
 }
 

@@ -1,7 +1,7 @@
 //! Tracks the members of presence channels: who is present, and what each member was
 //! notified of. The presence invariants use it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::trace::{Channel, Connection, Fact, Process, User, Users};
 
@@ -19,11 +19,19 @@ pub(super) struct Member {
     is_lost: bool,
 }
 
+impl Member {
+    /// A member without an acknowledgement may not be present yet, nor one whose gateway was declared
+    /// gone.
+    fn is_surely_in(&self) -> bool {
+        self.view.is_some() && !self.is_lost
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Rooms {
     /// Members whose connections are open.
     pub(super) members: BTreeMap<(Channel, Connection), Member>,
-    /// How often the last certain connection of a user left a channel.
+    /// How often the last certain connection of a user left a channel, or was lost with its gateway.
     pub(super) absences: BTreeMap<(Channel, User), usize>,
     /// Connections that left without an acknowledgement while their user was present. Their join
     /// may still be on its way, and arrive when the user has gone.
@@ -80,8 +88,12 @@ impl Rooms {
             }
             Fact::Gone { gateway, .. } => {
                 self.gone += 1;
+                let before = self.surely_present();
                 for ((_, connection), member) in &mut self.members {
                     member.is_lost |= self.at.get(connection) == Some(&gateway);
+                }
+                for lost in &before - &self.surely_present() {
+                    *self.absences.entry(lost).or_default() += 1;
                 }
             }
             Fact::Enters {
@@ -186,6 +198,16 @@ impl Rooms {
         members.fold(0, |users, member| users | 1 << member.user)
     }
 
+    fn surely_present(&self) -> BTreeSet<(Channel, User)> {
+        let members = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.is_surely_in());
+        members
+            .map(|((channel, _), member)| (*channel, member.user))
+            .collect()
+    }
+
     fn of(&self, channel: Channel) -> impl Iterator<Item = &Member> {
         let members = self
             .members
@@ -211,10 +233,7 @@ impl Rooms {
         let Some(member) = self.members.remove(&(channel, connection)) else {
             return;
         };
-        // A member without an acknowledgement may not be present yet, nor one whose
-        // gateway was declared gone.
-        let is_surely_in = |other: &Member| other.view.is_some() && !other.is_lost;
-        let is_other = |other: &Member| other.user == member.user && is_surely_in(other);
+        let is_other = |other: &Member| other.user == member.user && other.is_surely_in();
         let key = (channel, member.user);
         if !self.of(channel).any(is_other) {
             let late = self.late_visits.remove(&key).unwrap_or_default();

@@ -20,7 +20,7 @@ const ONE_IN: usize = 10;
 /// "Is everything served?" is not answered with yes once publishers have failed for 15 s, or a
 /// subscriber has waited for an acknowledged publication for as long.
 pub fn status_sees_failures(trace: &Trace) -> Verdict {
-    let mut answers: Vec<(Moment, bool)> = Vec::new();
+    let (mut answers, mut gateways) = (Vec::new(), HashMap::new());
     let (mut readers, mut first_requests, mut received) =
         (Readers::default(), HashMap::new(), HashSet::new());
     // Since when each subscription has received nothing, although a publication was acknowledged.
@@ -28,6 +28,9 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
     for (entry, fact) in trace.facts() {
         let now = trace.entries[entry].at;
         readers.see(fact);
+        if let Fact::PublishRequested { order, gateway, .. } = *fact {
+            gateways.insert(order, gateway);
+        }
         match *fact {
             Fact::PublishRequested {
                 order,
@@ -38,13 +41,17 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
                 first_requests.insert(order, (channel, Vec::from_iter(readers.of(channel))));
             }
             Fact::Answered {
+                order,
                 answer: Answer::Failed(code),
-                ..
             } => {
-                answers.push((now, Outcome::from(code).verdict == Fault::Failed));
+                answers.push((
+                    now,
+                    gateways[&order],
+                    Outcome::from(code).verdict == Fault::Failed,
+                ));
             }
             Fact::Answered { order, .. } => {
-                answers.push((now, false));
+                answers.push((now, gateways[&order], false));
                 let (channel, subscribers) = first_requests.remove(&order).unwrap_or_default();
                 for (connection, _) in subscribers {
                     if readers.has(channel, connection) && !received.contains(&(connection, order))
@@ -82,6 +89,10 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
                     subscribers.retain(|(other, _)| *other != connection);
                 }
             }
+            // Its publishers have gone elsewhere, or to its successor.
+            Fact::Ended {
+                process: Process::Gateway(ended),
+            } => answers.retain(|(_, gateway, _)| *gateway != ended),
             Fact::Status { is_served, .. } => {
                 waiting.retain(|(channel, connection), _| readers.has(*channel, *connection));
                 let waits = waiting
@@ -108,12 +119,12 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
     Ok(())
 }
 
-fn have_failed(now: Moment, answers: &[(Moment, bool)]) -> bool {
+fn have_failed(now: Moment, answers: &[(Moment, u8, bool)]) -> bool {
     let mut thirds = [(0, 0); 3];
-    for (at, has_failed) in answers
+    for (at, _, has_failed) in answers
         .iter()
         .rev()
-        .take_while(|(at, _)| now.since(*at) < FAILED_FOR)
+        .take_while(|(at, ..)| now.since(*at) < FAILED_FOR)
     {
         let (failed, all) =
             &mut thirds[now.since(*at).div_duration_f32(FAILED_FOR / 3).min(2.0) as usize];

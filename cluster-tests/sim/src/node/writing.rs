@@ -24,7 +24,7 @@ pub struct Log {
     pub next: Group,
     confirmations: Confirmations,
     last_sync: Option<LastSync>,
-    /// What new owners have inherited. It may be lost until they release their first decision.
+    /// What new owners have inherited. It may be lost until they release a decision, or confirm their row.
     pub(super) inherited: BTreeMap<(ShardId, Fence), Inheritance>,
 }
 
@@ -61,6 +61,20 @@ impl Node {
         }
         log.next.compacts = true;
         true
+    }
+
+    pub(super) fn record_confirmed_inheritances(&mut self, trace: &mut Trace) {
+        let Some(log) = &mut self.log else { return };
+        let is_confirmed = |&(shard, fence): &(ShardId, Fence), _: &mut Inheritance| {
+            self.agreed.fence_of(shard, &self.me) == Some(fence)
+                && self
+                    .agreed
+                    .replicas(shard)
+                    .is_some_and(|replicas| replicas.earlier.is_empty())
+        };
+        for (_, inherited) in log.inherited.extract_if(.., is_confirmed) {
+            inherited.record(self.number, trace);
+        }
     }
 
     /// Writes the new records of replicas.

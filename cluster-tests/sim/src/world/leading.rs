@@ -50,6 +50,7 @@ pub(super) struct Membership {
     pub(super) targets: Arc<Targets>,
     /// Set once the node has received the signal to stop.
     pub(super) stop: Option<Stop>,
+    pub(super) follows_planned_stop: bool,
     /// The entry for which `targets` was computed.
     targets_at: usize,
     leadership: Leadership,
@@ -80,6 +81,7 @@ impl Membership {
             given_up: BTreeSet::new(),
             targets: Arc::default(),
             stop: None,
+            follows_planned_stop,
             targets_at: 0,
             leadership: Leadership::new(Settings {
                 raft_id,

@@ -36,7 +36,7 @@ pub(super) struct Machine {
     intact_from: u64,
     /// The incarnation that has drained and stopped, and the copies that it had then.
     stopped: Option<(NodeRef, BTreeMap<ShardId, Fence>)>,
-    /// When its recent incarnations have ended.
+    /// Until when its recent incarnations have run.
     pub(super) ends: BTreeMap<Incarnation, Moment>,
 }
 
@@ -113,7 +113,8 @@ impl World {
         let cluster = &self.agreement.last().cluster;
         let is_disturbed = self.scenario.format.is_one() || self.rows_before_flood != Some(cluster.rows_version())
             // The next owners get their copies before the rows change.
-            || cluster.members().values().any(|member| member.drains || member.off_bus);
+            || cluster.members().values().any(|member| member.drains || member.off_bus)
+            || !cluster.destinations().is_empty();
         for (node, slot) in (0..).zip(&self.slots) {
             if let (Program::Node(program), None) = (&slot.program, &slot.pause)
                 && let Some(sample) = program.sample_memory(is_disturbed)

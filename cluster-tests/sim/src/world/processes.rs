@@ -59,7 +59,7 @@ impl World {
             return;
         }
         slot.life += 1;
-        slot.pause = None;
+        let ran_until = slot.pause.take().map_or(self.now, |pause| pause.since);
         slot.clock.resume(self.now);
         slot.woken = Default::default();
         let ended = std::mem::replace(&mut slot.program, Program::Down);
@@ -86,7 +86,7 @@ impl World {
                     self.slots[at]
                         .machine
                         .ends
-                        .insert(node.me.incarnation, self.now);
+                        .insert(node.me.incarnation, ran_until);
                 }
                 // A leader that is back before others notice is no longer the leader.
                 agreement.leader.take_if(|leader| *leader == number);
@@ -145,7 +145,10 @@ impl World {
     pub(super) fn pause(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         if slot.pause.is_none() && !matches!(slot.program, Program::Down) {
-            slot.pause = Some(Pause::default());
+            slot.pause = Some(Pause {
+                since: self.now,
+                ..Pause::default()
+            });
             let process = slot.process;
             let paused = |fault| matches!(fault, Fault::Pause { process: of, machine: true, .. } if of == process);
             if self.open_faults().any(paused) {

@@ -1,6 +1,7 @@
 //! Facts that no process reports. They are sampled regularly.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use node_core::cluster::placement;
 use node_core::shard::hooks::DOUBT;
@@ -8,11 +9,15 @@ use proto::id::GatewayRef;
 
 use super::{Event, HEALING, PROBING, Program, RUNNING, SAMPLE, SUBSCRIPTION, Slot, World};
 use crate::clock::Moment;
+use crate::faults::Fault;
 use crate::features::Feature;
 use crate::node as nodes;
 use crate::trace::{Channel, Fact};
 use crate::worker;
 use crate::workload::CHANNELS;
+
+/// How long it may take after the last fault to copy large shards over long paths.
+const SLOW_FILLS: Duration = Duration::from_secs(90);
 
 impl World {
     pub(super) fn sample(&mut self) {
@@ -166,8 +171,29 @@ impl World {
         }
     }
 
+    /// A standby receives 16 KiB of a shard per round trip, and a flood leaves shards of megabytes.
+    fn fills_slowly(&self) -> bool {
+        let has_flood = self
+            .scenario
+            .faults
+            .iter()
+            .any(|window| window.fault == Fault::Flood);
+        has_flood && !self.scenario.paths.is_empty()
+    }
+
+    pub(super) fn finish(&mut self) {
+        if self.is_whole && !self.is_placed && self.fills_slowly() {
+            if self.now.since(self.scenario.faults_end) < SLOW_FILLS {
+                return self.schedule(self.now + SAMPLE, Event::Finish);
+            }
+            self.trace.add(Fact::Unsettled(self.unsettled()));
+        }
+        self.trace.add(Fact::End);
+        self.is_over = true;
+    }
+
     pub(super) fn settle(&mut self) {
-        if !self.is_placed {
+        if !self.is_placed && !self.fills_slowly() {
             self.trace.add(Fact::Unsettled(self.unsettled()));
         }
         self.trace.add(Fact::Settled);

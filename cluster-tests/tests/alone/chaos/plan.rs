@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 const GATEWAYS: [&str; 3] = ["g1", "g2", "g3"];
+const MASTODON_GATEWAYS: [&str; 2] = ["m1", "m2"];
 const ROUNDS: usize = 2;
 /// The faults of a round begin within this time.
 const SPREAD_MS: u64 = 1_200;
@@ -22,6 +23,8 @@ pub(super) struct Plan {
     pub(super) gateways: &'static [&'static str],
     pub(super) workers: u8,
     pub(super) has_webhook: bool,
+    /// The gateways that serve Mastodon instead of apps. There may be none.
+    pub(super) mastodon_gateways: &'static [&'static str],
     /// The settings of two namespaces.
     pub(super) namespaces: [Namespace; 2],
     /// The faults of a round overlap. The cluster heals between two rounds.
@@ -61,6 +64,23 @@ pub(super) enum Fault {
     LostDisk,
 }
 
+impl Window {
+    fn draw(target: Target, may_lose_disk: bool, random: &mut StdRng) -> Self {
+        use Fault::{Kill, LostDisk, Pause, Stop};
+        let faults: &[Fault] = match target {
+            Target::Node(_) if may_lose_disk => &[Pause, Stop, Kill, Kill, LostDisk],
+            Target::Node(_) | Target::Gateway(_) => &[Pause, Stop, Kill],
+            Target::Nats => &[Pause, Kill],
+        };
+        Self {
+            target,
+            fault: *faults.choose(random).unwrap(),
+            after: Duration::from_millis(random.random_range(0..SPREAD_MS)),
+            lasts: Duration::from_millis(*LENGTHS_MS.choose(random).unwrap()),
+        }
+    }
+}
+
 impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
@@ -75,9 +95,19 @@ impl Plan {
             gateways: &GATEWAYS[..random.random_range(2..=3)],
             workers: random.random_range(1..=3),
             has_webhook: random.random(),
+            mastodon_gateways: &[],
             rounds: Vec::new(),
         };
         plan.rounds = (0..ROUNDS).map(|_| plan.draw_round(random)).collect();
+        if !random.random_bool(0.4) {
+            plan.mastodon_gateways = &MASTODON_GATEWAYS;
+        }
+        for name in plan.mastodon_gateways {
+            for round in &mut plan.rounds {
+                let window = Window::draw(Target::Gateway(name), false, random);
+                round.extend(random.random_bool(0.3).then_some(window));
+            }
+        }
         plan
     }
 
@@ -92,21 +122,8 @@ impl Plan {
                 .filter(|_| random.random_bool(0.3)),
         );
         let targets = nodes.into_iter().chain(others).enumerate();
-        let windows = targets.map(|(place, target)| {
-            use Fault::{Kill, LostDisk, Pause, Stop};
-            let faults: &[Fault] = match target {
-                // Two lost disks can be a majority, which needs an operator.
-                Target::Node(_) if place == 0 => &[Pause, Stop, Kill, Kill, LostDisk],
-                Target::Node(_) | Target::Gateway(_) => &[Pause, Stop, Kill],
-                Target::Nats => &[Pause, Kill],
-            };
-            Window {
-                target,
-                fault: *faults.choose(random).unwrap(),
-                after: Duration::from_millis(random.random_range(0..SPREAD_MS)),
-                lasts: Duration::from_millis(*LENGTHS_MS.choose(random).unwrap()),
-            }
-        });
+        // Two lost disks can be a majority, which needs an operator.
+        let windows = targets.map(|(place, target)| Window::draw(target, place == 0, random));
         windows.collect()
     }
 
@@ -120,12 +137,21 @@ impl Plan {
             Fault::Kill => !namespace.is_durable,
             Fault::LostDisk => true,
         });
-        // An owner whose standby is away continues with one copy, unless it requires a second one.
-        match namespace.requires_standby {
-            true => destroyed.count() > 1,
-            false => destroyed.count() > 0 && harmed.count() > 1,
-        }
+        // An owner drops a standby that is away. Its copy is not used again, even if it is required.
+        destroyed.count() > 0 && harmed.count() > 1
     }
+}
+
+/// Whether a round can cost Mastodon's timelines a gap. Redis keeps nothing for a node that does not
+/// listen, and a node hands its subscriptions over only if another one takes its shards at once.
+pub(super) fn may_interrupt_timelines(round: &[Window]) -> bool {
+    !matches!(
+        round,
+        [Window {
+            fault: Fault::Stop,
+            ..
+        }]
+    )
 }
 
 #[test]
@@ -135,7 +161,7 @@ fn only_a_round_that_can_destroy_all_copies_may_lose() {
         has_witness: false,
         ..Plan::draw(0)
     };
-    // In memory, and on disk; each with a preferred standby, and with a required one.
+    // In memory, and on disk.
     let losses = |faults: &[Fault]| {
         let round = Vec::from_iter(faults.iter().zip(NODES).map(|(fault, node)| Window {
             target: Target::Node(node),
@@ -143,20 +169,18 @@ fn only_a_round_that_can_destroy_all_copies_may_lose() {
             after: Duration::ZERO,
             lasts: Duration::ZERO,
         }));
-        [(false, false), (false, true), (true, false), (true, true)].map(
-            |(is_durable, requires_standby)| {
-                plan.may_lose(
-                    &round,
-                    Namespace {
-                        is_durable,
-                        requires_standby,
-                    },
-                )
-            },
-        )
+        [false, true].map(|is_durable| {
+            plan.may_lose(
+                &round,
+                Namespace {
+                    is_durable,
+                    requires_standby: true,
+                },
+            )
+        })
     };
-    assert_eq!(losses(&[LostDisk]), [false; 4]);
-    assert_eq!(losses(&[Stop, Stop, Pause]), [false; 4]);
-    assert_eq!(losses(&[Kill, Pause]), [true, false, false, false]);
-    assert_eq!(losses(&[LostDisk, Kill]), [true, true, true, false]);
+    assert_eq!(losses(&[LostDisk]), [false; 2]);
+    assert_eq!(losses(&[Stop, Stop, Pause]), [false; 2]);
+    assert_eq!(losses(&[Kill, Pause]), [true, false]);
+    assert_eq!(losses(&[LostDisk, Kill]), [true; 2]);
 }

@@ -1,6 +1,6 @@
 //! Turns a log into shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::format::Format;
@@ -47,6 +47,8 @@ pub struct Recovery {
     rules: u64,
     now: (Timestamp, UnixTime),
     shards: BTreeMap<ShardId, RecoveredShard>,
+    /// The shards whose last copy was dropped. Their labels still exclude earlier fences.
+    ended: BTreeSet<ShardId>,
 }
 
 impl Recovery {
@@ -58,6 +60,7 @@ impl Recovery {
             namespaces,
             now,
             shards: BTreeMap::new(),
+            ended: BTreeSet::new(),
         }
     }
 
@@ -88,7 +91,11 @@ impl Recovery {
         };
         let is_on_disk = stamp.rules == self.rules;
         let records = entry.records()?;
-        if let Some(Record::Begin(_)) = records.first() {
+        if let [Record::Begin(_), rest @ ..] = &records[..] {
+            match rest {
+                [Record::Whole] => self.ended.insert(shard),
+                _ => self.ended.remove(&shard),
+            };
             let owner = NodeRef {
                 id: self.node.clone(),
                 incarnation,
@@ -128,8 +135,9 @@ impl Recovery {
         Ok(())
     }
 
-    /// The shards.
-    pub fn finish(self) -> impl Iterator<Item = RecoveredShard> {
+    /// The shards of which the log has a copy.
+    pub fn finish(mut self) -> impl Iterator<Item = RecoveredShard> {
+        self.shards.retain(|shard, _| !self.ended.contains(shard));
         let has_all = self.namespaces.are_replicated_channels_durable();
         self.shards.into_values().map(move |mut recovered| {
             recovered.is_partial = !(has_all && recovered.is_on_disk);
@@ -152,5 +160,43 @@ impl RecoveredShard {
             fence: self.label.fence,
             ..self.shard.durable_state(now)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::format::{self, Stamp};
+
+    #[test]
+    fn a_dropped_copy_is_not_recovered_until_another_one_begins() {
+        let recovered = |entries: &[Entry]| {
+            let stamp = Stamp {
+                at: UnixTime(0),
+                incarnation: Incarnation(1),
+                rules: 0,
+            };
+            let group = format::encode(format::HEAD.len() as u64, stamp, entries);
+            let segment = [&format::HEAD[..], &group].concat();
+            let mut recovery = Recovery::new(
+                "n".parse().unwrap(),
+                Arc::default(),
+                (Timestamp(0), UnixTime(0)),
+            );
+            for entry in &format::decode(&segment).unwrap().entries {
+                recovery.replay(entry).unwrap();
+            }
+            Vec::from_iter(recovery.finish().map(|copy| copy.label.fence.0))
+        };
+        let end = |fence| Entry::end(ShardId(0), Fence(fence));
+        let empty = |fence| Entry {
+            records: end(fence).records[..1].to_vec(),
+            ..end(fence)
+        };
+        assert_eq!(recovered(&[empty(5)]), [5]);
+        assert!(recovered(&[empty(5), end(5)]).is_empty());
+        assert!(recovered(&[end(5), empty(4)]).is_empty());
+        assert_eq!(recovered(&[end(5), empty(5)]), [5]);
+        assert_eq!(recovered(&[empty(6), end(5)]), [6]);
     }
 }

@@ -32,7 +32,7 @@ use super::pairs::{Batch, Confirmation, Echo};
 use crate::budget::{Refused, Round};
 use crate::cluster::agreed::Agreed;
 use crate::cluster::lease::may_serve_from;
-use crate::disk::{Entry, durable_part};
+use crate::disk::Entry;
 use crate::shard::fragments::Fragments;
 use crate::shard::record::Changes;
 use crate::shard::record::{Record, StandbyProgress};
@@ -103,6 +103,8 @@ struct Replica {
     waits_until: Option<Timestamp>,
     is_on_disk: bool,
     is_partial: bool,
+    /// Whether some channels have not arrived yet.
+    is_filling: bool,
     shard: Shard,
     fragments: Fragments,
 }
@@ -438,7 +440,7 @@ impl Replicas {
                 (Some(Record::Begin(_)), _) => {
                     let shard_state = Shard::new(tenure(), Arc::clone(&self.namespaces));
                     let mut replica = Replica::new(from.clone(), fence, fill, shard_state);
-                    replica.is_on_disk = self.unwritten.is_some();
+                    (replica.is_on_disk, replica.is_filling) = (self.unwritten.is_some(), true);
                     self.replicas.insert(shard, replica);
                 }
                 (Some(Record::Attach(held)), Some(known)) if known.holds(held) => {
@@ -471,11 +473,13 @@ impl Replicas {
                     continue;
                 };
                 if self.unwritten.is_some() {
-                    durable.extend(durable_part(&record, &self.namespaces));
+                    durable.extend(replica.shard.for_log(now, &record));
                 }
                 let record = Arc::unwrap_or_clone(record);
-                if let Record::Release(held) = &record {
-                    replica.released = Some(held.clone());
+                match &record {
+                    Record::Release(held) => replica.released = Some(held.clone()),
+                    Record::Whole => replica.is_filling = false,
+                    _ => {}
                 }
                 replica.shard.replay(now, record);
             }
@@ -514,6 +518,7 @@ impl Replica {
             waits_until: None,
             is_on_disk: false,
             is_partial: false,
+            is_filling: false,
             shard,
             fragments: Fragments::default(),
         }

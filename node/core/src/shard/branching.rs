@@ -41,7 +41,6 @@ impl Shard {
     pub fn replace_epochs(&mut self, now: Timestamp, format: Format, seed: u64) {
         self.mint_from(seed);
         self.hooks.distrust_reported();
-        self.presence.distrust_rosters();
         self.channels.tombstones = Tombstones::default();
         for key in self.channels.keys(|_, _| true) {
             let unknown = self.channels.epochs.mint(&self.tenure).truncated();

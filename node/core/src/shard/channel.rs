@@ -152,11 +152,6 @@ impl Channel {
         is_next
     }
 
-    /// The epochs that the channel had before its branches.
-    pub(super) fn earlier_epochs(&self) -> impl Iterator<Item = Epoch> {
-        self.history.branches().map(|(_, before)| before)
-    }
-
     /// The position of the last publication.
     pub fn position(&self) -> Position {
         Position {
@@ -248,9 +243,12 @@ impl Channel {
         self.history.add_skipped(earlier, self.head);
     }
 
-    /// What a copy needs after the channel itself, if it has skipped anything.
-    pub(super) fn skipped_record(&self, key: &ChannelKey) -> Option<Record> {
-        let offsets = Some(self.skipped()).filter(|offsets| !offsets.is_empty())?;
+    /// What a copy needs after the channel itself, if it has skipped anything. The copy has the last
+    /// `kept` publications.
+    pub(super) fn skipped_record(&self, key: &ChannelKey, kept: usize) -> Option<Record> {
+        let first = Offset(self.head.next().0 - kept as u64);
+        let offsets = Some(self.history.skipped_before(first, self.head))
+            .filter(|offsets| !offsets.is_empty())?;
         Some(Record::Skipped {
             key: key.clone(),
             offsets,

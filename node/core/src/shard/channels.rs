@@ -271,7 +271,7 @@ impl Channels {
                 position: channel.position(),
                 forgetful: channel.is_forgetful(),
             });
-            if let Some(skipped) = channel.skipped_record(key) {
+            if let Some(skipped) = channel.skipped_record(key, 0) {
                 replication.log(|| skipped);
             }
         } else if last.is_some_and(|last| !last.is_unreplicated) {

@@ -229,6 +229,14 @@ impl History {
         end.saturating_sub(count)..end
     }
 
+    /// What would be [skipped](Self::skipped) if everything before `first` were retired.
+    pub fn skipped_before(&self, first: Offset, head: Offset) -> Range<u64> {
+        let needed = self
+            .kept(Offset::ZERO..first)
+            .rfind(|(_, publication)| !self.is_uncounted(publication));
+        needed.map_or(self.skipped(head).start, |(_, needed)| needed.offset.0 + 1)..first.0
+    }
+
     /// Adds what an earlier copy of the history has skipped, unless a counted publication was retired since.
     pub fn add_skipped(&mut self, earlier: Range<u64>, head: Offset) {
         let own = self.skipped(head);
@@ -507,6 +515,8 @@ mod tests {
             history.append(Timestamp(0), Arc::new(leave), &limits);
         }
         assert_eq!(since(&history, 0, 3, Audience::Client), Some(vec![1, 2, 3]));
+        assert_eq!(history.skipped_before(Offset(3), Offset(3)), 2..3);
+        assert!(history.skipped_before(Offset(2), Offset(3)).is_empty());
         history.expire(Timestamp(0) + limits.age * 2, &limits);
         assert_eq!(since(&history, 1, 3, Audience::Client), Some(vec![2, 3]));
         assert_eq!(since(&history, 0, 3, Audience::Client), None);

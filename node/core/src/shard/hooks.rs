@@ -5,9 +5,9 @@
 //! new or a gateway has died, the channel is *in doubt*: it is vacated only when the owner has
 //! listened for [`DOUBT`] without finding any.
 //!
-//! An owner that starts without all members learns them from one gateway after another. A user who
-//! leaves meanwhile may still be at the next gateway, so that removal is *deferred* until all
-//! gateways have stated their members.
+//! A new owner cannot know whether it has inherited all members, and learns them from one gateway
+//! after another. A user who leaves meanwhile may still be at the next gateway, so that removal is
+//! *deferred* until all gateways have stated their members.
 //!
 //! After a log has lost its end, nobody knows what receivers were told. The owner reports all that
 //! it finds again, and later removes what the log has and it has not found.
@@ -119,7 +119,7 @@ impl<'a> Webhooks<'a> {
                 }
             }
             ChangeKind::UserLeft(user)
-                if self.is_reported(&key) && self.presence.may_lack_members() =>
+                if self.is_reported(&key) && !self.presence.has_converged() =>
             {
                 self.hooks.deferred.entry(key).or_default().insert(user);
             }

@@ -35,23 +35,13 @@ pub(super) struct Presence {
     is_confirmed: bool,
     /// This owner knows all members.
     has_converged: bool,
-    /// This owner has inherited no members, perhaps because all copies were lost.
-    began_empty: bool,
-    /// The rosters are from a log that has lost its end.
-    is_outdated: bool,
 }
 
 impl Presence {
     /// This node begins to serve the shard, so gateways state their members to it.
-    pub(super) fn begin(&mut self, rosters: &Rosters) {
+    pub(super) fn begin(&mut self) {
         self.is_confirmed = false;
         self.has_converged = false;
-        self.began_empty = rosters.is_empty();
-    }
-
-    /// The rosters may lack members that joined later.
-    pub(super) fn distrust_rosters(&mut self) {
-        self.is_outdated = true;
     }
 
     /// Counts, once, how long it took until this owner knew all members.
@@ -76,11 +66,6 @@ impl Presence {
     /// Whether all members are known, and none waits for its removal.
     pub(super) fn is_settled(&self) -> bool {
         self.has_converged && self.leaving.is_empty()
-    }
-
-    /// Whether a user may have connections that are in no roster yet.
-    pub(super) fn may_lack_members(&self) -> bool {
-        (self.began_empty || self.is_outdated) && !self.has_converged
     }
 
     /// Incarnations of gateways have ended. Their members are removed after the grace

@@ -11,7 +11,7 @@ use proto::time::Timestamp;
 use super::channels::{Append, Channels};
 use super::following::Following;
 use super::gateways::Gateways;
-use super::idempotency::{FirstResult, KEPT, Keys};
+use super::idempotency::{FirstResult, Keys};
 use super::publish_table::PublishTable;
 use super::record::{PublishRecord, Record, StandbyProgress};
 use super::tombstones::LastPosition;
@@ -127,20 +127,6 @@ impl Shard {
     /// have restarted with its clock set back, and no node remembers its earlier incarnation.
     pub(crate) fn end_recovery(&mut self) {
         self.gateways.keep_only_tables();
-        // The log has the idempotency keys of all channels, including the lost ones. A key names only its
-        // epoch, so a durable channel without history cannot be distinguished from a lost channel.
-        let namespaces = &self.channels.namespaces;
-        if !namespaces.are_replicated_channels_durable()
-            && namespaces.keeps_durable_history_for(KEPT)
-        {
-            let earlier = self
-                .channels
-                .iter()
-                .flat_map(|(_, channel)| channel.earlier_epochs());
-            let kept: HashSet<Epoch> = self.channels.epochs_in_use().chain(earlier).collect();
-            self.keys
-                .forget(|first| !kept.contains(&first.position.epoch));
-        }
         attribute_keys(&mut self.keys, &self.channels);
     }
 

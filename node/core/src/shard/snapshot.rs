@@ -1,5 +1,6 @@
 //! The state of a shard as records: for a new standby, for the next owner, and for the disk.
 
+use std::collections::HashSet;
 use std::iter;
 use std::sync::Arc;
 
@@ -38,12 +39,40 @@ impl Shard {
     /// An entry for the disk that replaces all earlier ones of this shard.
     pub fn durable_state(&self, now: Timestamp) -> Entry {
         let all = self.checkpoint(now).into_iter().map(Arc::new);
-        let durable = all.filter_map(|record| durable_part(&record, &self.channels.namespaces));
+        let durable = all.flat_map(|record| self.for_log(now, &record));
         Entry {
             shard: self.tenure.shard,
             fence: self.tenure.fence,
             records: durable.collect(),
         }
+    }
+
+    /// What the log needs of a record that belongs to the state of this shard, or changes it next.
+    ///
+    /// The idempotency keys go to the end of the state, because only the channels show which of them
+    /// to omit: after a power cut, a key would report success for a publication that is lost.
+    pub(crate) fn for_log(
+        &self,
+        now: Timestamp,
+        record: &Arc<Record>,
+    ) -> impl Iterator<Item = Arc<Record>> + use<> {
+        let namespaces = &self.channels.namespaces;
+        let mut keys = Vec::new();
+        if matches!(**record, Record::Whole) && namespaces.has_durable() && !self.keys.is_empty() {
+            let unlogged = self
+                .channels
+                .iter()
+                .filter(|(_, channel)| !channel.is_durable);
+            let unlogged: HashSet<_> = unlogged
+                .map(|(_, channel)| channel.position().epoch)
+                .collect();
+            let pieces = self
+                .keys
+                .pieces(now)
+                .filter(|key| key.copies > 1 && !unlogged.contains(&key.position.epoch));
+            keys.extend(chunks(&Vec::from_iter(pieces), Record::Keys).map(Arc::new));
+        }
+        keys.into_iter().chain(durable_part(record, namespaces))
     }
 
     /// The owner writes to the log from now on. `is_on_disk`: the log has the present state.
@@ -160,7 +189,10 @@ fn complete(
         key: key.clone(),
         cached,
     });
-    let skipped = channels.get(key).and_then(|it| it.skipped_record(key));
+    let kept = channel.past.len() - channel.retired as usize;
+    let skipped = channels
+        .get(key)
+        .and_then(|it| it.skipped_record(key, kept));
     let state = match channels.rosters.get(key).and_then(Roster::piece) {
         Some(roster) => Record::Presence(Box::new(PresencePiece { channel, roster })),
         None => Record::Channel(Box::new(channel)),

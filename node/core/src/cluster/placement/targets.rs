@@ -351,12 +351,15 @@ fn candidates<'a>(
     candidates.into_iter()
 }
 
-/// The standby after a move: an existing one.
+/// The standby after a move: an existing one, and of two the one further away. With the nearer one the
+/// shard would lack a standby in another zone, which cancels the move again.
 fn standby_after_move(choice: &Candidates<'_>, row: &Row, to: &NodeRef) -> Option<NodeRef> {
-    let mut stays = row
+    let stays = row
         .in_sync()
         .filter(|node| *node != to && choice.is_eligible(node));
-    let stays = stays.next().cloned();
+    let stays = stays
+        .min_by_key(|node| Reverse(choice.cluster.distance(node, &row.owner)))
+        .cloned();
     stays.or_else(|| choice.best(&[to, &row.owner]))
 }
 

@@ -711,3 +711,28 @@ fn with_two_nodes_no_shard_moves_to_a_destination() {
     let after = placed(&cluster, shard, to, PlacementKind::Move);
     assert_eq!(owner_of(&after, shard), from);
 }
+
+#[test]
+fn a_shard_that_moves_keeps_its_standby_in_the_other_zone() {
+    let mut cluster = zoned(1, &[0, 0, 1, 2]);
+    let [owner, near, far, next] = [0, 1, 2, 3].map(|at| node(&format!("n{at:02}"), at + 2));
+    let set = ReplicaSet {
+        shard: ShardId(0),
+        owner,
+        fence: Fence(100),
+        version: 100,
+        standbys: Vec::from([near, far.clone()].map(|node| Standby {
+            node,
+            state: Replica::InSync,
+        })),
+    };
+    cluster.apply(101, Command::Replicas(vec![set]));
+    let pin = Placement {
+        shard: ShardId(0),
+        node: next.clone(),
+        kind: PlacementKind::Pin,
+    };
+    cluster.apply(102, Command::place([pin]));
+    let target = &targets(&cluster, &BTreeSet::new())[&ShardId(0)];
+    assert_eq!((&target.owner, &target.standby), (&Some(next), &Some(far)));
+}

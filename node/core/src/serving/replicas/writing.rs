@@ -10,6 +10,7 @@ use crate::cluster::agreed::Standbys;
 use crate::cluster::lease::may_serve_from;
 use crate::disk::Entry;
 use crate::disk::recovery::RecoveredShard;
+use crate::shard::record::Record;
 use crate::shard::{Input, Shard, Tenure};
 
 impl Replicas {
@@ -29,7 +30,7 @@ impl Replicas {
                 replica.waits_until = Some(may_serve_from(now));
                 (replica.is_on_disk, replica.is_partial) = (is_on_disk, is_partial);
                 self.replicas.insert(label.shard, replica);
-            } else if shard.memory() > 0 {
+            } else {
                 self.end_log(label.shard, label.fence);
             }
         }
@@ -49,7 +50,7 @@ impl Replicas {
             .as_mut()
             .filter(|_| self.namespaces.has_durable())
         {
-            unwritten.push(Entry::empty(id, fence));
+            unwritten.push(Entry::end(id, fence));
         }
     }
 
@@ -93,10 +94,15 @@ impl Replicas {
 
 impl Replica {
     fn durable_state(&self, now: Timestamp) -> Entry {
-        Entry {
+        let mut entry = Entry {
             fence: self.fence,
             ..self.shard.durable_state(now)
-        }
+        };
+        // The keys are written after the last channel. See `Shard::for_log`.
+        entry
+            .records
+            .retain(|record| !(self.is_filling && matches!(**record, Record::Keys(_))));
+        entry
     }
 }
 

@@ -46,7 +46,7 @@ impl Shards {
                 number: 0,
             };
             effects.push(Effect::Worker(ToWorker::Write(
-                Entry::empty(shard, fence),
+                Entry::end(shard, fence),
                 receipt,
             )));
         }

@@ -88,19 +88,24 @@ struct Two {
 const CAREFUL: u8 = 200;
 /// A channel that is not replicated.
 const ALONE: u8 = 3;
+const DURABLE: u8 = 201;
 
 fn namespaces() -> Arc<Namespaces> {
     let rule = |channel: u8, standby| Namespace {
         slow: Default::default(),
         presence: Default::default(),
         client_history: Default::default(),
-        is_durable: false,
+        is_durable: channel == DURABLE,
         pattern: format!("c{channel}"),
         app: None,
         history: HistoryLimits::default(),
         standby,
     };
-    let rules = vec![rule(CAREFUL, Standby::Require), rule(ALONE, Standby::None)];
+    let rules = vec![
+        rule(CAREFUL, Standby::Require),
+        rule(ALONE, Standby::None),
+        rule(DURABLE, Standby::Prefer),
+    ];
     Arc::new(Namespaces::new(rules))
 }
 

@@ -85,3 +85,31 @@ fn format_1_has_no_fragments() {
     ));
     two.assert_standby_has_everything();
 }
+
+#[test]
+fn a_log_gets_no_idempotency_key_of_a_channel_that_it_lacks() {
+    let keys_in = |entry: &crate::disk::Entry| -> Vec<u128> {
+        let keys = |record: &Arc<Record>| match &**record {
+            Record::Keys(keys) => Vec::from_iter(keys.iter().map(|piece| piece.key.0)),
+            _ => Vec::new(),
+        };
+        entry.records.iter().flat_map(keys).collect()
+    };
+    let mut two = Two::new();
+    two.standby.use_disk(two.now);
+    for channel in [0, ALONE, DURABLE] {
+        let digest = Digest(channel.into());
+        two.publish(
+            channel,
+            Some(Idempotency {
+                key: digest,
+                body: digest,
+            }),
+        );
+    }
+    assert_eq!(keys_in(&two.owner.durable_state(two.now)), [DURABLE.into()]);
+    two.recruit();
+    two.settle();
+    let written = Vec::from_iter(two.standby.take_unwritten().iter().flat_map(keys_in));
+    assert_eq!(written, [DURABLE.into()]);
+}
