@@ -470,6 +470,14 @@ impl World {
                 if self.agreement.all_voters().contains(&slot.raft_id) {
                     line.push_str(", votes");
                 }
+                for lost in slot
+                    .membership
+                    .given_up
+                    .iter()
+                    .filter_map(|lost| self.place_of_raft(*lost))
+                {
+                    line.push_str(&format!(", has given up n{lost}"));
+                }
                 if self.agreement.believes[usize::from(number)] {
                     line.push_str(", believes to lead");
                 }

@@ -300,7 +300,7 @@ impl Node {
                 epoch: entry.epoch,
                 offset: entry.publication.offset,
             };
-            let is_message = entry.publication.change().is_none();
+            let is_message = entry.publication.content().is_some();
             if is_message && !trace.is_inherited(&position) {
                 trace.inherit(Fact::Published {
                     node: self.number,

@@ -162,6 +162,9 @@ impl World {
             let at = usize::from(leader);
             if can_lead(self, at) && !self.is_muted(at) && (may_lag || !self.slots[at].lags) {
                 self.slots[at].membership.quorum_at = Some(self.now);
+                if let Some(kept) = self.kept.take() {
+                    self.conclude(kept, true);
+                }
                 return;
             }
             self.agreement.leader = None;

@@ -56,9 +56,6 @@ impl World {
         if let Some(known) = known.filter(|known| *known != raft_id) {
             return self.replace_namesake(leader, known, raft_id);
         }
-        if self.is_muted(leader) {
-            self.trace.count(Case::RegisteredAtMutedLeader);
-        }
         self.agreement.members.insert(raft_id);
         let registration = Registration {
             raft_id,
@@ -69,6 +66,12 @@ impl World {
             witness: !self.scenario.owners().contains(&(at as u8)),
             kept: Claims::new(),
         };
+        if self.is_muted(leader) {
+            if !Command::Register(registration.clone()).admits_node() {
+                return;
+            }
+            self.trace.count(Case::RegisteredAtMutedLeader);
+        }
         let served = self.register_with_claims(at, &cluster, registration);
         // The answer may be lost. The node is then registered, and asks again.
         if !self.random.chance(100)

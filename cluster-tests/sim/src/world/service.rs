@@ -36,6 +36,8 @@ const DISK_REPLACED: Duration = Duration::from_secs(12);
 pub(super) struct Service {
     /// The processes with a lasting fault, while the others have to serve.
     harmed: Option<BTreeSet<Process>>,
+    /// When the voters last had no majority.
+    split_at: Moment,
     /// By shard: when it last had a standby.
     protected_at: [Moment; SHARDS_MAX as usize],
     /// The shards that were served after the death of a zone.
@@ -44,6 +46,9 @@ pub(super) struct Service {
 
 impl World {
     pub(super) fn sample_service(&mut self) {
+        if (0..self.nodes()).all(|at| !self.has_majority(at)) {
+            self.service.split_at = self.now;
+        }
         self.service.harmed = self.lasting_harm();
         let rows = self.agreement.last().cluster.rows();
         let healthy = self
@@ -190,7 +195,9 @@ impl World {
         let healthy = voters
             .filter(|at| !harmed.contains(&Process::Node(*at as u8)))
             .count();
-        (2 * healthy > self.agreement.voters.len() && self.healing.is_none()).then_some(harmed)
+        let has_majority =
+            2 * healthy > self.agreement.voters.len() && self.service.split_at <= since;
+        (has_majority && self.healing.is_none()).then_some(harmed)
     }
 
     /// Whether the first fault has lasted for this time, and no other one has begun.

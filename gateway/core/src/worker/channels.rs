@@ -86,7 +86,7 @@ impl Channels {
                 clients.set_pending(index);
             }
             Subscribed::Live(position) => {
-                self.begin(clients, index, &key, shown(position));
+                self.begin(clients, index, &key, position, shown(position));
                 if is_on_demand(self.rules(&key).source) {
                     self.ask_to_resume(key);
                 }
@@ -287,27 +287,28 @@ impl Channels {
             .set_kept(channel, kept.map(|kept| Broadcast::kept(key.clone(), kept)));
         for slot in 0..self.hub.begin_sweep(channel) {
             if let Some(recipient) = self.hub.subscriber(channel, slot) {
-                let position = recipient.positions.then_some(position);
-                self.begin(clients, recipient.connection, key, position);
+                let shown = recipient.positions.then_some(position);
+                self.begin(clients, recipient.connection, key, position, shown);
             }
         }
         let unfollowed = self.hub.end_sweep(channel);
         self.unfollow(unfollowed);
     }
 
-    /// Lets a subscription without a cursor begin.
+    /// Lets a subscription without a cursor begin. `shown` is the position, if its client wants it.
     fn begin<S: io::Write>(
         &mut self,
         clients: &mut Clients<S>,
         index: ConnectionIndex,
         key: &ChannelKey,
-        position: Option<Position>,
+        position: Position,
+        shown: Option<Position>,
     ) {
         let beginning = self.beginnings.get_mut(index, &key.channel);
-        if let (Some(Past::Forbidden), Some(position)) = (beginning.map(|it| &it.past), position) {
+        if let (Some(Past::Forbidden), Some(position)) = (beginning.map(|it| &it.past), shown) {
             return clients.queue(index, Task::Forbid(key.clone(), position));
         }
-        self.acknowledge(clients, index, key, position, None);
+        self.acknowledge(clients, index, key, shown, None);
         if self.rules(key).is_cache {
             let kept = self.hub.kept(key, clients.now);
             self.send_cached(clients, index, key, position, kept.as_deref());
@@ -377,14 +378,12 @@ impl Channels {
         clients: &mut Clients<S>,
         index: ConnectionIndex,
         key: &ChannelKey,
-        position: Option<Position>,
+        position: Position,
         broadcast: Option<&Broadcast>,
     ) {
         match broadcast {
             // The gateway is catching up, and the subscriber receives this publication in its turn.
-            Some(cached) if position.is_some_and(|at| at.offset < cached.position().offset) => {
-                return;
-            }
+            Some(cached) if position.offset < cached.position().offset => return,
             Some(cached) => self.hub.start_with_cached(index, cached),
             None => self.misses.report(clients, index, key),
         }

@@ -374,13 +374,9 @@ impl Welcome {
         }
         if is_cache {
             let kept = kept.map(|kept| Broadcast::kept(key.clone(), kept));
-            delivery.channels.send_cached(
-                delivery.clients,
-                index,
-                key,
-                Some(position),
-                kept.as_deref(),
-            );
+            delivery
+                .channels
+                .send_cached(delivery.clients, index, key, position, kept.as_deref());
         }
     }
 }

@@ -107,6 +107,36 @@ fn the_retained_publication_comes_before_the_first_position() {
     }
 }
 
+#[test]
+fn a_retained_publication_that_is_ahead_is_no_miss_and_comes_in_its_turn() {
+    let ahead = Retained {
+        since: NOW,
+        epoch: Epoch(1),
+        publication: Arc::new(Publication::of_owner(
+            Offset(8),
+            Body::Message(Content::new("e", "last")),
+        )),
+    };
+    for (kept, is_miss) in [(Some(ahead), false), (None, true)] {
+        let mut bench = Bench::new(Slow::Disconnect);
+        let (client, socket) = bench.connect();
+        bench.send(
+            client,
+            Frame::Text(r#"{"event":"pusher:subscribe","data":{"channel":"cache-room"}}"#),
+        );
+        bench.attach_next(NOW, kept);
+        let first = socket.take(usize::MAX);
+        assert!(
+            first.contains("subscription_succeeded") && !first.contains("last"),
+            "{first}"
+        );
+        assert_eq!(first.contains("cache_miss"), is_miss, "{first}");
+        let channel = "cache-room".parse().unwrap();
+        bench.publish_to(ChannelKey { channel, ..key() }, 8, "last");
+        assert!(socket.take(usize::MAX).contains("last"));
+    }
+}
+
 proptest! {
     /// A client reads at any speed, and may be disconnected for that.
     #[test]
