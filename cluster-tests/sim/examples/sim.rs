@@ -31,10 +31,10 @@ const BLOCK: u64 = 5_000;
 #[derive(Parser)]
 struct Arguments {
     /// Run this many seeds.
-    #[arg(long, conflicts_with = "minutes")]
+    #[arg(long, conflicts_with = "minutes", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
     /// Run seeds for this long.
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     minutes: u16,
     /// The first seed. By default it is taken from the clock, so that all seeds are new.
     #[arg(long)]
@@ -45,8 +45,10 @@ struct Arguments {
     /// Run only the scenario in this file, and print all its events.
     #[arg(long)]
     scenario: Option<PathBuf>,
+    /// Give every world this many nodes.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=16))]
     nodes: Option<u8>,
+    /// Give every world this many gateways.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=16))]
     gateways: Option<u8>,
     /// Plant this mistake.
@@ -212,16 +214,27 @@ fn reproduce(arguments: &Arguments, scenario: &Scenario) -> Result<bool, Error> 
     let missing = scenario
         .reaches
         .filter(|case| judgement.coverage.count(*case) == 0);
-    missing
-        .into_iter()
-        .try_for_each(|case| writeln!(out, "the run does not reach {case:?}"))?;
     match judgement.broken.first() {
         Some(broken) => writeln!(
             out,
             "{}",
             explain(scenario, broken, arguments.shrink > 0, &arguments.out)?
         )?,
-        None => writeln!(out, "{scenario}\nbreaks no other promise")?,
+        None => {
+            let other = if judgement.known.is_empty() {
+                ""
+            } else {
+                "other "
+            };
+            writeln!(out, "{scenario}\nbreaks no {other}promise")?;
+            if arguments.seed.is_some() {
+                let path = write(scenario, &arguments.out, &scenario.seed.to_string())?;
+                writeln!(out, "saved {}", path.display())?;
+            }
+        }
+    }
+    if let Some(case) = missing {
+        writeln!(out, "the run does not reach {case:?}")?;
     }
     for case in &arguments.save {
         if !reaches(&judgement, *case) {
@@ -229,7 +242,7 @@ fn reproduce(arguments: &Arguments, scenario: &Scenario) -> Result<bool, Error> 
         }
         save(scenario, *case, &arguments.out)?;
     }
-    Ok(judgement.broken.is_empty())
+    Ok(judgement.broken.is_empty() && missing.is_none())
 }
 
 fn reaches(judgement: &Judgement, case: Case) -> bool {

@@ -218,33 +218,48 @@ impl Fault {
         }
     }
 
-    /// Whether a world has everything that the fault needs.
-    pub fn fits(self, scenario: &Scenario) -> bool {
-        let has_details = match self {
-            Self::PeerCut(from, to) => from != to && to < scenario.nodes,
-            Self::Narrow(_, kb_per_s) => kb_per_s > 0,
-            Self::Stall(_, task) => task < crate::node::TASKS,
-            Self::LeavesLost(gateway) => gateway < scenario.gateways,
-            Self::SecondLeader(node) | Self::RedisCut(node) => node < scenario.nodes,
-            Self::Pin(shard, node) | Self::Move(shard, node) => {
-                shard < scenario.shards && node < scenario.nodes
-            }
-            Self::LostEnd(node) | Self::FailingDisk(node) | Self::Compaction(node) => {
-                node < scenario.nodes && scenario.has_log()
-            }
+    /// What the fault needs, if a world lacks it.
+    pub fn lacks(self, scenario: &Scenario) -> Option<&'static str> {
+        let has = |node| node < scenario.nodes;
+        let detail = match self {
+            Self::Loss(share)
+            | Self::Duplicates(share)
+            | Self::Reordering(share, _)
+            | Self::Stragglers(share)
+            | Self::LineLoss(_, share)
+            | Self::PeerLoss(share)
+            | Self::Retransmissions(share)
+            | Self::KillsNextOwners(share)
+            | Self::RestartsPromoted(share)
+            | Self::PausesProposers(share) => (share <= 1_000, "a share of at most 1000"),
+            Self::PeerCut(from, to) => (from != to && has(to), "two nodes of the world"),
+            Self::Narrow(_, kb_per_s) => (kb_per_s > 0, "a bandwidth"),
+            Self::Stall(_, task) => (task < crate::node::TASKS, "a task that nodes have"),
+            Self::LeavesLost(gateway) => (gateway < scenario.gateways, "that gateway"),
+            Self::SecondLeader(node) | Self::RedisCut(node) => (has(node), "that node"),
+            Self::Pin(shard, node) | Self::Move(shard, node) => (
+                shard < scenario.shards && has(node),
+                "that shard and that node",
+            ),
+            Self::LostEnd(node) | Self::FailingDisk(node) | Self::Compaction(node) => (
+                has(node) && scenario.has_log(),
+                "that node, and a durable namespace or webhooks",
+            ),
             Self::Crash {
                 keeps_disk: false, ..
             }
-            | Self::Removal(_) => scenario.nodes > 2,
-            Self::Flood => !scenario.budgets_mib.is_empty(),
-            _ => true,
+            | Self::Removal(_) => (scenario.nodes > 2, "three nodes"),
+            Self::Flood => (!scenario.budgets_mib.is_empty(), "budgets"),
+            _ => (true, ""),
         };
-        has_details
-            && match self.harm() {
-                Harm::One(Process::Node(node)) => node < scenario.nodes,
-                Harm::One(Process::Gateway(gateway)) => gateway < scenario.gateways,
-                Harm::Zone(zone) => scenario.zones.contains(&zone),
-                Harm::None | Harm::All => true,
-            }
+        let harmed = match self.harm() {
+            Harm::One(Process::Node(node)) => (has(node), "that node"),
+            Harm::One(Process::Gateway(gateway)) => (gateway < scenario.gateways, "that gateway"),
+            Harm::Zone(zone) => (scenario.zones.contains(&zone), "that zone"),
+            Harm::None | Harm::All => (true, ""),
+        };
+        [detail, harmed]
+            .into_iter()
+            .find_map(|(is_there, needed)| (!is_there).then_some(needed))
     }
 }

@@ -37,7 +37,16 @@ pub const ALL: &[KnownFault] = &[
         promise: "served_during_fault",
         after: LASTED,
         until: NOTICED,
-        cause: |_, fault| matches!(fault, Fault::Far(_, 150..) | Fault::Narrow(..)),
+        cause: |scenario, fault| match fault {
+            Fault::Far(node, ms) => {
+                let paths = scenario
+                    .paths
+                    .iter()
+                    .filter(|path| path.nodes.contains(&node));
+                ms + paths.map(|path| path.delay_ms).max().unwrap_or(0) >= 150
+            }
+            _ => matches!(fault, Fault::Narrow(..)),
+        },
     },
     KnownFault {
         what: "an owner chooses a standby that only other nodes reach",

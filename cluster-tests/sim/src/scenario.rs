@@ -135,6 +135,21 @@ impl Scenario {
             self.faults_end <= Moment::ms(600_000),
             "faults_end must be at most 600000",
         )?;
+        require(
+            self.budgets_mib
+                .iter()
+                .all(|mib| (1..=1 << 20).contains(mib)),
+            "a budget must be 1 to 1048576 MiB",
+        )?;
+        require(
+            self.rules
+                .0
+                .iter()
+                .rev()
+                .skip(1)
+                .all(|settings| !settings.counts_members),
+            "only the last namespace has members to count",
+        )?;
         for path in &self.paths {
             let is_valid =
                 path.nodes.iter().all(|node| *node < self.nodes) && path.kb_per_s != Some(0);
@@ -148,10 +163,9 @@ impl Scenario {
                 from < to && *to <= self.faults_end,
                 &format!("{fault:?} must end after it begins, and by faults_end"),
             )?;
-            require(
-                fault.fits(self),
-                &format!("{fault:?} names something that the world lacks"),
-            )?;
+            fault
+                .lacks(self)
+                .map_or(Ok(()), |needed| Err(format!("{fault:?} needs {needed}")))?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::bad_disk::BadDisk;
 use cluster_tests::client::{EventStream, post_event, publish};
-use cluster_tests::process::Dev;
+use cluster_tests::process::{Dev, run};
 use cluster_tests::single::Single;
 use serde_json::json;
 
@@ -96,6 +96,12 @@ async fn a_client_that_is_ahead_of_the_log_receives_a_gap_and_a_crash_causes_non
         let server = place.start(DURABLE).await?;
         let is_noticed = !matches!(loss, Nothing | OlderCopy);
         assert_eq!(server.log().contains(WARNING), is_noticed, "{loss:?}");
+        let status = run(["status", "--admin", &server.admin]).await?.stdout;
+        assert_eq!(
+            status.contains("A log has lost acknowledged data"),
+            is_noticed,
+            "{loss:?}: {status}"
+        );
         publish_many(&server, "new", 10).await?;
         let new: Vec<_> = (0..10).map(|number| format!("new-{number}.")).collect();
         let received = resume(&server, &ahead).await?;

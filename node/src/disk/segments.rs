@@ -6,11 +6,13 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::format::Format;
 use proto::id::NodeId;
 use proto::namespace::Namespaces;
 use proto::time::{Timestamp, UnixTime};
+use proto_bus::conditions::{self, of_nodes};
 use rustix::fs::statvfs;
 
 use super::end::EndFile;
@@ -25,6 +27,8 @@ use crate::core::disk::recovery::{RecoveredShard, Recovery};
 use crate::directory;
 use crate::raft::store::{self, Error};
 
+/// For how long a lost end is reported. Status looks back as far for other losses.
+const LOSS_LASTS: Duration = Duration::from_secs(3_600);
 /// A longer segment is followed by a new one.
 const SEGMENT_BYTES: u64 = 64 * 1_024 * 1_024;
 /// The smallest [reserve](room). Up to twice as much is reserved.
@@ -205,6 +209,13 @@ impl Segments {
             ?found,
             synced = ?mark.end,
             "the log has lost its end or is missing: acknowledged publications and webhook jobs may be gone from this disk. Check the disk, unless the log was removed on purpose"
+        );
+        let cause = "it ends before the last synced write, or is missing";
+        conditions::raise_for(
+            LOSS_LASTS,
+            of_nodes::LOG_TRUNCATED,
+            &folder.to_string(),
+            cause,
         );
         self.end_file.write_synced(self.mark())
     }

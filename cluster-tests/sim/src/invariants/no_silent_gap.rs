@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use proto::position::Position;
+use proto::position::{GapReason, Position};
 
 use super::{Verdict, broken};
 use crate::trace::{Channel, Connection, Fact, Trace};
@@ -21,6 +21,8 @@ enum Subscription {
 
 pub fn check(trace: &Trace) -> Verdict {
     let mut subscriptions: HashMap<(Connection, Channel), Subscription> = HashMap::new();
+    // An event stream that opens without a channel confirms its cursor before the owner has checked it.
+    let mut cursors = HashMap::new();
     for (entry, fact) in trace.facts() {
         match fact {
             Fact::Subscribed {
@@ -28,6 +30,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 channel,
                 cursor,
             } => {
+                cursors.insert((*connection, *channel), *cursor);
                 let waits = Subscription::Waits(*cursor);
                 subscriptions
                     .entry((*connection, *channel))
@@ -87,7 +90,10 @@ pub fn check(trace: &Trace) -> Verdict {
                 gap,
             } => match subscriptions.get_mut(&(*connection, *channel)) {
                 Some(Subscription::At(at))
-                    if at.epoch != gap.latest.epoch || at.offset <= gap.latest.offset =>
+                    if at.epoch != gap.latest.epoch
+                        || at.offset <= gap.latest.offset
+                        || gap.reason == GapReason::Ahead
+                            && cursors[&(*connection, *channel)] == Some(*at) =>
                 {
                     *at = gap.latest;
                 }

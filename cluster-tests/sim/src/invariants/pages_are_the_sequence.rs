@@ -36,7 +36,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 }
                 messages.push(position);
             }
-            Fact::History(_, HistoryFact::Page(page)) => {
+            Fact::History(channel, HistoryFact::Page(page)) => {
                 let later = published.get(&next(page.head));
                 if later.is_some_and(|(_, at)| *at < page.requested_at) {
                     return broken(entry, "the page is older than its request");
@@ -47,7 +47,10 @@ pub fn check(trace: &Trace) -> Verdict {
                         .into_iter()
                         .any(|border| border.epoch.is_truncated());
                 if !has_gap && !is_seamless(&page, &messages) {
-                    return broken(entry, "the page leaves out or repeats a message");
+                    return broken(
+                        entry,
+                        format!("a page of channel {channel} leaves out or repeats a message"),
+                    );
                 }
                 messages.clear();
             }
@@ -67,7 +70,11 @@ fn is_seamless(page: &Page, messages: &[Position]) -> bool {
     } else {
         let beginning = Position {
             offset: Offset::ZERO,
-            ..page.head
+            ..messages
+                .first()
+                .copied()
+                .or(page.start)
+                .unwrap_or(page.head)
         };
         (
             page.next.or((!page.is_partial).then_some(beginning)),

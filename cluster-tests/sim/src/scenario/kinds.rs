@@ -148,7 +148,7 @@ impl Generator<'_> {
     /// Adds a fault. Times are in milliseconds.
     fn add(&mut self, from: u64, length: u64, fault: Fault) {
         let to = (from + length).min(self.until_ms);
-        if from < to && fault.fits(self.scenario) {
+        if from < to && fault.lacks(self.scenario).is_none() {
             let (from, to) = (Moment::ms(from), Moment::ms(to));
             self.windows.push(Window { from, to, fault });
         }

@@ -187,6 +187,20 @@ impl World {
                 Harm::Zone(zone) => harmed.extend(self.scenario.nodes_in(zone).map(Process::Node)),
             }
         }
+        // A late message of a gateway's earlier run has a higher incarnation, and ends the present one.
+        if windows
+            .iter()
+            .any(|window| matches!(window.fault, Fault::Stragglers(_)))
+        {
+            harmed.extend(windows.iter().filter_map(|window| match window.fault {
+                Fault::Crash {
+                    process: process @ Process::Gateway(_),
+                    clock_back_ms: 1..,
+                    ..
+                } => Some(process),
+                _ => None,
+            }));
+        }
         let voters = self
             .agreement
             .voters

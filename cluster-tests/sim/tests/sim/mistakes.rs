@@ -71,7 +71,7 @@ fn world(mistake: Mistake, seed: u64) -> Scenario {
         Vec::from_iter(
             [Window { from, to, fault }]
                 .into_iter()
-                .filter(|_| fault.fits(&scenario)),
+                .filter(|_| fault.lacks(&scenario).is_none()),
         )
     };
     match mistake {

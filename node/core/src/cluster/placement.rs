@@ -5,7 +5,9 @@
 //! leader considers it dead or unreachable. The leader then decides for each of its shards:
 //!
 //! 1. If an `InSync` standby is alive, it is promoted at once. The standby itself waits
-//!    until no earlier owner can still serve.
+//!    until no earlier owner can still serve. One that drains is passed over for some seconds
+//!    after a planned stop of the owner. It probably stops too, and the owner's checkpoint
+//!    also has the channels that are not replicated.
 //! 2. If the owner or an `InSync` standby is unreachable, the shard waits for it, because
 //!    that node is alive and has the state. It also waits for one that has stopped as planned.
 //! 3. If a standby has restored its copy from disk, it is promoted. Otherwise the shard waits for
@@ -181,7 +183,15 @@ fn replace(
     let waits = row.copies().any(has_all);
     let is_there = |standby: &&NodeRef| load.is_available(standby);
     let restored = || row.promotable().find(is_there).filter(|_| !waits);
-    if let Some(standby) = row.in_sync().find(is_there).or_else(restored) {
+    let stops_too = |standby: &NodeRef| {
+        let drains = cluster
+            .members()
+            .get(&standby.id)
+            .is_some_and(|member| member.drains);
+        drains && seen.awaited.just_stopped.contains(&row.owner)
+    };
+    let mut staying = row.in_sync().filter(|standby| !stops_too(standby));
+    if let Some(standby) = staying.find(is_there).or_else(restored) {
         load.add(standby);
         let promote = AssignmentKind::Promote { keep: None };
         plan.promotions.push(assignment(standby.clone(), promote));

@@ -155,6 +155,8 @@ pub struct Shards {
     member_reports: MemberReports,
     served: BTreeMap<ShardId, Shard>,
     unsettled: leases::UnsettledShards,
+    /// The fence under which each shard was last stopped. A standby's refusal stops it before the map does.
+    stopped: BTreeMap<ShardId, Fence>,
     handoffs: Handoffs,
     backlog: Backlog,
     /// The fewest gateways for which a publication takes the shared link.
@@ -192,6 +194,7 @@ impl Shards {
             member_reports: MemberReports::default(),
             served: BTreeMap::new(),
             unsettled: leases::UnsettledShards::default(),
+            stopped: BTreeMap::new(),
             handoffs: Handoffs::default(),
             backlog: Backlog::default(),
             followers_min: FOLLOWERS_MIN,

@@ -26,6 +26,13 @@ kinds! {
         "Free space on the disk, or find out why it is slow.",
     )
     .grace_s(10);
+    /// The log had lost synced data when the process started, in the last hour. The subject is its folder.
+    LOG_TRUNCATED = Kind::new(
+        "log_truncated",
+        Impact::PossibleLoss,
+        "A log has lost acknowledged data",
+        "Check the disk, unless the log was removed on purpose. What no standby had is gone.",
+    );
     /// A compaction has failed. The subject is the folder of the log.
     LOG_NOT_COMPACTED = Kind::new(
         "log_not_compacted",

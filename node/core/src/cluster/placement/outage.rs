@@ -16,6 +16,9 @@ use crate::cluster::{Cluster, Row};
 /// meanwhile. A pod or a machine restarts in less time.
 const SHORT_WAIT: Duration = Duration::from_secs(60);
 
+/// Nodes that receive the signal to stop together exit within this time of each other.
+const TOGETHER: Duration = Duration::from_secs(3);
+
 /// How long the leader waits for a node.
 #[derive(Debug, Clone, Copy)]
 pub struct WaitLimits {
@@ -54,6 +57,8 @@ pub struct NodeObservations<'a> {
 pub struct AwaitedNodes {
     /// They have stopped as planned, so their checkpoints have all channels.
     pub stopped: BTreeSet<NodeRef>,
+    /// Those of them that have stopped in the last seconds.
+    pub just_stopped: BTreeSet<NodeRef>,
     /// They may have a log.
     pub crashed: BTreeSet<NodeRef>,
 }
@@ -105,6 +110,9 @@ impl Outages {
         };
         AwaitedNodes {
             stopped: within(patience.stopped).filter(has_stopped).collect(),
+            just_stopped: within(patience.stopped.min(TOGETHER))
+                .filter(has_stopped)
+                .collect(),
             crashed: within(patience.crashed).collect(),
         }
     }

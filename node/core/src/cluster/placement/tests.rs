@@ -736,3 +736,29 @@ fn a_shard_that_moves_keeps_its_standby_in_the_other_zone() {
     let target = &targets(&cluster, &BTreeSet::new())[&ShardId(0)];
     assert_eq!((&target.owner, &target.standby), (&Some(next), &Some(far)));
 }
+
+#[test]
+fn a_standby_that_drains_is_not_promoted_just_after_its_owner_has_stopped() {
+    let (mut cluster, owner) = (replicated(), node("a", 2));
+    cluster.apply(12, Command::Drain(node("b", 3)));
+    let promoted = |is_recent: bool| {
+        let awaited = AwaitedNodes {
+            stopped: [owner.clone()].into(),
+            just_stopped: is_recent.then(|| owner.clone()).into_iter().collect(),
+            ..AwaitedNodes::default()
+        };
+        let out = dead_ones(std::slice::from_ref(&owner));
+        let plan = plan(
+            &cluster,
+            &LeaderView {
+                out,
+                awaited,
+                lapsed: &|_, _| true,
+            },
+        );
+        assert_eq!(plan.afresh, []);
+        BTreeSet::from_iter(plan.promotions.iter().map(|to| to.owner.id.to_string()))
+    };
+    assert_eq!(promoted(true), ["c".into()].into());
+    assert_eq!(promoted(false), ["b".into(), "c".into()].into());
+}

@@ -62,7 +62,8 @@ impl Shards {
                 continue;
             };
             let awaits_state = self.agreed.replicas(id).is_some_and(|row| row.promoted);
-            if !self.served.contains_key(&id) && !awaits_state {
+            let has_stopped = self.stopped.get(&id) >= Some(&fence);
+            if !self.served.contains_key(&id) && !awaits_state && !has_stopped {
                 let tenure = Tenure {
                     shard: id,
                     fence,
@@ -164,6 +165,7 @@ impl Shards {
             return;
         };
         let fence = shard.fence();
+        self.stopped.insert(id, fence);
         report_stop(id, effects);
         self.end_log(id, fence, effects);
         if let Some(handoff) = Handoff::stop(now, (id, fence), shard.stop(now)) {

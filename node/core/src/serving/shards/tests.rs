@@ -766,3 +766,15 @@ fn full_shard_reports_each_dropped_message_of_the_feed() {
         [ToWorker::Dropped(fed)]
     );
 }
+
+#[test]
+fn a_shard_that_a_refusal_has_stopped_does_not_start_again_under_an_outdated_map() {
+    let (mut shards, a) = (shards(ALL), node("a", 1));
+    let first = map(1, [(&a, 1); 4]);
+    told(&mut shards, agreed(&first));
+    let refusal = pairs::Effect::Refused(node("b", 2), ShardId(0), Fence(5));
+    assert_eq!(serving(&told(&mut shards, Input::Pair(refusal))), [stop(0)]);
+    assert_eq!(serving(&told(&mut shards, agreed(&first))), []);
+    let later = map(9, [(&a, 9), (&a, 1), (&a, 1), (&a, 1)]);
+    assert_eq!(serving(&told(&mut shards, agreed(&later))), [start(0)]);
+}
