@@ -92,7 +92,7 @@ pub fn check(trace: &Trace) -> Verdict {
                 Some(Subscription::At(at))
                     if at.epoch != gap.latest.epoch
                         || at.offset <= gap.latest.offset
-                        || gap.reason == GapReason::Ahead
+                        || gap.reason != GapReason::Expired
                             && cursors[&(*connection, *channel)] == Some(*at) =>
                 {
                     *at = gap.latest;

@@ -36,7 +36,7 @@ pub(super) struct Machine {
     intact_from: u64,
     /// The incarnation that has drained and stopped, and the copies that it had then.
     stopped: Option<(NodeRef, BTreeMap<ShardId, Fence>)>,
-    /// Until when its recent incarnations have run.
+    /// Until when the leader has certainly heard its recent incarnations.
     pub(super) ends: BTreeMap<Incarnation, Moment>,
 }
 

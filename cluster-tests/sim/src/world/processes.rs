@@ -7,7 +7,7 @@ use proto::id::{GatewayRef, Incarnation};
 
 use super::leading::Membership;
 use super::{Event, Pause, Program, SUBJECT_BY_NUMBER, Ticker, World};
-use crate::faults::Fault;
+use crate::faults::{Fault, Harm};
 use crate::gateway::Gateway;
 use crate::mistakes::Mistake;
 use crate::network::SUBJECTS;
@@ -53,13 +53,26 @@ impl World {
 
     /// Ends a process. Its supervisor may restart it.
     pub(super) fn end(&mut self, at: usize) {
+        let process = self.slots[at].process;
+        let open = self
+            .scenario
+            .faults
+            .iter()
+            .zip(&self.open)
+            .filter(|(window, is_open)| **is_open && window.fault.harm() == Harm::One(process));
+        let harmed_at = open
+            .map(|(window, _)| window.from)
+            .min()
+            .unwrap_or(self.now);
         let slot = &mut self.slots[at];
-        let process = slot.process;
         if matches!(slot.program, Program::Down) {
             return;
         }
         slot.life += 1;
-        let ran_until = slot.pause.take().map_or(self.now, |pause| pause.since);
+        let heard_until = slot
+            .pause
+            .take()
+            .map_or(harmed_at, |pause| pause.since.min(harmed_at));
         slot.clock.resume(self.now);
         slot.woken = Default::default();
         let ended = std::mem::replace(&mut slot.program, Program::Down);
@@ -86,7 +99,7 @@ impl World {
                     self.slots[at]
                         .machine
                         .ends
-                        .insert(node.me.incarnation, ran_until);
+                        .insert(node.me.incarnation, heard_until);
                 }
                 // A leader that is back before others notice is no longer the leader.
                 agreement.leader.take_if(|leader| *leader == number);

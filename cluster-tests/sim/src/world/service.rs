@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use node_core::cluster::Row;
+use node_core::cluster::detection::Cause;
 use proto::id::NodeRef;
 use proto::shard::ShardId;
 
@@ -141,23 +142,25 @@ impl World {
     /// A shard waits a minute for an owner that has stopped as planned, because only that node has all of
     /// it. A leader that has stopped so itself assumes the same of a node that it has not heard since.
     fn has_healthy_copy(&self, row: &Row) -> bool {
-        let has_stopped = |window: &Window| {
-            matches!(window.fault, Fault::Restart(node) if Process::Node(node).node_id() == row.owner.id)
-                && (window.from..=window.to).contains(&self.now)
-        };
+        let cluster = &self.agreement.last().cluster;
+        let drains = cluster
+            .members()
+            .get(&row.owner.id)
+            .is_some_and(|member| member.drains);
         let assumes_stop = |leader: u8| {
             let (now, membership) = (
                 self.timestamp(leader.into()),
                 &self.slots[usize::from(leader)].membership,
             );
-            membership.follows_planned_stop
-                && membership.true_beats().silence(now, &row.owner).is_none()
+            let beats = membership.true_beats();
+            drains
+                || beats.cause(cluster, &row.owner) == Cause::Farewell
+                || membership.follows_planned_stop && beats.silence(now, &row.owner).is_none()
         };
         let is_awaited = || {
             row.in_sync()
                 .all(|standby| standby.incarnation > row.owner.incarnation)
-                && (self.scenario.faults.iter().any(has_stopped)
-                    || self.agreement.leader.is_some_and(assumes_stop))
+                && self.agreement.leader.is_some_and(assumes_stop)
         };
         let mut copies = row.copies().filter_map(|node| self.place_of(node));
         copies.any(|at| self.is_healthy(Process::Node(at as u8))) && !is_awaited()

@@ -45,6 +45,10 @@ const EXAMPLES_MAX: usize = 20;
 const HOLES_MAX: usize = 64;
 /// The longest delay that is distinguished: an hour.
 const DELAY_US_MAX: u64 = 3_600_000_000;
+/// No publisher repeats a request sooner.
+const SECOND_ATTEMPT: Nanos = 10_000_000;
+/// Most removed publications that are remembered.
+const SLOW_MAX: usize = 100_000;
 /// Maximum number of former epochs that a reader remembers.
 const LEFT_MAX: usize = 64;
 
@@ -256,6 +260,9 @@ pub(super) struct Ledger {
     channels: Vec<Channel>,
     clients: Vec<Client>,
     publications: HashMap<Number, Publication>,
+    /// The positions of the last removed publications that took long enough for a second attempt. If
+    /// their epoch was lost, the repetition may be delivered after its response.
+    slow: BTreeMap<Number, Position>,
     next: Number,
     /// Whether offsets can be without a publication.
     is_sparse: bool,
@@ -276,6 +283,7 @@ impl Ledger {
             channels: channels.into_iter().map(channel).collect(),
             clients: Vec::new(),
             publications: HashMap::new(),
+            slow: BTreeMap::new(),
             next: 1,
             is_sparse: false,
             findings: Findings::default(),
@@ -565,6 +573,11 @@ impl Ledger {
             return;
         }
         let Some(number) = number else { return };
+        let first = self.slow.remove(&number);
+        if first.is_some_and(|first| first.epoch != position.epoch && !is_continued(first)) {
+            self.findings.repeated_in_new_epoch += 1;
+            return;
+        }
         let publication = self.publications.get_mut(&number);
         let Some(publication) = publication.filter(|known| known.channel == reader.channel) else {
             let (count, what) = if number < self.next && !self.publications.contains_key(&number) {
@@ -719,6 +732,18 @@ impl Ledger {
                     for reader in readers.as_mut_slice() {
                         reader.pass(number, publication.sent);
                     }
+                }
+                if answered.saturating_sub(publication.sent) >= SECOND_ATTEMPT {
+                    self.slow.insert(
+                        number,
+                        Position {
+                            epoch: life.epoch,
+                            offset,
+                        },
+                    );
+                }
+                if self.slow.len() > SLOW_MAX {
+                    self.slow.pop_first();
                 }
                 self.publications.remove(&number);
             }

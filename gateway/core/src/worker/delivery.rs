@@ -164,13 +164,10 @@ impl<S: io::Write> Delivery<'_, S> {
                 };
                 counts.add(transport, sent, saved);
             } else if let None | Some(Encoded::Parsed(_)) = shared {
-                let (sent, saved) = self.filter(index, broadcast, is_direct);
+                let (sent, saved, has_ended) = self.filter(index, broadcast, is_direct);
                 counts.add(transport, sent, saved);
                 counts.gone += u64::from(self.clients.get(index).is_none());
-                if self
-                    .clients
-                    .has_just_unsubscribed(index, &broadcast.key.channel)
-                {
+                if has_ended {
                     break;
                 }
             } else {
@@ -199,13 +196,14 @@ impl<S: io::Write> Delivery<'_, S> {
         self.clients.notify(&self.channels.hub, index, notice);
     }
 
-    /// Returns what the session has delivered, and the bytes that compression has saved.
+    /// Returns what the session has delivered, the bytes that compression has saved, and whether the
+    /// session has ended the subscription.
     fn filter(
         &mut self,
         index: ConnectionIndex,
         broadcast: &Broadcast,
         is_direct: bool,
-    ) -> (Sent, u64) {
+    ) -> (Sent, u64, bool) {
         let sent = self
             .clients
             .call(&self.channels.hub, index, |session, context| {
@@ -213,9 +211,13 @@ impl<S: io::Write> Delivery<'_, S> {
                 session.filter(broadcast, context);
                 (context.writes.delivered, context.writes.saved)
             });
+        let has_ended = self
+            .clients
+            .has_just_unsubscribed(index, &broadcast.key.channel);
         // If its turn has come, the client receives nothing after the step that ends it.
         self.clients.close_turns();
-        sent.unwrap_or_default()
+        let (sent, saved) = sent.unwrap_or_default();
+        (sent, saved, has_ended)
     }
 
     /// The client does not receive its own publication. This happens once per publication.

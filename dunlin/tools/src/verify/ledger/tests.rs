@@ -468,6 +468,18 @@ fn a_repetition_in_a_new_epoch_is_told_apart() {
 }
 
 #[test]
+fn a_repetition_in_a_new_epoch_may_be_delivered_after_its_response() {
+    let mut trace = Trace::new(2);
+    let number = trace.publish(at(1, 1));
+    trace.ledger.compact();
+    for client in 0..2 {
+        trace.gap(client, "epoch", at(2, 0));
+    }
+    trace.all_got(at(2, 1), number);
+    assert_eq!(trace.clean().repeated_in_new_epoch, 1);
+}
+
+#[test]
 fn positions_that_go_back_are_stale() {
     let mut trace = Trace::new(1);
     for offset in 1..=3 {

@@ -110,6 +110,7 @@ impl MissingVoters {
 pub struct UnregisteredNodes {
     periods: Periods,
     since: BTreeMap<RaftId, Timestamp>,
+    looked_at: Option<Timestamp>,
 }
 
 impl UnregisteredNodes {
@@ -128,6 +129,14 @@ impl UnregisteredNodes {
         listening: &BTreeSet<RaftId>,
         now: Timestamp,
     ) -> Option<RaftId> {
+        // No node could register without a leader. One that does so now must not be removed meanwhile.
+        if self
+            .looked_at
+            .replace(now)
+            .is_none_or(|before| now.since(before) >= GAP.min(self.periods.registration / 2))
+        {
+            self.since.clear();
+        }
         let registered = cluster.members().values();
         let registered: BTreeSet<RaftId> = registered.map(|m| m.registration.raft_id).collect();
         let unregistered: BTreeSet<RaftId> = listening.difference(&registered).copied().collect();
@@ -154,14 +163,20 @@ mod tests {
         let mut cluster = cluster(1, 1, &["a"]);
         let (late, lost) = (registration("b", 1).raft_id, 7);
         let listening = [late, lost].into();
-        let now = Timestamp(0);
-        assert_eq!(unregistered.overdue(&cluster, &listening, now), None);
+        assert_eq!(
+            unregistered.overdue(&cluster, &listening, Timestamp(0)),
+            None
+        );
         cluster.apply(9, Command::Register(registration("b", 1)));
-        let soon = now + Periods::DEFAULT.registration / 2;
-        assert_eq!(unregistered.overdue(&cluster, &listening, soon), None);
-        let then = now + Periods::DEFAULT.registration;
-        assert_eq!(unregistered.overdue(&cluster, &listening, then), Some(lost));
-        assert_eq!(unregistered.overdue(&cluster, &[late].into(), then), None);
+        let mut at =
+            |second: u64| unregistered.overdue(&cluster, &listening, Timestamp(second * 1_000));
+        assert_eq!((1..60).find_map(&mut at), None);
+        assert_eq!((70..130).find_map(&mut at), None, "there was no leader");
+        assert_eq!(at(130), Some(lost));
+        assert_eq!(
+            unregistered.overdue(&cluster, &[late].into(), Timestamp(130_000)),
+            None
+        );
     }
 
     fn set(ids: &[RaftId]) -> BTreeSet<RaftId> {
