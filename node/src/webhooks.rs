@@ -80,6 +80,7 @@ impl Webhooks {
                 Input::Endpoints(Arc::clone(&snapshot.endpoints)),
                 &mut effects,
             );
+            dispatcher.handle(now, Input::Map(Arc::clone(snapshot.map())), &mut effects);
             for mail in mail.drain(..) {
                 match mail {
                     Mail::Input(input) => dispatcher.handle(now, input, &mut effects),

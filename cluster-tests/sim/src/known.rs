@@ -103,12 +103,7 @@ pub const ALL: &[KnownFault] = &[
         after: LASTED,
         until: NOTICED,
         cause: |scenario, fault| {
-            let times = scenario
-                .faults
-                .iter()
-                .filter(|window| window.fault == fault)
-                .count();
-            times > 3
+            scenario.repeats(fault)
                 && scenario
                     .rules
                     .0

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Moment;
 use crate::coverage::Case;
-use crate::faults::Window;
+use crate::faults::{Fault, Window};
 use crate::features::{Feature, Features};
 use crate::mistakes::Mistake;
 use crate::rules::{Ack, Rules};
@@ -81,6 +81,15 @@ impl Scenario {
     /// Whether the nodes write a log.
     pub fn has_log(&self) -> bool {
         self.rules.has(Ack::Disk) || self.features.has(Feature::Webhooks)
+    }
+
+    /// Whether a fault happens again and again.
+    pub fn repeats(&self, fault: Fault) -> bool {
+        self.faults
+            .iter()
+            .filter(|window| window.fault == fault)
+            .count()
+            > 3
     }
 
     /// The nodes in a zone.
@@ -219,7 +228,7 @@ mod tests {
     #[test]
     fn a_fault_of_a_missing_node_is_refused() {
         let mut scenario = Scenario::draw(0, &Constraints::default());
-        let fault = crate::faults::Fault::Lag(scenario.nodes);
+        let fault = Fault::Lag(scenario.nodes);
         scenario.faults = vec![Window {
             from: Moment(0),
             to: Moment::ms(1),

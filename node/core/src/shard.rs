@@ -231,7 +231,7 @@ impl Shard {
                 self.remove_members(now, members, decisions);
             }
             Input::Gone(gone) => Following::new(self, now).remove_dead(&gone),
-            Input::LiveGateways(live) => self.gateways.census.set_live(live),
+            Input::LiveGateways(live) => self.set_live(now, live),
             Input::WithoutMembers(gateway) => {
                 if Following::new(self, now).meet(&gateway).is_ok() {
                     self.gateways.met(&gateway).has_stated_members = true;
@@ -282,6 +282,17 @@ impl Shard {
     pub fn listen(&mut self, now: Timestamp, live: Arc<LiveGateways>) {
         self.presence.begin();
         self.gateways.census.began = Some(now);
+        self.set_live(now, live);
+    }
+
+    /// Inherited members may be of a gateway that has restarted, and sends nothing to this shard.
+    fn set_live(&mut self, now: Timestamp, live: Arc<LiveGateways>) {
+        if !self.presence.has_converged() {
+            self.presence
+                .end_gateways(now, &self.channels.rosters, |gateway| {
+                    live.has_replaced(gateway)
+                });
+        }
         self.gateways.census.set_live(live);
     }
 

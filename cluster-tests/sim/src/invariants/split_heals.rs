@@ -7,6 +7,7 @@ use std::time::Duration;
 use proto::error::ErrorCode;
 
 use super::{Verdict, broken};
+use crate::coverage::Case;
 use crate::faults::Fault;
 use crate::trace::{Answer, Fact, Trace};
 
@@ -30,6 +31,10 @@ pub fn check(trace: &Trace) -> Verdict {
                 order,
                 answer: Answer::Failed(code),
             } if must_succeed.contains(&order) && code != ErrorCode::UpgradePending => {
+                // A node without the bus is not chosen as a standby, and there may be no other.
+                if code == ErrorCode::NoStandby && trace.count(Case::ExcusedNoNodeForStandby) {
+                    continue;
+                }
                 let what = format!("a publish fails over 10 s after the bus was split: {code}");
                 return broken(entry, what);
             }

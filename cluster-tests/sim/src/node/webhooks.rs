@@ -10,7 +10,7 @@ use node_core::webhooks::dispatcher::{Dispatcher, Effect, Input};
 use node_core::webhooks::endpoints::Endpoints;
 use node_core::webhooks::{ChannelEvent, Event, Offer};
 use proto::catalog::{Catalog, Change, Entry};
-use proto::shard::ShardId;
+use proto::shard::{ShardId, ShardMap};
 use proto::time::Timestamp;
 use proto::webhook::{self, Endpoint, Kind, Response};
 
@@ -56,10 +56,12 @@ impl Webhooks {
     pub(super) fn run(
         &mut self,
         now: Timestamp,
-        has_lease: bool,
+        (map, has_lease): (&Arc<ShardMap>, bool),
         trace: &mut Trace,
     ) -> Vec<(ShardId, shards::Input)> {
         let (mut effects, mut inputs) = (Vec::new(), Vec::new());
+        self.dispatcher
+            .handle(now, Input::Map(Arc::clone(map)), &mut effects);
         for (_, input) in self.mail.extract_if(.., |(at, _)| *at <= now) {
             self.dispatcher.handle(now, input, &mut effects);
         }

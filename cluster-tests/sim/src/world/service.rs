@@ -177,8 +177,9 @@ impl World {
             .filter(|window| window.to > since && window.from < until)
         {
             // A node that comes and goes has the same fault again and again.
+            let comes_and_goes = self.scenario.repeats(window.fault);
             let is_old = |earlier: &Window| {
-                earlier.fault == window.fault
+                (earlier == window || comes_and_goes && earlier.fault == window.fault)
                     && earlier.from <= since
                     && since.since(earlier.to) < ADAPTS_WITHIN / 4
             };

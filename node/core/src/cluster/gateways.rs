@@ -39,6 +39,17 @@ pub struct LiveGateways {
     pub hears_since: Option<Timestamp>,
 }
 
+impl LiveGateways {
+    /// Whether a later incarnation of this gateway is alive.
+    pub fn has_replaced(&self, gateway: &GatewayRef) -> bool {
+        let mut later = self
+            .gateways
+            .range(gateway..)
+            .filter(|live| *live != gateway);
+        later.next().is_some_and(|live| live.id == gateway.id)
+    }
+}
+
 /// Most gateways that are known. Beyond it, the one that has been silent longest is
 /// forgotten.
 pub const GATEWAYS_MAX: usize = 4_096;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::id::AppId;
-use proto::shard::{Fence, ShardId};
+use proto::shard::{Fence, ShardId, ShardMap};
 use proto::time::Timestamp;
 use proto::webhook::{EndpointInfo, JobAction, JobFilter, Jobs, Response};
 
@@ -22,6 +22,8 @@ const BYTES_MAX: usize = 4 * queue::BYTES_MAX;
 pub enum Input {
     /// The apps have other endpoints.
     Endpoints(Arc<Endpoints>),
+    /// The map for which the node has its lease. The shards may not have learnt of it yet.
+    Map(Arc<ShardMap>),
     /// A shard has a job.
     Offer(Offer),
     /// The node no longer serves a shard under the fence of its jobs.
@@ -93,6 +95,7 @@ pub struct Dispatcher {
     queues: BTreeMap<EndpointId, Queue>,
     /// The fence of the jobs of each shard.
     fences: BTreeMap<ShardId, Fence>,
+    map: Option<Arc<ShardMap>>,
     memory_budget: Option<usize>,
 }
 
@@ -121,6 +124,23 @@ impl Dispatcher {
                 }
                 self.endpoints = endpoints;
             }
+            Input::Map(map)
+                if self
+                    .map
+                    .as_ref()
+                    .is_some_and(|known| Arc::ptr_eq(known, &map)) => {}
+            Input::Map(map) => {
+                self.map = Some(map);
+                let lost = self
+                    .fences
+                    .iter()
+                    .filter(|(shard, fence)| self.has_later_owner(**shard, **fence));
+                for shard in Vec::from_iter(lost.map(|(shard, _)| *shard)) {
+                    self.fences.remove(&shard);
+                    self.handle(now, Input::Stopped(shard), effects);
+                }
+            }
+            Input::Offer(offer) if self.has_later_owner(offer.shard, offer.fence) => {}
             Input::Offer(offer) => {
                 // A shard that begins again under another fence offers all its jobs again.
                 if self
@@ -218,6 +238,11 @@ impl Dispatcher {
                 now.since(queue.oldest().unwrap_or(now)),
             )
         })
+    }
+
+    fn has_later_owner(&self, shard: ShardId, fence: Fence) -> bool {
+        let owner = self.map.as_ref().and_then(|map| map.owner(shard));
+        owner.is_some_and(|(_, latest)| latest > fence)
     }
 
     fn queue(&mut self, id: EndpointId, app: &AppId) -> &mut Queue {

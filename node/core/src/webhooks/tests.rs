@@ -418,3 +418,25 @@ fn half_a_character_becomes_a_replacement_character() {
     let json = payload::event(&event("private-a", client("client-a", &data, None)));
     assert!(json.contains("\"data\":\"hi \u{fffd}\""), "{json}");
 }
+
+#[test]
+fn jobs_of_a_shard_with_a_later_owner_are_not_sent_before_the_shard_has_stopped() {
+    use proto::id::{ClusterUuid, Incarnation, NodeRef};
+    use proto::shard::{Row, ShardMap, Sharding};
+    let mut map = ShardMap::unassigned(ClusterUuid(1), Sharding { seed: 0, count: 2 });
+    map.nodes = vec![NodeRef {
+        id: "n".parse().unwrap(),
+        incarnation: Incarnation(1),
+    }];
+    map.rows = Vec::from([2, 1].map(|fence| Row {
+        owner: 0,
+        fence: Fence(fence),
+    }));
+    let mut rig = Rig::default().with(&["backend"]);
+    rig.offer(0, 1);
+    rig.offer(1, 2);
+    rig.handle(Input::Map(Arc::new(map)));
+    rig.offer(0, 3);
+    rig.run(1, |_, _| Some(200));
+    assert_eq!(rig.received["backend"], [2]);
+}

@@ -309,6 +309,17 @@ fn members_of_a_restarted_gateway_leave() {
     assert!(world.users().is_empty());
 }
 
+#[test]
+fn members_of_a_restarted_gateway_leave_also_if_the_shard_moves_meanwhile() {
+    let mut world = World::new();
+    world.enter(&gateway("g", 1), 1, "a").unwrap();
+    world.enter(&gateway("h", 2), 2, "b").unwrap();
+    world.fail_over(2);
+    world.hear(&[&gateway("g", 2), &gateway("h", 1), &gateway("i", 9)]);
+    world.pass(2_000);
+    assert_eq!(world.users(), ["b"]);
+}
+
 /// The gateway's clock was set back, and no node remembered its earlier incarnation.
 #[test]
 fn members_leave_when_a_gateway_restarts_with_a_lower_incarnation() {
