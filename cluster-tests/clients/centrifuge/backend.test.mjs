@@ -120,6 +120,8 @@ test("proxies decide about subscriptions, their ends, and publications", async (
   assert.deepEqual(await asked.upTo(20), [1, 20]);
   const short = await client.subscribe(unique("asked:"), { data: "short" });
   assert.deepEqual([(await short.nth("subscribing", 2, 30_000)).code, refreshes], [2501, 2]);
+  // Otherwise this request could reach the backend of the next test.
+  await short.nth("subscribed", 2, 30_000);
 });
 
 ofDunlin("the refresh proxy extends a connection until it says that it has expired", async (t) => {
