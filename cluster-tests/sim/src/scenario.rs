@@ -235,9 +235,6 @@ mod tests {
             fault,
         }];
         let error = scenario.to_string().parse::<Scenario>().unwrap_err();
-        assert!(
-            error.contains("names something that the world lacks"),
-            "{error}"
-        );
+        assert!(error.contains("needs that node"), "{error}");
     }
 }

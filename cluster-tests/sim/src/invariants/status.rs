@@ -228,9 +228,9 @@ mod tests {
                 order: 1,
                 answer: Answer::Failed(ErrorCode::Unavailable),
             };
-            let facts = times
-                .iter()
-                .map(|ms| (*ms, failed))
+            let facts = [(0, asked(1))]
+                .into_iter()
+                .chain(times.iter().map(|ms| (*ms, failed)))
                 .chain([(15_000, status(is_served, Missed::No))]);
             status_sees_failures(&Trace::timed(facts)).is_ok()
         };
