@@ -25,6 +25,7 @@ pub mod bus_messages;
 pub mod certificate;
 pub mod client;
 pub mod cluster;
+pub mod crowd;
 pub mod disk;
 pub mod disturbed;
 pub mod durations;

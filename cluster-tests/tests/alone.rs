@@ -22,5 +22,6 @@ mod quiet;
 mod restarts;
 mod slow_clients;
 mod slow_disks;
+mod slow_nodes;
 mod storm;
 mod webhook_bars;

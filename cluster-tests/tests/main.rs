@@ -40,6 +40,7 @@ mod cluster {
     mod rollouts;
     mod serving;
     mod settings;
+    mod unserved;
     mod upkeep;
 }
 

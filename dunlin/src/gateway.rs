@@ -1,6 +1,7 @@
 //! `dunlin gateway`: serves clients and reaches the nodes over the bus. It needs only
 //! the bus to start, and stores nothing on disk.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use dunlin_admin::reporter::Parts;
@@ -26,15 +27,21 @@ use crate::roles::gateway::{Options, failed, place, start};
 pub(crate) fn run(flags: &Flags<Gateway>, variables: &Variables) -> Result<(), Failure> {
     let (config, source) = Source::open(flags)?;
     let threads = dunlin_config::threads_beside_workers(config.clients.workers);
-    process::run(&config.server.clone(), threads, variables, |tokens| {
-        serve(config, source, tokens)
-    })
+    let starts_again = Cell::new(false);
+    let ended = process::run(&config.server.clone(), threads, variables, |tokens| {
+        serve(config, source, tokens, &starts_again)
+    });
+    if starts_again.get() {
+        process::start_again();
+    }
+    ended
 }
 
 async fn serve(
     config: Gateway,
     source: Source<Gateway>,
     tokens: Option<Arc<Tokens>>,
+    starts_again: &Cell<bool>,
 ) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     process::warn_about_file_limit(&config.clients);
@@ -116,6 +123,10 @@ async fn serve(
         // The admin address works until the last client has left.
         let _ = stop_admin.send(true);
         let _ = admin.await;
+        if let Err(error @ gateway::Error::ClusterReplaced(_)) = &gateway {
+            tracing::warn!("{error}; its clients are disconnected");
+            starts_again.set(!on_request);
+        }
         gateway.map_err(failed)
     };
     // The limit of open files is an upper bound for the number of clients.

@@ -1,6 +1,7 @@
 //! The frame of every server process: it reads the tokens, starts logging, raises the
 //! limit of open files, keeps new files private, handles signals, and stops in time.
 
+use std::os::unix::process::CommandExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,6 +94,20 @@ where
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
+}
+
+/// Replaces this process by a new run of its command, so that it needs no supervisor. Returns if the
+/// program cannot be started any more.
+pub(crate) fn start_again() {
+    drop(crate::output::LastLines);
+    let mut arguments = std::env::args_os();
+    if let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next()) {
+        let error = std::process::Command::new(program)
+            .arg0(name)
+            .args(arguments)
+            .exec();
+        tracing::error!(%error, "could not start again");
+    }
 }
 
 /// Keeps the conditions up to date that no event announces.

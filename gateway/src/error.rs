@@ -43,6 +43,9 @@ pub enum Error {
     /// Another process with the same id started later.
     #[error("another process has become gateway {0}, after this one; give each its own --name")]
     Superseded(proto::id::GatewayId),
+    /// The nodes are not the cluster that this gateway knows.
+    #[error("{0}, so this gateway has to start again")]
+    ClusterReplaced(gateway_core::edge::ClusterChange),
     /// The thread of a worker panicked: a bug. Its connections are lost, so the gateway
     /// ends.
     #[error("a worker thread panicked; please report it")]

@@ -16,7 +16,7 @@ use proto::id::{ClusterUuid, NodeId};
 use proto::message::{GatewayBeat, Message, Request, SharedBatch};
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
-use proto::{codec, probe, rules};
+use proto::{codec, probe};
 use proto_bus::Subscription;
 use proto_bus::conditions::{self, of_gateways::FOREIGN_NODES};
 use proto_bus::ticks::{self, Ticker};
@@ -72,6 +72,8 @@ pub(crate) struct Mesh {
     /// Empty in a gateway without clients.
     frontends: Frontends,
     shortcut: Shortcut,
+    /// Since when the bus has been away.
+    without_bus: Option<Timestamp>,
     /// Turns true when probes end. `None`: none are sent.
     probes_end: Option<watch::Receiver<bool>>,
 }
@@ -116,6 +118,7 @@ impl Mesh {
         let mut effects = Vec::new();
         let mut map_version = self.edge.map_version();
 
+        self.follow_settings();
         if self.probes_end.is_some() {
             self.edge
                 .handle(Timestamp::now(), Input::Probe(true), &mut effects);
@@ -130,12 +133,14 @@ impl Mesh {
                     if self.probes_end.take_if(|end| *end.borrow()).is_some() {
                         self.edge.handle(Timestamp::now(), Input::Probe(false), &mut effects);
                     }
+                    self.follow_settings();
                     self.edge.handle(Timestamp::now(), Input::Tick, &mut effects);
                     let silent = self.edge.silent_nodes();
                     self.output.metrics.mesh.nodes_silent.set(silent as i64);
                     let ours = Some(self.edge.cluster());
                     self.output.switcher.tick(Timestamp::now(), ours, || self.edge.owners());
                 }
+                () = tokio::task::yield_now(), if self.edge.has_more() => self.edge.handle(Timestamp::now(), Input::Continue, &mut effects),
                 _ = rebalance.tick(), if self.config.rebalance.is_some() => self.rebalance(&workers, &mut turn),
                 Some(bytes) = self.inboxes.inbox.next() => self.receive(bytes, Source::Inbox, &mut effects),
                 Some(bytes) = self.inboxes.links.next() => self.receive(bytes, Source::Links, &mut effects),
@@ -165,6 +170,16 @@ impl Mesh {
                 self.suspect_loss();
             }
         }
+    }
+
+    /// Passes on what the bus and the nodes have set.
+    fn follow_settings(&mut self) {
+        self.edge.set_payload_limit(self.output.bus.payload_limit());
+        let (digest, namespaces) = (self.edge.namespaces_digest(), self.edge.namespaces());
+        self.output
+            .metrics
+            .subscriptions
+            .set_namespaces(digest, namespaces);
     }
 
     /// Takes a message and those that are queued behind it.
@@ -311,6 +326,7 @@ impl Mesh {
                     self.output.metrics.mesh.declared_gone.inc();
                     tracing::warn!(gateway = %self.config.gateway.id, incarnation = incarnation.0, "the cluster had declared this gateway dead, because it was silent for too long; it continues with a new incarnation, and joins its channels again. Unanswered publishes get unknown_outcome");
                 }
+                Effect::ClusterReplaced(change) => return Err(Error::ClusterReplaced(change)),
                 Effect::Superseded { newer } => {
                     let id = self.config.gateway.id.clone();
                     tracing::debug!(gateway = %id, newer = newer.0, "another process has this id and a higher incarnation");
@@ -335,12 +351,7 @@ impl Mesh {
     async fn send_to_workers(&mut self, key: ChannelKey, step: Step, workers: &[Mailbox]) {
         let metrics = &self.output.metrics;
         match &step {
-            Step::Gap { gap, .. } => {
-                let is_fed = self.config.namespaces.rules(&key).source != rules::Source::Publishers;
-                metrics
-                    .subscriptions
-                    .count_live_gap(&key, gap.reason, is_fed);
-            }
+            Step::Gap { gap, .. } => metrics.subscriptions.count_live_gap(&key, gap.reason),
             Step::Deliver { publication, .. } => {
                 metrics
                     .tracer
@@ -377,7 +388,7 @@ impl Mesh {
 
     fn send(&self, node: &NodeId, requests: Vec<Request>) {
         let map_version = self.edge.map_version();
-        for batch in batches(requests) {
+        for batch in batches(requests, self.edge.payload_limit()) {
             self.output
                 .request(self.edge.me(), map_version, node, batch);
         }

@@ -26,7 +26,7 @@ use crate::core::cluster::lease::{Grant, NODE_LEASE};
 use crate::core::cluster::neighbours;
 use crate::core::cluster::placement::Targets;
 use crate::core::cluster::placement::exchange::Work;
-use crate::core::cluster::{Cluster, Command, RaftId, ReplicaSet};
+use crate::core::cluster::{Cluster, RaftId, ReplicaSet};
 use crate::core::webhooks::endpoints::Endpoints;
 use crate::membership::host::Host;
 use crate::peers::streams::Stream;
@@ -139,8 +139,11 @@ impl MapWatch {
         let Some(consensus) = self.host.consensus() else {
             return;
         };
+        let Some(command) = self.host.admit(&consensus, sets) else {
+            return;
+        };
         let another_leads = consensus.leader_changed();
-        let proposing = self.host.propose(&consensus, Command::Replicas(sets));
+        let proposing = self.host.propose(&consensus, command);
         let within = PROPOSE + consensus.disk_delay();
         let why = tokio::select! {
             proposed = timeout(within, proposing) => match proposed {

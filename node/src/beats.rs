@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::agreement::MapWatch;
 use crate::core::cluster::detection::NODE_BEAT;
+use crate::core::cluster::detection::pairs::PairReport;
 use crate::core::cluster::detection::stalls::DiskReport;
 use crate::disk::Log;
 use crate::peers::wire::Beat;
@@ -135,10 +136,12 @@ impl Beats {
     fn beat(&self, leaves: bool) {
         let (measured, is_full) = self.measure_disk();
         let sync_time = self.agreement.host.disk_probe.sync_time(measured);
+        let (now, leases) = (Timestamp::now(), Arc::clone(&self.duty.borrow().leases));
         let beat = Beat {
             from: self.me.clone(),
             leaves,
-            has_lease: Timestamp::now() < self.duty.borrow().leases.node,
+            has_lease: now < leases.node,
+            pairs: PairReport::of(now, &leases.pairs),
             misses: None,
             disk: Some(DiskReport {
                 sync_ms: sync_time.as_millis() as u64,

@@ -75,6 +75,7 @@ pub(crate) async fn run(
             _ = beat.tick() => parcels.extend(outbound.beat()),
             () = tick.tick() => {
                 let now = read_clock(&mut clock, &mut outbound);
+                outbound.set_payload_limit(bus.payload_limit());
                 outbound.tick(now, &mut parcels);
                 metrics.gateways_direct_only.set(outbound.direct_only() as i64);
             }

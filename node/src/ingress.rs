@@ -55,6 +55,7 @@ pub(crate) struct Ingress {
     pub(crate) connections: watch::Sender<Result<Connections, Missing>>,
     /// `None`: the node has no cluster, so no other node can be missing.
     switcher: Option<Switcher>,
+    bus: Option<BusHandle>,
     /// Since when this node has a map, without which it recognises no beats.
     mapped_at: Option<Timestamp>,
     workers: Vec<mpsc::Sender<worker::Mail>>,
@@ -95,6 +96,7 @@ impl Ingress {
         Self {
             core: ingress::Ingress::new(config.node.clone(), namespaces, workers.len()),
             switcher: None,
+            bus: None,
             mapped_at: None,
             connections: watch::Sender::new(Err(Missing::Bus)),
             config,
@@ -114,9 +116,13 @@ impl Ingress {
     /// Lets the node switch to another server of this bus when it is split.
     pub(crate) fn with_bus(self, bus: BusHandle) -> Self {
         let split = Split::of_node(self.config.node.id.clone());
-        let switcher = Switcher::new(split, bus, self.config.cluster.clone());
+        let switcher = Switcher::new(split, bus.clone(), self.config.cluster.clone());
         let switcher = self.view.agreement.is_some().then_some(switcher);
-        Self { switcher, ..self }
+        Self {
+            switcher,
+            bus: Some(bus),
+            ..self
+        }
     }
 
     /// Runs until shutdown. If a worker is full, this waits. The queue of the bus then fills
@@ -316,6 +322,9 @@ impl Ingress {
         let cause = (format < latest)
             .then(|| format!("the format is still {format}, and this version has {latest}"));
         conditions::set(of_nodes::UPGRADE_PENDING, "", cause);
+        if let Some(limit) = self.bus.as_ref().map(|bus| bus.payload_limit()) {
+            self.handle(Input::PayloadLimit(limit)).await?;
+        }
         self.handle(Input::Tick).await?;
         let _ = self
             .connections

@@ -473,7 +473,7 @@ impl ClusterMetrics {
             )?,
             stalled: gauge(
                 "dunlin_nodes_disk_stalled",
-                "Nodes that get no shards because their disks are slow or full, as known to this node.",
+                "Nodes that get no shards because they are stalled, by their disks or otherwise, as known to this node.",
             )?,
             last_log: gauge(
                 "dunlin_raft_last_log_index",

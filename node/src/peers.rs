@@ -257,6 +257,14 @@ impl Peers {
         }
     }
 
+    /// The round trip to the node at an address. `None`: there is no connection.
+    pub(crate) fn round_trip(&self, address: &str) -> Option<Duration> {
+        match &*self.connection_to(address).borrow() {
+            ConnectionState::Up(connection) => Some(connection.rtt()),
+            _ => None,
+        }
+    }
+
     /// Opens a stream to the node at an address.
     pub(crate) async fn open(&self, address: &str) -> Result<streams::Stream, Error> {
         let connection = self.connection(address).await?;

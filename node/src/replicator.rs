@@ -12,11 +12,12 @@
 //! what the worker has sent. A stream whose queue is full is closed, and its records are
 //! sent again on the next one.
 
+mod conditions;
 mod memory;
 mod ways;
 mod writing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -233,7 +234,12 @@ impl Replicator {
                 Ok(()) = synced.changed() => self.confirm(),
                 () = tick.tick() => is_due = true,
                 _ = renew.tick() => self.renew(Timestamp::now()),
-                _ = age.tick() => self.replicas.tick(Timestamp::now()),
+                _ = age.tick() => {
+                    let now = Timestamp::now();
+                    self.replicas.tick(now, self.lease.holds(now, self.applied));
+                    conditions::observe(now, &self.leases());
+                }
+                () = tokio::task::yield_now(), if self.replicas.has_more() => {}
             }
             // First, so that the next echo refuses shards that have another owner.
             if known.has_changed().unwrap_or(false) {
@@ -249,6 +255,10 @@ impl Replicator {
             }
             if is_due {
                 self.tick(now, &tick);
+            } else if self.replicas.has_more() {
+                let mut effects = Vec::new();
+                self.replicas.resume(now, &mut effects);
+                self.perform_replicas(effects);
             }
             let mut effects = Vec::new();
             self.pairs.flush(now, &mut effects);
@@ -264,15 +274,11 @@ impl Replicator {
             self.replicas.use_disk(now);
         }
         self.applied = known.applied;
-        let living = known.cluster.members().iter().map(|(id, member)| NodeRef {
-            id: id.clone(),
-            incarnation: member.incarnation,
-        });
-        let living: BTreeSet<NodeRef> = living.collect();
         let mut effects = Vec::new();
-        self.pairs.members(&living, &mut effects);
+        self.pairs.follow(now, &known.cluster, &mut effects);
         self.perform_pairs(effects);
-        self.outgoing.retain(|node, _| living.contains(node));
+        self.outgoing
+            .retain(|node, _| known.cluster.is_current(node));
         let mut effects = Vec::new();
         if !Arc::ptr_eq(&known.agreed, &self.assignment.borrow().snapshot.agreed) {
             let agreed = Arc::clone(&known.agreed);

@@ -214,7 +214,7 @@ impl Worker {
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         let answer = loop {
             turned.record(Timestamp::now());
-            let effects = tokio::select! {
+            let mut effects = tokio::select! {
                 biased;
                 () = &mut stopped => return,
                 // Before the mail, so that a shard that has moved away is not served.
@@ -281,7 +281,11 @@ impl Worker {
                     Some(Mail::Rest(answer)) => break answer,
                     None => return,
                 },
+                () = tokio::task::yield_now(), if self.shards.has_more() => Vec::new(),
             };
+            if self.shards.has_more() {
+                effects.extend(self.handle([Input::Continue]));
+            }
             // Before the egress, because held decisions wait for the standbys.
             if let Some(to) = &outputs.replicator
                 && !self.for_replicator.is_empty()

@@ -66,7 +66,7 @@ error_codes! {
     UnknownRoute = "unknown_route", 404, "See docs/protocol for the paths that exist.";
     /// The path exists, but not for this method.
     MethodNotAllowed = "method_not_allowed", 405, "Use the method in the Allow header.";
-    /// The body, the data or the name is larger than the app allows.
+    /// The body, the data or the name is larger than the app allows, or than `max_payload` of NATS.
     TooLarge = "too_large", 413, "Send less, or raise the app's limit. The message names the limit; see also docs/operating/limits.md.";
     /// The encoding of the body is not supported.
     UnsupportedEncoding = "unsupported_encoding", 415, "Send the body uncompressed, or with gzip or deflate.";

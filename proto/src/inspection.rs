@@ -174,7 +174,7 @@ pub enum EventKind {
     /// A node that has started again has got back the shards in its checkpoint.
     #[serde(rename = "came_back")]
     Restored,
-    /// The disk of a node is slow or full, so the node gives all its shards away. From format 2 on.
+    /// A node is stalled, by its disk or otherwise, so it gives all its shards away. From format 2 on.
     DiskStalled,
     /// The disk of a node is no worse than those of the others any more. From format 2 on.
     DiskUsable,

@@ -35,10 +35,12 @@ pub mod namespace;
 pub mod node_state;
 pub mod outcome;
 pub mod pace;
+pub mod payload;
 pub mod position;
 pub mod presence;
 pub mod probe;
 pub mod publication;
+pub mod quota;
 #[expect(
     clippy::disallowed_methods,
     reason = "the only place that reads random numbers"

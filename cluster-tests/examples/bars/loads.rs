@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster_tests::client::metric;
 use cluster_tests::cluster::is_ready;
 use cluster_tests::traffic::Publisher;
-use cluster_tests::{eventually, lasts};
+use cluster_tests::{crowd, eventually, lasts};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -21,6 +21,8 @@ pub(crate) enum Load {
     /// The arguments of `dunlin bench`.
     Bench(String),
     Failover,
+    /// The number of followed channels.
+    Crowd(usize),
     Restart,
     /// The number of clients, and the seconds of publishing.
     Http2(usize, usize),
@@ -31,6 +33,7 @@ impl fmt::Display for Load {
         formatter.write_str(&match self {
             Self::Bench(arguments) => format!("dunlin bench {arguments}"),
             Self::Failover => "a cluster is idle, then loses a follower and its leader".into(),
+            Self::Crowd(channels) => format!("a node dies, with {channels} followed channels"),
             Self::Restart => "a server with up to 1 GB of log is killed and started".into(),
             Self::Http2(clients, _) => format!("{clients} clients of one channel"),
         })
@@ -45,6 +48,10 @@ impl Load {
                 with_derived_figures(report, servers).await
             }
             Self::Failover => failover(servers).await,
+            Self::Crowd(channels) => {
+                let cluster = servers.cluster.as_mut().context("no cluster")?;
+                Ok(json!(crowd::lose_a_node(cluster, *channels).await?))
+            }
             Self::Restart => restart(servers).await,
             Self::Http2(clients, seconds) => crate::http2::run(servers, *clients, *seconds).await,
         }

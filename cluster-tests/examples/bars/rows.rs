@@ -155,6 +155,10 @@ fn cluster(seconds: usize) -> Vec<Row> {
         Row::new("idle", Load::Failover, &[CLUSTER])
             .shows(&idle)
             .shows(&["/follower_failover_ms", "/leader_failover_ms"]),
+        Row::new("crowd", Load::Crowd(600_000), &[CLUSTER])
+            .bar("/declared_dead", CLUSTER, Size(0.0))
+            .bar("/longest_delivery_ms", CLUSTER, Most(2_500.0))
+            .bar("/joins_per_moved_channel", CLUSTER, Most(1.1)),
         Row::bench("many", many, &[DEV, CLUSTER, CLUSTER.with("--rate=200")])
             .shows(&[CPU, P50, P99]),
         Row::bench("publish", publish, batches.as_flattened()).shows(&[ACKS]),

@@ -18,7 +18,7 @@ use simulation::scenario::{Constraints, Scenario};
 use simulation::shrink::shrink;
 use simulation::sweep::{NO_PANIC, Sweep, guarded, read, sweep};
 use simulation::world::World;
-use simulation::{Broken, Judgement, known};
+use simulation::{Broken, Judgement};
 use strum::VariantArray;
 
 /// A sweep of this many seeds has to reach every case that no saved scenario has.
@@ -161,9 +161,6 @@ fn summarise(swept: &Sweep, first: u64, is_unconstrained: bool) -> Result<bool, 
     for case in Case::VARIANTS {
         println!("{:>8} {case:?}", swept.coverage.count(*case));
     }
-    for (known, seeds) in known::ALL.iter().zip(&swept.known) {
-        println!("known, in {} seeds: {}", seeds.len(), known.what);
-    }
     for (group, failures) in &swept.failures {
         let seeds = Vec::from_iter(
             failures
@@ -208,9 +205,6 @@ fn reproduce(arguments: &Arguments, scenario: &Scenario) -> Result<bool, Error> 
     for entry in &world.trace.entries {
         writeln!(out, "{entry}")?;
     }
-    for &index in &judgement.known {
-        writeln!(out, "known: {}", known::ALL[index].what)?;
-    }
     let missing = scenario
         .reaches
         .filter(|case| judgement.coverage.count(*case) == 0);
@@ -221,12 +215,7 @@ fn reproduce(arguments: &Arguments, scenario: &Scenario) -> Result<bool, Error> 
             explain(scenario, broken, arguments.shrink > 0, &arguments.out)?
         )?,
         None => {
-            let other = if judgement.known.is_empty() {
-                ""
-            } else {
-                "other "
-            };
-            writeln!(out, "{scenario}\nbreaks no {other}promise")?;
+            writeln!(out, "{scenario}\nbreaks no promise")?;
             if arguments.seed.is_some() {
                 let path = write(scenario, &arguments.out, &scenario.seed.to_string())?;
                 writeln!(out, "saved {}", path.display())?;

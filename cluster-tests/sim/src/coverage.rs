@@ -180,7 +180,9 @@ pub enum Case {
     ExcusedTakenShards,
     /// A request need not be served, because only a node with a lasting fault has its shard.
     ExcusedOnlyCopyHarmed,
-    /// A request need not be served, because it requires a standby and no node can be one.
+    /// Status need not name a gateway without the bus, because all nodes have started since it was heard.
+    ExcusedForgottenGateway,
+    /// A request need not be served, because it requires a standby, or its disk, and no healthy node can be one.
     ExcusedNoNodeForStandby,
 }
 
@@ -214,8 +216,8 @@ impl Case {
             Decision::GatewaysGone(_) => Self::DecidedGatewaysGone,
             Decision::Bus(_, false) => Self::DecidedBusLost,
             Decision::Bus(_, true) => Self::DecidedBusBack,
-            Decision::Disk(_, true) => Self::DecidedDiskStalled,
-            Decision::Disk(_, false) => Self::DecidedDiskUsable,
+            Decision::Stall(_, true) => Self::DecidedDiskStalled,
+            Decision::Stall(_, false) => Self::DecidedDiskUsable,
             Decision::Move(_) => Self::DecidedMove,
             Decision::CancelMoves(_) => Self::DecidedCancel,
             Decision::Exchange(_) => Self::DecidedExchange,

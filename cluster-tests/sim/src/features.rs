@@ -1,5 +1,7 @@
 //! What a world has in addition to Pusher clients that always read, and to messages of text.
 
+use proto::payload::PayloadLimit;
+use proto::quota::Quota;
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
@@ -36,6 +38,8 @@ pub enum Feature {
     ShortPeriods,
     /// Shards wait only five seconds for a node that may return with their copies.
     ShortDiskWait,
+    /// A call of a core visits two channels, a window has four joins, and a message of the bus 16 KiB.
+    SmallLimits,
 }
 
 /// A set of features.
@@ -47,6 +51,24 @@ impl Features {
     /// Whether the set has this feature.
     pub fn has(self, feature: Feature) -> bool {
         self.0 >> feature as u32 & 1 == 1
+    }
+
+    /// The visits of one call of a core.
+    pub fn quota(self) -> Quota {
+        if self.has(Feature::SmallLimits) {
+            Quota(2)
+        } else {
+            Quota::default()
+        }
+    }
+
+    /// The size of messages that the bus takes.
+    pub fn payload_limit(self) -> PayloadLimit {
+        if self.has(Feature::SmallLimits) {
+            PayloadLimit::new(16 * 1_024)
+        } else {
+            PayloadLimit::default()
+        }
     }
 
     /// The set without this feature.

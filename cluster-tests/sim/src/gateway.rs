@@ -14,6 +14,7 @@ use admin_core::messages::Report;
 use bytes::Bytes;
 use gateway_core::discovery::{self, Discovery};
 use gateway_core::edge::{Edge, Effect, Input};
+use gateway_core::gaps::GapKind;
 use gateway_core::requests::batches;
 use gateway_core::step::Step;
 use gateway_core::uplink;
@@ -28,6 +29,7 @@ use proto::time::Timestamp;
 
 use super::Setup;
 use super::client::{Command, Handshake};
+use super::features::Feature;
 use super::mistakes::{self, Mistake};
 use super::network::Subject;
 use super::trace::{Answer, Connection, Fact, Order, Trace};
@@ -172,11 +174,14 @@ impl Gateway {
             return None;
         };
         let mut vitals = serving.vitals.report(now);
-        vitals.last_hour.late_resumes = serving
+        for (key, reason) in serving
             .workers
             .iter()
-            .map(|worker| worker.late_resumes)
-            .sum();
+            .flat_map(|worker| &worker.resume_gaps)
+        {
+            let kind = GapKind::of(serving.edge.namespaces(), key, *reason, true);
+            vitals::count_gap(&mut vitals.last_hour, kind);
+        }
         if self.mistake == Some(Mistake::FailuresHidden) {
             (vitals.conditions, vitals.probes) = (Vec::new(), None);
         }
@@ -380,7 +385,11 @@ impl Gateway {
             Some(Mistake::FormatAssumedByGateway) => Format::Two,
             _ => format,
         };
-        let edge = Edge::new(me.clone(), &map, namespaces).with_format(format);
+        let mut edge = Edge::new(me.clone(), &map, namespaces).with_format(format);
+        if self.setup.features.has(Feature::SmallLimits) {
+            edge = edge.with_slices(self.setup.features.quota(), 4);
+        }
+        edge.set_payload_limit(self.setup.features.payload_limit());
         let serving = Serving::new(now, self.number, me, edge, &self.setup);
         let before = mem::replace(&mut self.stage, Stage::Serving(Box::new(serving)));
         out.found = true;
@@ -417,6 +426,9 @@ impl Gateway {
         }
         let by_edge = effects.len();
         serving.edge.handle(now, input, &mut effects);
+        if serving.edge.has_more() {
+            serving.edge.handle(now, Input::Continue, &mut effects);
+        }
         if self.mistake == Some(Mistake::LinkOrder) {
             let decided = effects.split_off(by_edge);
             let is_delivery = |effect: &Effect| {
@@ -495,6 +507,9 @@ impl Gateway {
                         requests.entry(node).or_default().push(request);
                     }
                 }
+                Effect::ClusterReplaced(change) => {
+                    panic!("no world replaces its cluster, but {change}")
+                }
                 Effect::Superseded { .. } => {
                     out.superseded = true;
                     return;
@@ -502,7 +517,7 @@ impl Gateway {
             }
         }
         for (node, requests) in requests {
-            for batch in batches(requests) {
+            for batch in batches(requests, serving.edge.payload_limit()) {
                 let message = Message::Requests(Requests {
                     from: serving.me.clone(),
                     map_version: serving.edge.map_version(),

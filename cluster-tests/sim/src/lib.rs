@@ -35,7 +35,6 @@ pub mod features;
 pub mod gateway;
 pub mod instance;
 pub mod invariants;
-pub mod known;
 pub mod mistakes;
 pub mod network;
 pub mod node;
@@ -79,8 +78,6 @@ pub struct Setup {
 pub struct Judgement {
     /// The broken promises, the earliest first.
     pub broken: Vec<Broken>,
-    /// The known faults that the run has shown, as indices of [`known::ALL`].
-    pub known: Vec<usize>,
     pub coverage: Coverage,
 }
 
@@ -104,14 +101,11 @@ pub fn judge(scenario: &Scenario) -> Judgement {
             continue;
         };
         let entry = violation.entry.min(trace.entries.len() - 1);
-        match known::find(scenario, promise, trace.entries[entry].at) {
-            Some(index) => judgement.known.push(index),
-            None => judgement.broken.push(Broken {
-                promise,
-                what: violation.what,
-                entry: Some(entry),
-            }),
-        }
+        judgement.broken.push(Broken {
+            promise,
+            what: violation.what,
+            entry: Some(entry),
+        });
     }
     judgement.broken.sort_by_key(|broken| broken.entry);
     Judgement {

@@ -68,6 +68,8 @@ pub enum Mistake {
     ReplicasNotSaved,
     /// A node whose disk hangs is chosen as a standby like any other.
     StalledDiskIgnored,
+    /// An owner keeps a standby whose echoes are too late for a lease, and does not report it.
+    SlowStandbyKept,
     /// An expired publish leaves a hole in the sequence.
     NoSkip,
     /// An owner forgets its results and repeats a publish when it is asked again.

@@ -220,7 +220,10 @@ impl Node {
                 Arc::clone(agreed),
                 Arc::clone(&leases),
             )
-            .sharing_from(followers_min);
+            .sharing_from(followers_min)
+            .with_quota(features.quota());
+            let limit = Input::PayloadLimit(features.payload_limit());
+            shards.handle(now, limit, &mut Vec::new());
             if has_log {
                 shards.handle(now, Input::UseDisk, &mut Vec::new());
             }
@@ -273,6 +276,7 @@ impl Node {
             me,
             map,
         };
+        node.outbound.set_payload_limit(features.payload_limit());
         // As in the shell, this comes first, before there is anything to send.
         for worker in 0..WORKERS {
             node.work(Timestamp(0), worker, trace, &mut Outgoing::default());
@@ -327,12 +331,8 @@ impl Node {
         } = state;
         self.applied = applied as u64;
         self.gossip(now, gossip::Input::Members(members(cluster)), out);
-        let living = cluster.members().iter().map(|(id, member)| NodeRef {
-            id: id.clone(),
-            incarnation: member.incarnation,
-        });
         let mut effects = Vec::new();
-        self.pairs.members(&living.collect(), &mut effects);
+        self.pairs.follow(now, cluster, &mut effects);
         self.perform_pairs(effects, out);
         if !Arc::ptr_eq(agreed, &self.agreed) {
             self.workers_lag = self.applied.is_multiple_of(2);
@@ -374,7 +374,7 @@ impl Node {
         for worker in &mut self.workers {
             worker.mail.push_back(vec![Input::Tick]);
         }
-        self.replicas.tick(now);
+        self.replicas.tick(now, self.has_lease(now));
         self.run(now, trace, out);
         let workers = &self.workers;
         self.mistake.evicted(|key| {
@@ -509,6 +509,12 @@ impl Node {
         }
     }
 
+    /// Whether the worker of a shard is between two slices of its work.
+    pub fn has_more(&self, shard: ShardId) -> bool {
+        let worker = &self.workers[usize::from(shard.0) % WORKERS];
+        worker.shards.has_more()
+    }
+
     /// The live gateways, as the node knows them.
     pub fn gateways(&self, now: Timestamp) -> Vec<GatewayRef> {
         let known = self.ingress.gateways.describe(now).into_iter();
@@ -577,6 +583,10 @@ impl Node {
             let agreed = self.mistake.known(&self.me, agreed, &worker.shards);
             let input = Input::Agreed(agreed);
             worker.shards.handle(now, input, &mut effects);
+        }
+        // One slice, so that other inputs come between two of them.
+        if worker.shards.has_more() {
+            worker.mail.push_back(vec![Input::Continue]);
         }
         for round in 0.. {
             assert!(

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::coverage::{Case, Coverage};
 use crate::scenario::Scenario;
-use crate::{Broken, Judgement, judge, known};
+use crate::{Broken, Judgement, judge};
 
 /// The promise that a panic breaks.
 pub const NO_PANIC: &str = "no_panic";
@@ -22,8 +22,6 @@ pub struct Sweep {
     pub took: Duration,
     /// The scenarios that have failed, by [`Broken::group`], each in the order of their seeds.
     pub failures: BTreeMap<String, Vec<(Scenario, Broken)>>,
-    /// For each entry of [`known::ALL`]: the seeds that have shown it.
-    pub known: [Vec<u64>; known::ALL.len()],
     /// What has happened in all runs.
     pub coverage: Coverage,
 }
@@ -56,10 +54,6 @@ pub fn sweep(
         .failures
         .values_mut()
         .for_each(|group| group.sort_by_key(|(scenario, _)| scenario.seed));
-    swept
-        .known
-        .iter_mut()
-        .for_each(|seeds| seeds.sort_unstable());
     Sweep {
         took: began.elapsed(),
         ..swept
@@ -134,10 +128,6 @@ impl Sweep {
     fn add(&mut self, scenario: Scenario, judgement: Judgement) {
         self.runs += 1;
         self.coverage.add(judgement.coverage);
-        judgement
-            .known
-            .iter()
-            .for_each(|index| self.known[*index].push(scenario.seed));
         if let Some(first) = judgement.broken.into_iter().next() {
             self.failures
                 .entry(first.group())

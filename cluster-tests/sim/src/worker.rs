@@ -18,8 +18,10 @@ use gateway_core::protocol::{Opaque, pusher, sse};
 use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening};
 use gateway_core::workers::WorkerId;
 use proto::app::App;
+use proto::channel::ChannelKey;
 use proto::id::GatewayRef;
 use proto::namespace::Namespaces;
+use proto::position::GapReason;
 use proto::position::{Offset, Position};
 use proto::time::{Timestamp, UnixTime};
 
@@ -59,8 +61,8 @@ pub struct Worker {
     pub stream_changes: Vec<Change>,
     /// Queries for owners, with their times, until the gateway takes them.
     pub queries: Vec<(Timestamp, Query)>,
-    /// The clients that have resumed with a gap.
-    pub late_resumes: u32,
+    /// The gaps with which clients have resumed.
+    pub resume_gaps: Vec<(ChannelKey, GapReason)>,
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
@@ -97,7 +99,7 @@ impl Worker {
             protected_app: Arc::new(client::protected_app(counts)),
             mistake,
             queries: Vec::new(),
-            late_resumes: 0,
+            resume_gaps: Vec::new(),
             clients: Vec::new(),
             lookups: Vec::new(),
             stream_changes: Vec::new(),
@@ -329,7 +331,9 @@ impl Worker {
                 Effect::Count(worker::Count::Panicked) => {
                     panic!("a session or an encoder has panicked")
                 }
-                Effect::Count(worker::Count::ResumedWithGap(_)) => self.late_resumes += 1,
+                Effect::Count(worker::Count::ResumedWithGap(key, reason)) => {
+                    self.resume_gaps.push((key, reason))
+                }
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
                 Effect::TooSlow(..) | Effect::Observed(_) => {}

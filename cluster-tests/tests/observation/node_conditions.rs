@@ -11,9 +11,12 @@ use cluster_tests::flood::{self, Flood};
 use cluster_tests::member::ask_to_enter;
 use cluster_tests::process::{CommandOutput, Dev, run};
 use cluster_tests::receiver::{Behaviour, Receiver};
-use cluster_tests::single::Single;
+use cluster_tests::single::{AbsentClient, Single};
+use cluster_tests::traffic::Publisher;
 use cluster_tests::{PATIENCE, eventually, pace};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::json;
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 /// Repeats `dunlin status` until its result is the expected one.
@@ -50,6 +53,41 @@ pub(crate) async fn status_says(admin: &str, texts: &[&str]) -> CommandOutput {
 pub(crate) async fn status_drops(admin: &str, text: &str) {
     let lacks = |status: &CommandOutput| status.status.success() && !status.stdout.contains(text);
     status_until(admin, &format!("status drops {text:?}"), lacks).await;
+}
+
+#[tokio::test]
+async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
+    const CRASHED: &str = "did not stop as planned";
+    let place = Single::new()?;
+    let mut server = place.start("").await?;
+    let client = AbsentClient::from(&place.clients, "room").await?;
+    server.kill().await?;
+    let mut server = place.start("").await?;
+    assert!(!client.resumes(&place.clients).await?);
+    let status = status_says(&server.admin, &[CRASHED, "gap"]).await;
+    assert!(!status.stdout.contains("by choice"), "{status:?}");
+    server.terminate().await?;
+    status_drops(&place.start("").await?.admin, CRASHED).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn clients_leave_files_for_the_log_and_for_status() -> Result<()> {
+    let place = Single::new()?;
+    let mut command = place.command("")?;
+    command.arg("--durable");
+    let server = Dev::start_command(command).await?;
+    let mut publisher = Publisher::connect(&server.clients).await?;
+    let limit = fs::read_dir(format!("/proc/{}/fd", server.pid()))?.count() as u64 + 20;
+    let (current, maximum) = (Some(limit), Some(limit));
+    let pid = Pid::from_raw(server.pid().try_into()?);
+    prlimit(pid, Resource::Nofile, Rlimit { current, maximum })?;
+    let mut clients = Vec::new();
+    for _ in 0..40 {
+        clients.push(TcpStream::connect(&server.clients).await?);
+    }
+    status_says(&server.admin, &[&format!("limit of {limit} open files")]).await;
+    publisher.publish("orders", "stored").await
 }
 
 #[tokio::test]

@@ -235,7 +235,8 @@ pub(super) fn receive(admin: &Admin, request: Request) {
     if request.to.contains(&me) {
         tokio::spawn(async move {
             let reply = perform(&admin, request.errand).await;
-            for fragment in Fragment::all(request.id, &me, &reply) {
+            for fragment in Fragment::all(request.id, &me, &reply, admin.relay.bus.payload_limit())
+            {
                 admin.relay.send(Address::Vitals, &fragment);
             }
         });

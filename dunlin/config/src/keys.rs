@@ -325,6 +325,12 @@ pub(crate) struct GatewayKeys {
     #[arg(long, env = "DUNLIN_REBALANCE_PER_S", value_name = "N", value_parser = values::by(values::count::<u32>))]
     #[serde(deserialize_with = "written::count")]
     pub(crate) rebalance_per_s: Option<u32>,
+    /// Seconds without NATS after which a gateway disconnects the clients that resume; 0 keeps them [default: 0].
+    ///
+    /// It disconnects `rebalance_per_s` of them per second, so that they reach another gateway. If NATS is down for all gateways, the load balancer may refuse them, and a native `EventSource` then gives up.
+    #[arg(long, env = "DUNLIN_CLOSE_WITHOUT_BUS_S", value_name = "SECONDS", value_parser = values::by(values::seconds::<u64>))]
+    #[serde(deserialize_with = "written::seconds")]
+    pub(crate) close_without_bus_s: Option<u64>,
 }
 
 /// Keys of servers with a data directory.

@@ -193,6 +193,7 @@ pub struct Gateway {
     #[schemars(with = "String")]
     pub(crate) rebalance: rebalance::Rebalance,
     pub(crate) rebalance_per_s: u32,
+    pub(crate) close_without_bus_s: u64,
     namespaces: Vec<NamespaceConfig>,
 }
 
@@ -610,6 +611,7 @@ impl Gateway {
             drain_window_s: file.gateway.drain_window_s.unwrap_or(10),
             drain_per_s: file.gateway.drain_per_s.unwrap_or(1_000),
             rebalance: file.gateway.rebalance.unwrap_or_default(),
+            close_without_bus_s: file.gateway.close_without_bus_s.unwrap_or_default(),
             rebalance_per_s: (file.gateway.rebalance_per_s)
                 .unwrap_or(gateway::core::rebalance::Settings::default().per_s),
             namespaces: file.sections.namespaces.clone(),

@@ -1,5 +1,7 @@
 //! The settings by which gateways share their load.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 use gateway::core::rebalance::{Scope, Settings};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -38,6 +40,12 @@ impl Gateway {
             Rebalance::All => Scope::All,
         };
         let per_s = self.rebalance_per_s;
-        Settings { scope, per_s }
+        let close_without_bus =
+            Some(Duration::from_secs(self.close_without_bus_s)).filter(|after| !after.is_zero());
+        Settings {
+            scope,
+            per_s,
+            close_without_bus,
+        }
     }
 }

@@ -157,6 +157,11 @@ impl Attachment {
         self.join.pending().map(|join| join.version)
     }
 
+    /// The version of the latest join, answered or not.
+    pub(crate) fn last_version(&self) -> u64 {
+        self.join.last_version
+    }
+
     /// The position that the unanswered join asks for. It is the same each time the join is
     /// sent.
     pub(crate) fn asked_since(&self) -> Since {

@@ -7,10 +7,11 @@
 //! | part | state |
 //! |---|---|
 //! | `cluster`, `owners` | format, namespaces and map; the route and fences of each shard |
+//! | `continuity` | signs that the nodes are not the cluster of that map any more |
 //! | `nodes`, `incoming`, `shared` | the links of each node, their holes, and silence |
 //! | `uplinks`, `presence` | numbered publishes, and the members of this gateway |
 //! | `channels` | an attachment for each followed channel, and the digests |
-//! | `joins`, `restating`, `querying` | unanswered requests about channels; `following` connects them |
+//! | `joins`, `passes`, `querying` | unanswered requests about channels; `following` connects them |
 //! | `beats`, `probing`, `asking` | reports to nodes, probes, and questions of operators |
 
 use std::collections::BTreeSet;
@@ -23,28 +24,31 @@ use proto::format::Format;
 use proto::id::{ClusterUuid, ConnectionId, GatewayRef, NodeId};
 use proto::message::{LinkKind, Message};
 use proto::namespace::Namespaces;
+use proto::payload::PayloadLimit;
 use proto::presence::Member;
+use proto::quota::Quota;
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::{Timers, Timestamp};
 
 use crate::memory::Shares;
 use crate::prober::{Prober, Record};
 use crate::step::Step;
-use crate::uplink::{Order, Ticket};
+use crate::uplink::{Action, Order, Ticket};
 use asking::Inspections;
 use beats::Beats;
 use channels::Channels;
 use cluster::Cluster;
 use context::{ChannelAddress, Context, Timer, Versions};
+use continuity::Continuity;
 use deferred::{DeferredFollow, DeferredFollows};
 use following::Following;
-use joins::{Joins, RefreshQueue};
+use joins::Joins;
 use nodes::Nodes;
 use owners::Owners;
+use passes::Passes;
 use presence::Membership;
 use probing::Probing;
 use querying::Queries;
-use restating::Restatements;
 use uplinks::Uplinks;
 
 mod asking;
@@ -52,6 +56,7 @@ mod beats;
 mod channels;
 mod cluster;
 mod context;
+mod continuity;
 mod deferred;
 mod effect;
 mod following;
@@ -61,16 +66,17 @@ mod joins;
 mod links;
 mod nodes;
 mod owners;
+mod passes;
 mod presence;
 mod probing;
 mod querying;
 mod replies;
-mod restating;
 mod shared;
 mod uplinks;
 
 pub use asking::PATIENCE as ASK_PATIENCE;
 pub use beats::BEAT;
+pub use continuity::ClusterChange;
 pub use effect::Effect;
 pub use input::Input;
 
@@ -85,8 +91,7 @@ pub struct Edge {
     channels: Channels,
     deferred: DeferredFollows,
     joins: Joins,
-    refreshes: RefreshQueue,
-    restatements: Restatements,
+    passes: Passes,
     queries: Queries,
     inspections: Inspections,
     beats: Beats,
@@ -95,6 +100,12 @@ pub struct Edge {
     timers: Timers<Timer>,
     /// Reused: the entries of a batch that are new.
     fresh: Vec<Range<usize>>,
+    continuity: Continuity,
+    payload_limit: PayloadLimit,
+    quota: Quota,
+    has_more: bool,
+    /// Whether a rejoin has begun since joins were last sent.
+    has_new_owner: bool,
 }
 
 impl Edge {
@@ -110,8 +121,7 @@ impl Edge {
             channels: Channels::new(shards, Shares::of(None).window_bytes),
             deferred: DeferredFollows::new(),
             joins: Joins::default(),
-            refreshes: RefreshQueue::default(),
-            restatements: Restatements::default(),
+            passes: Passes::new(shards),
             queries: Queries::default(),
             inspections: Inspections::default(),
             beats: Beats::new(shards),
@@ -119,6 +129,11 @@ impl Edge {
             versions: Versions::default(),
             timers: Timers::default(),
             fresh: Vec::new(),
+            continuity: Continuity::default(),
+            payload_limit: PayloadLimit::default(),
+            quota: Quota::default(),
+            has_more: false,
+            has_new_owner: false,
         }
     }
 
@@ -139,6 +154,13 @@ impl Edge {
             "the limit is set before the first follow"
         );
         self.channels = Channels::new(self.shards(), bytes_max);
+        self
+    }
+
+    /// Sets the visits of one call, and the joins of a window. For tests with few channels.
+    #[must_use]
+    pub fn with_slices(mut self, quota: Quota, window: usize) -> Self {
+        (self.quota, self.joins.window_max) = (quota, window);
         self
     }
 
@@ -258,9 +280,25 @@ impl Edge {
                 effects.push(Effect::Probes(Record::default()));
                 self.tick_probes(now, effects);
             }
-            Input::Message(message) => self.receive(now, message, effects),
+            Input::Message(message) => {
+                let makes_room = matches!(message, Message::Replies(_)) && self.joins.is_blocked;
+                self.receive(now, message, effects);
+                if makes_room || self.has_new_owner {
+                    self.send_joins(now, self.quota, effects);
+                }
+            }
             Input::Tick => self.tick(now, effects),
+            Input::Continue => {
+                self.has_more = false;
+                let quota = self.expire(now, effects);
+                self.send_joins(now, quota, effects);
+            }
         }
+    }
+
+    /// Whether a call has spent its [quota](proto::quota), so that [`Input::Continue`] should follow.
+    pub fn has_more(&self) -> bool {
+        self.has_more
     }
 
     /// This gateway with its current incarnation.
@@ -281,6 +319,21 @@ impl Edge {
     /// The namespaces, as a node last sent them.
     pub fn namespaces(&self) -> &Namespaces {
         self.cluster.namespaces()
+    }
+
+    /// The digest of [`Self::namespaces`].
+    pub fn namespaces_digest(&self) -> u64 {
+        self.cluster.namespaces_digest()
+    }
+
+    /// The size of messages that the bus takes.
+    pub fn payload_limit(&self) -> PayloadLimit {
+        self.payload_limit
+    }
+
+    /// Publications that do not fit are refused from now on.
+    pub fn set_payload_limit(&mut self, limit: PayloadLimit) {
+        self.payload_limit = limit;
     }
 
     /// The shard of a channel, and the fence under which its publications arrive.
@@ -394,6 +447,10 @@ impl Edge {
     }
 
     fn publish(&mut self, now: Timestamp, ticket: Ticket, order: Order, effects: &mut Vec<Effect>) {
+        if matches!(&order.action, Action::Publish(content) if content.bytes() > self.payload_limit.content())
+        {
+            return effects.push(Effect::PublishReply((ticket, Err(ErrorCode::TooLarge))));
+        }
         let route = self.owners.of(&order.key);
         let queued = self.uplinks.change(now, route, effects, |uplink, _| {
             uplink.push(now, ticket, order)
@@ -450,8 +507,10 @@ impl Edge {
         }
     }
 
-    fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        while let Some(timer) = self.timers.pop_due(now) {
+    /// Handles the timers that are due. Returns what is left of the quota.
+    fn expire(&mut self, now: Timestamp, effects: &mut Vec<Effect>) -> Quota {
+        let mut quota = self.quota;
+        while let Some(timer) = quota.next(|| self.timers.pop_due(now)) {
             let mut following = self.following(now, effects);
             let Following {
                 context,
@@ -461,28 +520,44 @@ impl Edge {
                 ..
             } = &mut following;
             match timer {
-                Timer::Join(version) => joins.repeat(context, version, channels),
+                Timer::Join(version) => joins.repeat(context, version),
                 Timer::Query(id) => queries.repeat(context, channels, id),
                 Timer::Roster(channel) => queries.ask_for_members(context, channels, &channel),
                 Timer::Linger(channel) => following.leave_if_unfollowed(&channel),
                 Timer::Exit(key, connection) => self.exit(now, key, connection, effects),
             }
         }
+        self.channels.release_windows(now, &mut quota);
+        quota
+    }
+
+    fn send_joins(&mut self, now: Timestamp, mut quota: Quota, effects: &mut Vec<Effect>) {
+        self.following(now, effects).send_joins(&mut quota);
+        self.has_more |= quota.is_spent();
+        self.has_new_owner = false;
+    }
+
+    fn tick(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        let quota = self.expire(now, effects);
         for node in self.nodes.greet(now) {
             let request = self.uplinks.greeting();
             effects.push(Effect::Request { node, request });
         }
-        self.channels.release_windows(now);
         for answer in self.uplinks.tick(now, &self.owners, effects) {
             self.probing.answer(now, answer, false, effects);
         }
         self.tick_links(now, effects);
-        self.following(now, effects).tick_refreshes();
+        self.send_joins(now, quota, effects);
         self.inspections.tick(now, effects);
         if self.beats.is_due(now) {
-            self.following(now, effects).state_counts();
-            self.beats
-                .send(now, &self.me, &self.cluster, &self.channels, effects);
+            self.joins.due_recounts.append(&mut self.joins.recounts);
+            self.beats.send(
+                now,
+                &self.me,
+                &self.cluster,
+                (&self.channels, &mut self.passes),
+                effects,
+            );
         }
         self.tick_probes(now, effects);
     }
@@ -512,8 +587,7 @@ impl Edge {
             namespaces: self.cluster.namespaces(),
             channels: &mut self.channels,
             joins: &mut self.joins,
-            refreshes: &mut self.refreshes,
-            restatements: &mut self.restatements,
+            passes: &mut self.passes,
             queries: &mut self.queries,
         }
     }

@@ -31,6 +31,7 @@ pub mod deliveries;
 pub mod discovery;
 pub mod edge;
 pub mod fanout;
+pub mod gaps;
 pub mod history;
 pub mod hub;
 pub mod idempotency;

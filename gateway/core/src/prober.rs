@@ -37,6 +37,10 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// Probes take turns in so many shards of an owner, to reach its workers and standbys. Each of
 /// these shards keeps a publish table for the gateway.
 const SHARDS_MAX: usize = 16;
+/// An owner is slow if its last probes have all taken this long, and three times as long as the
+/// last one of another owner.
+const SLOW: Duration = Duration::from_millis(250);
+const SLOW_PROBES: usize = 3;
 
 /// What the prober wants.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +89,8 @@ struct Owner {
     shards: Vec<ShardId>,
     sent_at: Option<Timestamp>,
     awaited: Option<Awaited>,
+    /// How long its last probes have taken, the latest first.
+    times: [Option<Duration>; SLOW_PROBES],
 }
 
 #[derive(Debug)]
@@ -134,6 +140,7 @@ impl Prober {
                 shards: Vec::new(),
                 sent_at: None,
                 awaited: None,
+                times: [None; SLOW_PROBES],
             });
             let mut shards: Vec<_> = all.iter().copied().take(SHARDS_MAX).collect();
             if let Some(next) = owner.shards.first().filter(|next| all.contains(next)) {
@@ -148,6 +155,7 @@ impl Prober {
         for node in before.keys() {
             self.record.returned.remove(node);
             self.record.failing.remove(node);
+            self.record.slow.remove(node);
             self.is_changed = true;
         }
     }
@@ -188,7 +196,8 @@ impl Prober {
         echo: Echo,
         effects: &mut Vec<Effect>,
     ) {
-        if self.flights.remove(&echo.number).is_some() {
+        if let Some(flight) = self.flights.remove(&echo.number) {
+            self.compare_times(from, now.since(flight.sent_at));
             effects.push(Effect::Ended(Outcome::Delivered));
             self.rank = Some(echo.rank);
             self.succeed(now, from.clone());
@@ -275,6 +284,28 @@ impl Prober {
             self.record.returned.insert(node, now);
             self.is_changed = true;
         }
+    }
+
+    fn compare_times(&mut self, node: &NodeId, time: Duration) {
+        if let Some(owner) = self.owners.get_mut(node) {
+            owner.times.rotate_right(1);
+            owner.times[0] = Some(time);
+        }
+        let fastest = self
+            .owners
+            .values()
+            .filter_map(|owner| owner.times[0])
+            .min();
+        let limit = SLOW.max(3 * fastest.unwrap_or_default());
+        let slow = |(node, owner): (&NodeId, &Owner)| {
+            let shortest = owner
+                .times
+                .into_iter()
+                .min()?
+                .filter(|time| *time >= limit)?;
+            Some((node.clone(), shortest))
+        };
+        self.record.slow = self.owners.iter().filter_map(slow).collect();
     }
 
     fn wait_again(&mut self, now: Timestamp) {

@@ -74,6 +74,21 @@ pub struct Settings {
     pub scope: Scope,
     /// Clients that are moved per second at most.
     pub per_s: u32,
+    /// After this time without the bus, the clients that resume are moved. `None`: they stay.
+    pub close_without_bus: Option<Duration>,
+}
+
+impl Settings {
+    /// What a gateway does in one [`TICK`] if it has lacked the bus since this time, and with which
+    /// settings. It cannot know whether another gateway is better off.
+    pub fn without_bus(self, now: Timestamp, since: Timestamp) -> Option<(Moves, Self)> {
+        let moves = Moves {
+            clients: (f64::from(self.per_s) * TICK.as_secs_f64()).ceil() as u32,
+            connected_before: now,
+        };
+        let scope = Scope::Resuming;
+        (now.since(since) >= self.close_without_bus?).then_some((moves, Self { scope, ..self }))
+    }
 }
 
 impl Default for Settings {
@@ -81,6 +96,7 @@ impl Default for Settings {
         Self {
             scope: Scope::Resuming,
             per_s: 100,
+            close_without_bus: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::inspection::Question;
 use proto::message::{QueryKind, Request};
+use proto::payload::PayloadLimit;
 use proto::presence::User;
 
 /// Estimated size of the requests in one message.
@@ -16,7 +17,10 @@ const SHARD_BYTES: usize = 3;
 const SPAN_BYTES: usize = 20;
 
 /// Divides the requests for one node into batches, in order. No batch is empty.
-pub fn batches(requests: impl IntoIterator<Item = Request>) -> Vec<Vec<Request>> {
+pub fn batches(
+    requests: impl IntoIterator<Item = Request>,
+    limit: PayloadLimit,
+) -> Vec<Vec<Request>> {
     let mut batches: Vec<Vec<Request>> = Vec::new();
     let mut room = 0;
     for request in requests {
@@ -33,7 +37,7 @@ pub fn batches(requests: impl IntoIterator<Item = Request>) -> Vec<Vec<Request>>
             Some(batch) if bytes <= room && !is_alone => batch.push(request),
             _ => {
                 batches.push(vec![request]);
-                room = BATCH_BYTES_MAX;
+                room = limit.share(BATCH_BYTES_MAX);
             }
         }
         room = if is_alone {
@@ -124,7 +128,9 @@ mod tests {
             ask(Question::Nodes),
             ask(Question::Nodes),
         ];
-        let sizes = batches(all).into_iter().map(|batch| batch.len());
+        let sizes = batches(all, PayloadLimit::default())
+            .into_iter()
+            .map(|batch| batch.len());
         assert_eq!(sizes.collect::<Vec<_>>(), [1, 1, 2]);
     }
 
@@ -133,7 +139,7 @@ mod tests {
         #[test]
         fn every_batch_fits_and_order_is_kept(sizes in prop::collection::vec(0..=PAYLOAD_BYTES_LIMIT, 0..20)) {
             let requests: Vec<Request> = (u64::MAX - 20..).zip(&sizes).map(|(n, size)| publish(n, *size)).collect();
-            let batches = batches(requests.clone());
+            let batches = batches(requests.clone(), PayloadLimit::default());
             for batch in &batches {
                 prop_assert!(!batch.is_empty());
                 let message = Message::Requests(Requests {

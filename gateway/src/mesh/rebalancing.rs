@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proto::format::Format;
 use proto::load::{Announcement, GatewayLoad, State};
 use proto::subject::{Address, Subject};
+use proto::time::Timestamp;
 
 use super::Mesh;
 use crate::core::rebalance::{Decision, Moves, Settings};
@@ -13,7 +14,14 @@ use crate::worker::Mailbox;
 
 impl Mesh {
     /// Performs what the rebalancer decides. `turn`: the worker that moves the next client.
-    pub(super) fn rebalance(&self, workers: &[Mailbox], turn: &mut usize) {
+    pub(super) fn rebalance(&mut self, workers: &[Mailbox], turn: &mut usize) {
+        let (now, has_bus) = (Timestamp::now(), self.output.bus.stats().connected);
+        self.without_bus = self.without_bus.or(Some(now)).filter(|_| !has_bus);
+        if let Some((settings, since)) = self.config.rebalance.zip(self.without_bus)
+            && let Some((moves, settings)) = settings.without_bus(now, since)
+        {
+            return self.order(moves, settings, workers, turn);
+        }
         let state = if self.output.metrics.connections.draining.get() > 0 {
             State::Stopping
         } else if self.edge.silent_nodes() > 0 {

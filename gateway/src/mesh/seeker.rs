@@ -196,6 +196,7 @@ impl Seeker {
             callers: Callers::default(),
             frontends: Frontends::default(),
             shortcut: Shortcut::default(),
+            without_bus: None,
             probes_end: None,
         }
     }

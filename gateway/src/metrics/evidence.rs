@@ -1,9 +1,14 @@
 //! What the probes of this gateway show: for the metrics, the vitals and the conditions.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use prometheus::IntCounterVec;
-use proto_bus::conditions::{self, of_probes::PROBES_FAIL};
+use proto::id::NodeId;
+use proto_bus::conditions::{
+    self,
+    of_probes::{PROBES_FAIL, PROBES_SLOW},
+};
 
 use super::Registrar;
 use crate::core::prober::{Outcome, Record};
@@ -28,7 +33,7 @@ impl ProbeMetrics {
         self.outcomes.with_label_values(&[outcome.as_str()]).inc();
     }
 
-    /// Replaces the record, and raises a condition for each owner that fails.
+    /// Replaces the record, and raises a condition for each owner that fails or is slow.
     pub(crate) fn replace(&self, record: Record) {
         let mut known = self.record();
         let causes = (known.failing != record.failing).then(|| {
@@ -37,10 +42,25 @@ impl ProbeMetrics {
                 .map(|(node, cause)| (node.to_string(), cause.to_string()))
                 .collect()
         });
+        let slow = (known.slow != record.slow).then(|| {
+            let cause = |(node, time): (&NodeId, &Duration)| {
+                (
+                    node.to_string(),
+                    format!(
+                        "probes take at least {:.1} s, and much less to other nodes",
+                        time.as_secs_f64()
+                    ),
+                )
+            };
+            record.slow.iter().map(cause).collect()
+        });
         *known = record;
         drop(known);
         if let Some(causes) = causes {
             conditions::replace(PROBES_FAIL, &causes);
+        }
+        if let Some(slow) = slow {
+            conditions::replace(PROBES_SLOW, &slow);
         }
     }
 

@@ -32,9 +32,9 @@ pub struct Reading {
     pub slow_clients: u64,
     /// Operations that exceeded a limit.
     pub limited: u64,
-    /// Clients that resumed and received a gap.
+    /// Clients that resumed later than the history reaches.
     pub late_resumes: u64,
-    /// Gaps for clients that were connected.
+    /// The other gaps.
     pub gaps: LiveGaps,
     /// Whether the gateway is disconnecting its clients.
     pub drains: bool,
@@ -42,12 +42,13 @@ pub struct Reading {
     pub delay: Histogram,
 }
 
-/// Gaps in channels that the gateway was following.
+/// The gaps that the gateway has announced.
 #[derive(Debug, Clone, Default)]
 pub struct LiveGaps {
-    /// The channel had lost its state.
+    pub(super) late: u64,
+    /// A channel without a standby had lost its state.
     pub reset: u64,
-    /// The gateway had missed publications that the owner does not keep any more.
+    /// Another channel had, or the gateway had missed publications that the owner does not keep any more.
     pub expired: u64,
     /// The channel of the latest gap.
     pub latest: Option<ChannelKey>,
@@ -59,6 +60,7 @@ impl Metrics {
         let clients = self.clients.collect();
         let clients = clients.iter().flat_map(|family| family.get_metric());
         let limited = |limiter: Limiter| self.limited.with_label_values(&[limiter.as_str()]).get();
+        let gaps = self.subscriptions.live_gaps().clone();
         Reading {
             clients: clients
                 .map(|of_app| of_app.get_gauge().get_value() as u64)
@@ -72,8 +74,8 @@ impl Metrics {
             waiting_bytes: self.delivery.outbox_bytes.get().max(0) as u64,
             slow_clients: self.delivery.slow_disconnected.get() + self.delivery.slow_gap.get(),
             limited: Limiter::ALL.into_iter().map(limited).sum(),
-            late_resumes: self.subscriptions.recoveries_gap.get(),
-            gaps: self.subscriptions.live_gaps().clone(),
+            late_resumes: gaps.late,
+            gaps,
             drains: self.connections.draining.get() > 0,
             delay: self.delivery.e2e_latency.clone(),
         }

@@ -2,8 +2,10 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use gateway_core::gaps::GapKind;
 use prometheus::{IntCounter, IntCounterVec, IntGauge};
 use proto::channel::ChannelKey;
+use proto::namespace::Namespaces;
 use proto::position::GapReason;
 
 use super::{LiveGaps, Registrar};
@@ -16,11 +18,13 @@ pub(crate) struct SubscriptionMetrics {
     pub(crate) refused: IntCounter,
     pub(crate) ended_by_client: IntCounter,
     pub(crate) ended_by_disconnect: IntCounter,
-    pub(crate) recoveries_gap: IntCounter,
-    pub(crate) gaps_announced: IntCounterVec,
+    recoveries_gap: IntCounter,
+    gaps_announced: IntCounterVec,
     recoveries_recovered: IntCounter,
     recoveries_not_needed: IntCounter,
     live_gaps: Mutex<LiveGaps>,
+    /// With their digest.
+    namespaces: Mutex<(u64, Namespaces)>,
 }
 
 impl SubscriptionMetrics {
@@ -58,6 +62,7 @@ impl SubscriptionMetrics {
             recoveries_recovered: recoveries.with_label_values(&["recovered"]),
             recoveries_not_needed: recoveries.with_label_values(&["not_needed"]),
             live_gaps: Mutex::default(),
+            namespaces: Mutex::default(),
         };
         for reason in GapReason::ALL {
             metrics.gaps_announced.with_label_values(&[reason.as_str()]);
@@ -74,17 +79,41 @@ impl SubscriptionMetrics {
         }
     }
 
-    /// Counts a gap for all subscribers of a channel. `is_fed`: the channel has a source outside
-    /// the cluster, so a new epoch means that events of that source were lost.
-    pub(crate) fn count_live_gap(&self, key: &ChannelKey, reason: GapReason, is_fed: bool) {
+    /// Sets the namespaces of the nodes, which decide how gaps count.
+    pub(crate) fn set_namespaces(&self, digest: u64, namespaces: &Namespaces) {
+        let mut known = self
+            .namespaces
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if known.0 != digest {
+            *known = (digest, namespaces.clone());
+        }
+    }
+
+    /// Counts a gap for all subscribers of a channel.
+    pub(crate) fn count_live_gap(&self, key: &ChannelKey, reason: GapReason) {
+        self.count_gap(key, reason, false);
+    }
+
+    /// Counts a client that has resumed a channel with a gap.
+    pub(crate) fn count_resume_gap(&self, key: &ChannelKey, reason: GapReason) {
+        self.recoveries_gap.inc();
+        self.count_gap(key, reason, true);
+    }
+
+    fn count_gap(&self, key: &ChannelKey, reason: GapReason, resumes: bool) {
         self.gaps_announced
             .with_label_values(&[reason.as_str()])
             .inc();
+        let known = self
+            .namespaces
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut gaps = self.live_gaps();
-        match reason {
-            GapReason::NewEpoch if is_fed => gaps.expired += 1,
-            GapReason::NewEpoch => gaps.reset += 1,
-            GapReason::Expired | GapReason::Ahead | GapReason::Forgotten => gaps.expired += 1,
+        match GapKind::of(&known.1, key, reason, resumes) {
+            GapKind::Late => return gaps.late += 1,
+            GapKind::Reset => gaps.reset += 1,
+            GapKind::Loss => gaps.expired += 1,
         }
         gaps.latest = Some(key.clone());
     }

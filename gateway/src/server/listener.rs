@@ -3,16 +3,19 @@
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 
+use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 
 use crate::error::Error;
 
 /// Connections that can wait in the kernel to be accepted.
 const BACKLOG: u32 = 4_096;
+/// File descriptors that stay free for the log on disk and the admin address.
+const SPARE_FILES: u64 = 8;
 
 /// A bound address. Until [`listen`](Self::listen), the kernel refuses TCP connections, so that
 /// clients can try another gateway at once.
@@ -90,7 +93,20 @@ impl BoundSocket {
 }
 
 impl Listener {
+    /// Closes a connection that has taken one of the last file descriptors.
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, IpAddr)> {
+        let (stream, peer) = self.accept_any().await?;
+        // The kernel gives out the lowest free number, so all below it are in use.
+        let used = stream.as_raw_fd() as u64;
+        match getrlimit(Resource::Nofile).current {
+            Some(limit) if used + SPARE_FILES >= limit => Err(io::Error::other(format!(
+                "the process has reached its limit of {limit} open files"
+            ))),
+            _ => Ok((stream, peer)),
+        }
+    }
+
+    async fn accept_any(&self) -> io::Result<(TcpStream, IpAddr)> {
         match self {
             Self::Tcp(listener) => listener
                 .accept()

@@ -94,14 +94,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             }
         }
         Count::Resumed { missed } => metrics.subscriptions.count_recovery(!missed),
-        Count::ResumedWithGap(reason) => {
-            metrics.subscriptions.recoveries_gap.inc();
-            metrics
-                .subscriptions
-                .gaps_announced
-                .with_label_values(&[reason])
-                .inc();
-        }
+        Count::ResumedWithGap(key, reason) => metrics.subscriptions.count_resume_gap(&key, reason),
         Count::Delivered(app, counts) => {
             record_deliveries(metrics, &counts);
             for (traffic, sent) in traffic.of(metrics, app).iter().zip(&counts.sent) {

@@ -85,11 +85,11 @@ pub enum Command {
     Place(Vec<Placement>),
     /// Changes apps, with consecutive versions. Only in format 2.
     Apps(Vec<catalog::Change>),
-    /// Records whether the disk of this incarnation of a node is stalled. From format 2 on.
+    /// Records whether this incarnation of a node is stalled, by its disk or otherwise. From format 2 on.
     Disk {
         /// The node.
         node: NodeRef,
-        /// Whether its disk is slow or full.
+        /// Whether it should have no shards.
         is_stalled: bool,
     },
     /// Records the machine of a node. From format 2 on.
@@ -168,14 +168,22 @@ pub struct Member {
     pub drains: bool,
     /// Whether it has lost the bus.
     pub off_bus: bool,
-    /// Whether its disk is slow or full. Never in format 1.
+    /// Whether it is [stalled](detection::stalls). Never in format 1.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
 }
 
 impl Member {
-    /// Whether it should have no shards, because it drains, gateways cannot reach it, or its
-    /// disk is stalled.
+    /// Its present incarnation.
+    pub fn node(&self) -> NodeRef {
+        NodeRef {
+            id: self.registration.name.clone(),
+            incarnation: self.incarnation,
+        }
+    }
+
+    /// Whether it should have no shards, because it drains, gateways cannot reach it, or it
+    /// is stalled.
     pub fn gives_away(&self) -> bool {
         self.drains || self.off_bus || self.is_stalled
     }
@@ -314,6 +322,12 @@ impl Cluster {
     pub fn gives_away(&self, node: &NodeRef) -> bool {
         let member = self.members.get(&node.id);
         self.is_current(node) && member.is_some_and(Member::gives_away)
+    }
+
+    /// The members that are [stalled](detection::stalls).
+    pub fn stalled(&self) -> impl Iterator<Item = NodeRef> {
+        let stalled = self.members.values().filter(|member| member.is_stalled);
+        stalled.map(Member::node)
     }
 
     /// Whether this process has certainly ended: a later one has registered from the same

@@ -24,11 +24,13 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::position::Offset;
+use proto::quota::VISITS_MAX;
 use proto::shard::ShardId;
 use proto::time::{Timestamp, UnixTime};
 use serde::{Deserialize, Serialize};
@@ -165,6 +167,10 @@ pub struct Feed {
     changed: BTreeSet<String>,
     work: Work,
     refreshed_at: Option<Timestamp>,
+    /// The number of connections to the source that have begun or ended.
+    connection: u64,
+    /// Where the pass continues that sets keys, and subscribes again after a new connection.
+    pass: Option<Bound<String>>,
     held_bytes: usize,
     gaps: Gaps,
     /// Messages for which there was no room, until the driver counts them.
@@ -179,6 +185,8 @@ struct Channel {
     before_claim: Option<usize>,
     held: Vec<Message>,
     coverage: Coverage,
+    /// The connection on which it was subscribed.
+    connection: u64,
 }
 
 impl Channel {
@@ -214,6 +222,8 @@ impl Feed {
             changed: BTreeSet::new(),
             work: Work::default(),
             refreshed_at: None,
+            connection: 0,
+            pass: None,
             held_bytes: 0,
             gaps: Gaps::default(),
             dropped: 0,
@@ -231,7 +241,14 @@ impl Feed {
             }
             Input::Released(shard) => drop(self.released.insert(shard)),
             Input::Demand(demand) => self.demand(now, demand, fed),
-            Input::Message(name, message) => return self.receive(&name, message, fed),
+            Input::Message(name, message) => {
+                if let Some(channel) = self.channels.get_mut(&*name)
+                    && self.gaps.resubscribe(now, &name, channel, self.connection)
+                {
+                    self.changed.insert(name.to_string());
+                }
+                return self.receive(&name, message, fed);
+            }
             Input::Returned(returned) => {
                 for FeedItem {
                     shard,
@@ -254,7 +271,10 @@ impl Feed {
                     Cause::Overflow,
                 );
             }
-            Input::Worked => self.confirm_subscriptions(now, fed),
+            Input::Worked => {
+                self.confirm_subscriptions(now, fed);
+                self.drop_unclaimed(now);
+            }
             Input::Notice(notice) => self.notice(notice, fed),
             Input::Claimed(receivers) => {
                 self.claims
@@ -262,8 +282,9 @@ impl Feed {
                     .and_modify(|claim| claim.receivers = receivers);
             }
             Input::Connected => {
-                self.lose_subscriptions(now);
-                self.changed = self.channels.keys().cloned().collect();
+                self.connection += 1;
+                self.gaps.subscribing.clear();
+                self.changed.clear();
                 self.refresh(now);
             }
             Input::Tick => self.tick(now),
@@ -279,11 +300,12 @@ impl Feed {
         }
     }
 
-    /// The next work. To be called when the previous work is done.
+    /// The next work, for a [bounded](proto::quota) number of channels. To be called when the previous work is done.
     pub fn work(&mut self, now: Timestamp) -> Work {
+        self.continue_pass(now);
         let mut work = take(&mut self.work);
-        (work.subscribe, work.unsubscribe) = take(&mut self.changed)
-            .into_iter()
+        (work.subscribe, work.unsubscribe) = std::iter::from_fn(|| self.changed.pop_first())
+            .take(VISITS_MAX)
             .partition(|name| self.channels.contains_key(name));
         self.gaps.subscribing.clone_from(&work.subscribe);
         let claimed = work
@@ -346,6 +368,7 @@ impl Feed {
                 before_claim: is_new.then_some(0),
                 held: Vec::new(),
                 coverage: Coverage::new(now, &demand),
+                connection: self.connection,
             };
             self.channels.insert(name.clone(), channel);
             self.changed.insert(name.clone());
@@ -392,25 +415,44 @@ impl Feed {
         channel.held
     }
 
-    fn tick(&mut self, now: Timestamp) {
+    fn drop_unclaimed(&mut self, now: Timestamp) {
         let unclaimed: Vec<_> = self
             .leaving
             .extract_if(.., |_, since| now.since(*since) >= HOLD)
+            .take(VISITS_MAX)
             .collect();
         for (name, _) in unclaimed {
             self.remove(&name);
         }
+    }
+
+    fn tick(&mut self, now: Timestamp) {
+        self.drop_unclaimed(now);
         if self.refreshed_at.is_some_and(|at| now.since(at) >= REFRESH) {
             self.refresh(now);
         }
     }
 
     fn refresh(&mut self, now: Timestamp) {
-        self.refreshed_at = Some(now);
-        let read = self
+        (self.refreshed_at, self.pass) = (Some(now), Some(Bound::Unbounded));
+    }
+
+    fn continue_pass(&mut self, now: Timestamp) {
+        let Some(from) = self.pass.take() else {
+            return;
+        };
+        let next = self
             .channels
-            .iter()
-            .filter(|(_, channel)| (self.source.has_key)(&channel.key));
-        self.work.keys = read.map(|(name, _)| name.clone()).collect();
+            .range_mut((from, Bound::Unbounded))
+            .take(VISITS_MAX);
+        for (visited, (name, channel)) in (1..).zip(next) {
+            if (self.source.has_key)(&channel.key) {
+                self.work.keys.insert(name.clone());
+            }
+            if self.gaps.resubscribe(now, name, channel, self.connection) {
+                self.changed.insert(name.clone());
+            }
+            self.pass = (visited == VISITS_MAX).then(|| Bound::Excluded(name.clone()));
+        }
     }
 }

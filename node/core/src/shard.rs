@@ -58,12 +58,15 @@ mod snapshot;
 pub mod tombstones;
 pub mod work;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayRef, NodeRef};
 use proto::message::{InterestDigest, Refusal, Request};
 use proto::namespace::Namespaces;
+use proto::payload::PayloadLimit;
+use proto::quota::Quota;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
@@ -82,7 +85,7 @@ use channels::Channels;
 use counting::Counting;
 use effect::{Count, Decision, Effect, ToWorker};
 use feeding::Feeding;
-use following::Following;
+use following::{EndedInterest, Following};
 use gateways::Gateways;
 use hooks::{Hooks, Webhooks};
 use idempotency::Keys;
@@ -149,6 +152,8 @@ pub enum Input {
     Feed(FeedItem),
     /// Time has passed.
     Tick,
+    /// Do the next slice of the work that [is left](Shard::has_more).
+    Continue,
 }
 
 /// Under which conditions a node owns a shard.
@@ -192,6 +197,9 @@ pub struct Shard {
     feeding: Feeding,
     /// The changes that the webhooks have not consumed. Empty between inputs.
     channel_changes: Vec<ChannelChange>,
+    ended_interest: VecDeque<EndedInterest>,
+    /// Whether a tick has work left.
+    is_ticking: bool,
     replication: Replication,
     work: Work,
 }
@@ -211,6 +219,8 @@ impl Shard {
             hooks: Hooks::default(),
             feeding: Feeding::default(),
             channel_changes: Vec::new(),
+            ended_interest: VecDeque::new(),
+            is_ticking: false,
             replication: Replication::default(),
             work: Work::default(),
         }
@@ -219,6 +229,22 @@ impl Shard {
     /// Applies one input. Nothing else changes the shard of an owner. The decisions
     /// are for [`Self::gate`].
     pub fn handle(&mut self, now: Timestamp, input: Input, decisions: &mut Vec<Decision>) {
+        self.handle_within(now, input, &mut Quota::default(), decisions);
+    }
+
+    /// Whether work is left for [`Input::Continue`].
+    pub fn has_more(&self) -> bool {
+        self.is_ticking || !self.ended_interest.is_empty()
+    }
+
+    /// Like [`Self::handle`], with a quota that several shards share.
+    pub fn handle_within(
+        &mut self,
+        now: Timestamp,
+        input: Input,
+        quota: &mut Quota,
+        decisions: &mut Vec<Decision>,
+    ) {
         match input {
             Input::Request { from, request } => self.answer(now, &from, request, decisions),
             Input::Beat { from, digest } => {
@@ -256,9 +282,18 @@ impl Shard {
             }
             Input::Settle(settlement) => Webhooks::new(self, now, decisions).settle(settlement),
             Input::Feed(item) => feeding::publish(Appender::new(self, now, decisions), item),
-            Input::Tick => self.tick(now, decisions),
+            Input::Tick => self.is_ticking = true,
+            Input::Continue => {}
         }
         self.emit_webhooks(now, decisions);
+        if self.has_more() && !quota.is_spent() {
+            Following::new(self, now).remove_ended(quota, decisions);
+            self.emit_webhooks(now, decisions);
+            if self.is_ticking {
+                self.tick(now, quota, decisions);
+                self.is_ticking = quota.is_spent();
+            }
+        }
     }
 
     /// Takes all decisions and returns the effects that may be performed now: those
@@ -276,6 +311,13 @@ impl Shard {
         let Tenure { shard, fence, .. } = self.tenure;
         self.replication
             .gate(now, (shard, fence), leases, decisions, effects);
+    }
+
+    /// Sets whether publishes are refused, because a standby does not keep up.
+    pub fn check_congestion(&mut self, now: Timestamp, leases: &Leases) {
+        let mut standbys = self.replication.standbys();
+        self.capacity.is_congested =
+            standbys.any(|(node, counts)| counts && leases.is_congested(now, node));
     }
 
     /// This node begins to serve the shard, so gateways state their members to it.
@@ -307,6 +349,11 @@ impl Shard {
         self.gateways.census.sharing.followers_min = followers_min;
     }
 
+    /// Sets the size of answers.
+    pub fn answer_within(&mut self, limit: PayloadLimit) {
+        self.capacity.payload_limit = limit;
+    }
+
     /// Sets the format in which the shard writes its records.
     pub fn write_in(&mut self, format: Format) {
         self.format = format;
@@ -317,18 +364,23 @@ impl Shard {
         self.feeding.is_released = is_released;
     }
 
-    fn tick(&mut self, now: Timestamp, decisions: &mut Vec<Decision>) {
-        self.channels.expire(now, &mut self.replication);
-        self.keys.expire(now);
+    fn tick(&mut self, now: Timestamp, quota: &mut Quota, decisions: &mut Vec<Decision>) {
+        let knows_interest = self.gateways.census.settle(now);
+        self.channels
+            .expire(now, knows_interest, &mut self.replication, quota);
+        self.keys.expire(now, quota);
         let orphans = self
             .presence
             .orphans(now, &self.gateways.census, &self.channels.rosters);
         self.remove_members(now, orphans, decisions);
-        while let Some(members) = self.presence.pop_leaving(now, &self.channels.rosters) {
+        while let Some(members) =
+            quota.next(|| self.presence.pop_leaving(now, &self.channels.rosters))
+        {
+            quota.spend(members.len().saturating_sub(1));
             self.remove_members(now, members, decisions);
         }
-        self.send_counts(now, decisions);
-        Webhooks::new(self, now, decisions).tick();
+        self.send_counts(now, quota, decisions);
+        Webhooks::new(self, now, decisions).tick(quota);
     }
 
     /// Removes members whose gateway cannot report that they have left.
@@ -347,9 +399,11 @@ impl Shard {
         }
     }
 
-    fn send_counts(&mut self, now: Timestamp, decisions: &mut Vec<Decision>) {
+    fn send_counts(&mut self, now: Timestamp, quota: &mut Quota, decisions: &mut Vec<Decision>) {
         let knows_interest = self.gateways.census.knows_interest(now);
-        while let Some(sum) = self.counting.pop_due(now, &self.channels, knows_interest) {
+        while let Some(sum) =
+            quota.next(|| self.counting.pop_due(now, &self.channels, knows_interest))
+        {
             sum.send(&self.tenure, decisions, &mut self.channel_changes);
             self.emit_webhooks(now, decisions);
         }

@@ -4,11 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::time::Timestamp;
 use proto_bus::conditions::{self, of_nodes};
 
 use super::Observation;
 use super::host::Host;
 use crate::core::cluster::Member;
+use crate::core::cluster::detection::stalls::StallCause;
+use crate::core::cluster::lease::ROUND_TRIP_MAX;
 use crate::core::cluster::risks::{self, BusAccess, BusLoss, Location};
 
 /// How often they are set.
@@ -17,6 +20,7 @@ pub(super) const PERIOD: Duration = Duration::from_millis(500);
 /// `hang` is the age of a write of Raft that hangs.
 pub(super) fn observe(host: &Host, sight: &Observation, hang: Option<Duration>) {
     of_disk(host, sight, hang);
+    of_stalls(host, sight);
     of_bus(host, sight);
     of_voters(sight);
 }
@@ -24,7 +28,10 @@ pub(super) fn observe(host: &Host, sight: &Observation, hang: Option<Duration>) 
 fn of_disk(host: &Host, sight: &Observation, hang: Option<Duration>) {
     let (me, data) = (&host.config.name, host.config.data.to_string_lossy());
     let member = sight.cluster.members().get(me);
-    let is_stalled = hang.is_none() && member.is_some_and(|member| member.is_stalled);
+    let cause = member
+        .filter(|member| member.is_stalled)
+        .and_then(|member| host.monitor.lock().stalls.cause(&member.node()));
+    let is_stalled = hang.is_none() && cause == Some(StallCause::Disk);
     let hang = hang.map(|age| {
         format!(
             "a write of {me} has not finished for {} s, so it cannot lead or follow decisions",
@@ -36,6 +43,35 @@ fn of_disk(host: &Host, sight: &Observation, hang: Option<Duration>) {
         format!("{me} gets shards again when its disk has had room and fast syncs for 10 s")
     });
     conditions::set(of_nodes::DISK_STALLED, &data, stall);
+}
+
+/// Only the leader sets these, because it has made the decisions. A node reports its own disk.
+fn of_stalls(host: &Host, sight: &Observation) {
+    let (mut stalled, mut failing) = (BTreeMap::new(), BTreeMap::new());
+    if sight.status.leads {
+        let stalls = &host.monitor.lock().stalls;
+        stalled.extend(sight.cluster.stalled().filter_map(|node| {
+            let cause = match stalls.cause(&node)? {
+                StallCause::Disk | StallCause::Failures => return None,
+                StallCause::Pairs => format!(
+                    "most other nodes cannot keep a lease with it, which needs a round trip of at most {} ms",
+                    ROUND_TRIP_MAX.as_millis()
+                ),
+                StallCause::Lease => "it gets no lease from the leader, or does not apply its decisions".into(),
+            };
+            Some((node.id.to_string(), cause))
+        }));
+        let cause = "it has died or been cut off at least three times, less than 15 s apart";
+        let waiting = sight.cluster.stalled();
+        let waiting = waiting.filter(|node| stalls.cause(node) == Some(StallCause::Failures));
+        let all = stalls.failing(Timestamp::now()).cloned();
+        let all = all.chain(waiting.map(|node| node.id));
+        failing.extend(all.map(|node| (node.to_string(), cause.to_owned())));
+        // A node that is far away also seems to be cut off again and again.
+        failing.retain(|node, _| !stalled.contains_key(node));
+    }
+    conditions::replace(of_nodes::NODE_STALLED, &stalled);
+    conditions::replace(of_nodes::NODE_KEEPS_FAILING, &failing);
 }
 
 fn of_bus(host: &Host, sight: &Observation) {

@@ -152,7 +152,7 @@ fn log(decision: &Decision, cluster: &Cluster) {
     match decision {
         Decision::Promote(all) => tracing::info!(
             shards = all.len(),
-            "standbys become owners, because the previous owners are dead or unreachable"
+            "standbys become owners, because the previous owners are dead, unreachable or stalled"
         ),
         Decision::StartEmpty(all) => {
             tracing::info!(shards = all.len(), "giving shards to new owners")
@@ -169,11 +169,11 @@ fn log(decision: &Decision, cluster: &Cluster) {
         Decision::Bus(node, false) => {
             tracing::info!(node = %node.id, "the node is alive but does not receive its own beats from the bus, while most others do: its shards move to other nodes until it does");
         }
-        Decision::Disk(node, true) => {
-            tracing::info!(node = %node.id, "the disk of the node is full or needs a second or more for a sync: other nodes take over its shards and replicas until it has recovered");
+        Decision::Stall(node, true) => {
+            tracing::info!(node = %node.id, "the node is stalled by its disk or its network, or keeps failing: other nodes take over its shards and replicas until it has recovered");
         }
-        Decision::Disk(node, false) => {
-            tracing::info!(node = %node.id, "the disk of the node has recovered, or fewer than two other nodes have a fast one, so the node gets shards again");
+        Decision::Stall(node, false) => {
+            tracing::info!(node = %node.id, "the node has recovered, or the others are no better off, so it gets shards again");
         }
         Decision::Move(all) => {
             tracing::info!(shards = all.len(), "shards move to their planned owners")

@@ -8,7 +8,7 @@ use proto::id::NodeRef;
 use proto::time::Timestamp;
 use proto_bus::ticks;
 
-use crate::core::cluster::detection::stalls::SLOW_SYNC;
+use crate::core::cluster::detection::stalls::{Health, SLOW_SYNC};
 use crate::core::cluster::detection::{BeatContent, Cause};
 use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::observations::Observations;
@@ -45,7 +45,12 @@ impl Monitor {
         }
         let (mut observations, now) = (self.lock(), Timestamp::now());
         if let Some(disk) = beat.disk {
-            observations.stalls.report(now, &beat.from, disk);
+            let health = Health {
+                disk,
+                lacks_lease: !beat.has_lease,
+                pairs: beat.pairs,
+            };
+            observations.stalls.report(now, &beat.from, health);
         }
         let content = BeatContent {
             has_lease: beat.has_lease,

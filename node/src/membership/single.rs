@@ -2,6 +2,7 @@
 //! the directory of a cluster's first node.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use proto::catalog::Catalog;
 use proto::format::Format;
@@ -9,6 +10,7 @@ use proto::id::{ClusterUuid, GatewayRef, Incarnation};
 use proto::namespace::Namespaces;
 use proto::random;
 use proto::time::UnixTime;
+use proto_bus::conditions::{self, of_nodes};
 use serde::{Deserialize, Serialize};
 
 use super::Error;
@@ -23,6 +25,8 @@ use crate::saved::{self, SavedShards};
 const ORIGIN: &str = "single-server";
 /// The key of its catalog of apps.
 const CATALOG: &str = "catalog";
+/// For how long a crash is a condition.
+const CRASH_SHOWN: Duration = Duration::from_secs(600);
 
 /// What a single server remembers about itself.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -69,6 +73,7 @@ pub struct Single {
     data: PathBuf,
     store: Store,
     origin: Origin,
+    has_run: bool,
     pub(super) format: StoredFormat,
 }
 
@@ -111,6 +116,7 @@ impl Single {
             data: data.to_owned(),
             store,
             origin,
+            has_run: known.is_some(),
             format,
         })
     }
@@ -139,6 +145,11 @@ impl Single {
     /// [`Error::Store`].
     pub fn take_saved(&self, namespaces: &Namespaces) -> Result<SavedShards, Error> {
         let saved = SavedShards::read(&self.data, &self.store, &self.origin.writer(), namespaces)?;
+        if self.has_run && !saved.checkpoint.is_found {
+            let cause =
+                "it left no checkpoint, so channels that are not durable have lost their history";
+            conditions::raise_for(CRASH_SHOWN, of_nodes::SERVER_CRASHED, "", cause);
+        }
         Ok(saved.consume(&self.data, &self.store))
     }
 

@@ -10,6 +10,7 @@ use proto::inspection::{Answer, Question};
 use proto::subject::ClusterName;
 use serde::{Deserialize, Serialize};
 
+use crate::core::cluster::detection::pairs::PairReport;
 use crate::core::cluster::detection::stalls::DiskReport;
 use crate::core::cluster::formation::{Pledge, Status};
 use crate::core::cluster::gateways::Silence;
@@ -43,6 +44,9 @@ pub(crate) struct Beat {
     /// the node does not vote.
     #[serde(skip)]
     pub(crate) disk: Option<DiskReport>,
+    /// Its results with its standbys, as a value after the disk. 0.2.0 neither sends nor reads it.
+    #[serde(skip)]
+    pub(crate) pairs: PairReport,
 }
 
 impl Beat {
@@ -55,6 +59,9 @@ impl Beat {
         }
         if let Some(disk) = &self.disk {
             bytes.extend(encode(disk));
+            if self.pairs != PairReport::default() {
+                bytes.extend(encode(&self.pairs));
+            }
         }
         bytes
     }
@@ -66,10 +73,12 @@ impl Beat {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let (beat, rest) = decode_first(bytes)?;
         let (misses, rest) = decode_first(rest).unwrap_or_default();
-        let disk = decode(rest).ok();
+        let (disk, rest) = decode_first(rest).unwrap_or_default();
+        let pairs = decode(rest).unwrap_or_default();
         Ok(Self {
             misses,
             disk,
+            pairs,
             ..beat
         })
     }
@@ -255,6 +264,7 @@ mod tests {
             has_lease: true,
             misses: None,
             disk: None,
+            pairs: PairReport::default(),
         };
         let beat = Beat {
             misses: Some([3, u64::MAX].into()),
@@ -283,8 +293,18 @@ mod tests {
                     sync_ms: 5,
                     is_full: true,
                 }),
+                pairs: PairReport::default(),
             };
             let bytes = [&encode(&beat)[..], second, &[1, 0x92, 5, 0xc3]].concat();
+            assert_eq!(beat.encode(), [&BEAT[..], &bytes].concat());
+            assert_eq!(Beat::decode(&bytes), Ok(beat.clone()));
+
+            let (kept, lapsed) = (vec![proto::id::Incarnation(4)], Vec::new());
+            let beat = Beat {
+                pairs: PairReport { kept, lapsed },
+                ..beat
+            };
+            let bytes = [&bytes[..], &[1, 0x92, 0x91, 4, 0x90]].concat();
             assert_eq!(beat.encode(), [&BEAT[..], &bytes].concat());
             assert_eq!(Beat::decode(&bytes), Ok(beat));
         }

@@ -73,10 +73,12 @@ impl Consensus {
                 () = tick.tick() => {}
                 Some(_) = rounds.next() => continue,
             }
-            let now = Timestamp::now();
+            let (now, round_trip) = (Timestamp::now(), self.round_trip_to_majority());
             let (disk, may_elect, led_at) = {
                 let activity = self.activity.lock();
-                let may_elect = activity.elections.may_start(now, &activity.disk);
+                let may_elect = activity
+                    .elections
+                    .may_start(now, &activity.disk, round_trip);
                 (activity.disk, may_elect, activity.led_at)
             };
             self.raft.runtime_config().elect(may_elect);
@@ -104,6 +106,23 @@ impl Consensus {
     pub(crate) fn hanging_write(&self) -> Option<Duration> {
         let (now, disk) = (Timestamp::now(), self.activity.lock().disk);
         disk.hangs(now).then(|| disk.sync_time(now))
+    }
+
+    /// Zero while this node has no connections to a majority of the voters.
+    fn round_trip_to_majority(&self) -> Duration {
+        let members = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let of = |voter| match voter == self.me {
+            true => Some(Duration::ZERO),
+            false => self
+                .network
+                .peers
+                .round_trip(&self.network.addresses.get(voter)?),
+        };
+        let mut all: Vec<_> = members.voter_ids().filter_map(of).collect();
+        all.sort_unstable();
+        all.get(members.voter_ids().count() / 2)
+            .copied()
+            .unwrap_or_default()
     }
 
     fn leading_vote(&self) -> Option<Vote<RaftId>> {

@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use proto::codec::PAYLOAD_BYTES_MAX;
+use proto::payload::PayloadLimit;
 use proto::subject::Subject;
 
 #[expect(clippy::disallowed_methods, reason = "shell: dates conditions")]
@@ -82,6 +83,11 @@ pub trait Bus: Send + Sync + std::fmt::Debug + 'static {
     /// drops the sender.
     fn listen_elsewhere(&self, _subject: &Subject) -> oneshot::Receiver<Vec<OtherServer>> {
         oneshot::channel().1
+    }
+
+    /// The size of messages that the bus takes at present.
+    fn payload_limit(&self) -> PayloadLimit {
+        PayloadLimit::default()
     }
 
     /// The kind of bus for metrics: `memory` or `nats`.

@@ -52,6 +52,7 @@ use self::servers::Servers;
 use super::queue::{self, Subscription};
 use super::{Bus, Error, OtherServer, Stats};
 use proto::codec::PAYLOAD_BYTES_MAX;
+use proto::payload::PayloadLimit;
 use proto::subject::Subject;
 
 mod access;
@@ -233,6 +234,14 @@ impl Bus for NatsBus {
                 self.unsent();
                 Ok(())
             }
+        }
+    }
+
+    fn payload_limit(&self) -> PayloadLimit {
+        match self.current.get().client.max_payload() {
+            // No server has answered yet.
+            0 => PayloadLimit::default(),
+            bytes => PayloadLimit::new(bytes),
         }
     }
 

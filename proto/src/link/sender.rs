@@ -8,6 +8,7 @@ use super::ring::{Limits, Ring};
 use super::wanted::{RepairQueue, WANTED_MAX};
 use crate::id::{Incarnation, NodeRef};
 use crate::message::{Batch, Span};
+use crate::payload::PayloadLimit;
 use crate::time::Timestamp;
 
 /// Pauses before the tail beats after the last batch. The last pause repeats for as long as
@@ -18,9 +19,6 @@ const TAIL_BEATS: [Duration; 3] = [
     Duration::from_millis(1_000),
 ];
 
-/// Most bytes of entries in one batch. The difference to the limit of the bus is for the
-/// other fields of the batch.
-const BATCH_BYTES_MAX: usize = crate::codec::PAYLOAD_BYTES_MAX - 4_096;
 /// Most bytes that MessagePack adds to an entry.
 const ENTRY_FRAME_BYTES: usize = 5;
 
@@ -37,6 +35,8 @@ pub struct Sender {
     ring: Ring,
     /// Entries to repair.
     wanted: RepairQueue,
+    /// The size of messages on the bus.
+    pub limit: PayloadLimit,
 }
 
 impl Sender {
@@ -64,6 +64,7 @@ impl Sender {
             beats: 0,
             ring: Ring::new(next, Limits::DIRECT),
             wanted: RepairQueue::default(),
+            limit: PayloadLimit::default(),
         }
     }
 
@@ -92,7 +93,7 @@ impl Sender {
             let mut batch = Vec::new();
             // At least one entry per batch, even if it exceeds the limit.
             while let Some(entry) =
-                entries.next_if(|e| batch.is_empty() || bytes + e.len() <= BATCH_BYTES_MAX)
+                entries.next_if(|e| batch.is_empty() || bytes + e.len() <= self.limit.batch())
             {
                 bytes += entry.len() + ENTRY_FRAME_BYTES;
                 self.ring.push(now, entry.clone());
@@ -166,7 +167,7 @@ impl Sender {
             };
             // Entries that have left the ring since are asked for again, and then refused.
             let first = span.start.max(self.ring.start());
-            let room = (room - sent).min(BATCH_BYTES_MAX);
+            let room = (room - sent).min(self.limit.batch());
             let mut bytes = 0;
             let mut batch = Vec::new();
             for number in first..span.end {

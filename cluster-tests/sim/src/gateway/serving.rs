@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gateway_core::edge::{Edge, Effect, Input};
+use gateway_core::gaps::GapKind;
 use gateway_core::step::{Resumption, Step};
 use gateway_core::uplink::{self, Ticket};
 use gateway_core::worker;
@@ -245,7 +246,8 @@ impl Serving {
             out.facts
                 .extend(is_ahead.then_some(Fact::Reached(Case::RetainedAhead)));
             let is_fed = key.app == proto::mastodon::app();
-            self.vitals.count_gap(gap.reason, is_fed);
+            self.vitals
+                .count_gap(GapKind::of(self.edge.namespaces(), &key, gap.reason, false));
             out.facts
                 .extend(is_fed.then_some(Fact::Mastodon(MastodonFact::Gap {
                     gateway: self.number,

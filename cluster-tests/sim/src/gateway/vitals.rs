@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use admin_core::messages::{ClientProblems, GatewayVitals};
 use admin_core::outcomes::Outcomes;
+use gateway_core::gaps::GapKind;
 use gateway_core::prober::Record;
 use proto::condition::{Impact, Kind, Register};
 use proto::error::ErrorCode;
 use proto::outcome::{Operation, Outcome, Tally, Verdict};
-use proto::position::GapReason;
 use proto::time::Timestamp;
 
 /// Stands for the two conditions that the shells raise when requests or probes fail.
@@ -37,12 +37,9 @@ impl Vitals {
         );
     }
 
-    /// Counts a gap for all subscribers of a channel. `is_fed`: its source is outside the cluster.
-    pub(super) fn count_gap(&mut self, reason: GapReason, is_fed: bool) {
-        match reason {
-            GapReason::NewEpoch if !is_fed => self.problems.gaps_reset += 1,
-            _ => self.problems.gaps_expired += 1,
-        }
+    /// Counts a gap for all subscribers of a channel.
+    pub(super) fn count_gap(&mut self, kind: GapKind) {
+        count_gap(&mut self.problems, kind);
     }
 
     pub(super) fn tick(&mut self, now: Timestamp) {
@@ -68,5 +65,13 @@ impl Vitals {
             last_hour: self.problems,
             ..GatewayVitals::default()
         }
+    }
+}
+
+pub(super) fn count_gap(problems: &mut ClientProblems, kind: GapKind) {
+    match kind {
+        GapKind::Late => problems.late_resumes += 1,
+        GapKind::Reset => problems.gaps_reset += 1,
+        GapKind::Loss => problems.gaps_expired += 1,
     }
 }

@@ -42,7 +42,16 @@ pub fn check(trace: &Trace) -> Verdict {
                     return broken(entry, "the page is older than its request");
                 }
                 let borders = page.start.iter().chain(&page.next);
+                // The position after the gap of such a log is before its last message.
+                let is_before_loss = !page.is_forward
+                    && page.start.zip(messages.last()).is_some_and(
+                        |(start, last): (Position, &Position)| {
+                            start.offset == Offset::ZERO && start.epoch != last.epoch
+                        },
+                    )
+                    && trace.count(Case::PageOfTruncatedLog);
                 let has_gap = std::mem::take(&mut is_truncated)
+                    || is_before_loss
                     || borders
                         .into_iter()
                         .any(|border| border.epoch.is_truncated());

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use gateway_core::edge::BEAT;
 use proto::outcome::{Outcome, Verdict as Fault};
 
 use super::served_during_fault::Readers;
 use super::{Verdict, broken};
 use crate::clock::Moment;
 use crate::coverage::Case;
+use crate::faults;
 use crate::rules::Ack;
 use crate::trace::{Answer, Channel, Connection, Fact, Missed, Process, Trace};
 
@@ -16,6 +18,44 @@ use crate::trace::{Answer, Channel, Connection, Fact, Missed, Process, Trace};
 const FAILED_FOR: Duration = Duration::from_secs(15);
 /// Users fail if at least one of this many publishes does, in each third of that time.
 const ONE_IN: usize = 10;
+
+/// Which gateways without the bus a running node can still know.
+#[derive(Default)]
+struct Witnesses {
+    nodes: BTreeMap<Process, Moment>,
+    cuts: BTreeMap<u8, Moment>,
+}
+
+impl Witnesses {
+    fn see(&mut self, now: Moment, fact: &Fact) {
+        let cut_gateway = |fault| match fault {
+            faults::Fault::BusCut {
+                process: Process::Gateway(gateway),
+                out: true,
+                ..
+            } => Some(gateway),
+            _ => None,
+        };
+        match *fact {
+            Fact::Started {
+                process: process @ Process::Node(_),
+                ..
+            } => drop(self.nodes.insert(process, now)),
+            Fact::Ended { process } => drop(self.nodes.remove(&process)),
+            Fact::Begins(fault) => self.cuts.extend(cut_gateway(fault).zip(Some(now))),
+            Fact::Ends(fault) => self.cuts.retain(|of, _| cut_gateway(fault) != Some(*of)),
+            _ => {}
+        }
+    }
+
+    /// The gateways whose last beat was sent before all running nodes had started.
+    fn forgotten(&self) -> impl Iterator<Item = u8> {
+        let first = self.nodes.values().min();
+        let cuts = self.cuts.iter();
+        cuts.filter(move |(_, at)| first.is_some_and(|first| *first + BEAT > **at))
+            .map(|(gateway, _)| *gateway)
+    }
+}
 
 /// "Is everything served?" is not answered with yes once publishers have failed for 15 s, or a
 /// subscriber has waited for an acknowledged publication for as long.
@@ -25,9 +65,11 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
         (Readers::default(), HashMap::new(), HashSet::new());
     // Since when each subscription has received nothing, although a publication was acknowledged.
     let mut waiting: BTreeMap<(Channel, Connection), Moment> = BTreeMap::new();
+    let mut witnesses = Witnesses::default();
     for (entry, fact) in trace.facts() {
         let now = trace.entries[entry].at;
         readers.see(fact);
+        witnesses.see(now, fact);
         if let Fact::PublishRequested { order, gateway, .. } = *fact {
             gateways.insert(order, gateway);
         }
@@ -94,6 +136,15 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
                 process: Process::Gateway(ended),
             } => answers.retain(|(_, gateway, _)| *gateway != ended),
             Fact::Status { is_served, .. } => {
+                for forgotten in witnesses.forgotten() {
+                    trace.count(Case::ExcusedForgottenGateway);
+                    answers.retain(|(_, gateway, _)| *gateway != forgotten);
+                    waiting.retain(|(channel, connection), _| {
+                        !readers
+                            .of(*channel)
+                            .any(|of| of == (*connection, forgotten))
+                    });
+                }
                 waiting.retain(|(channel, connection), _| readers.has(*channel, *connection));
                 let waits = waiting
                     .iter()
@@ -102,7 +153,11 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
                     Some(((channel, connection), _)) => {
                         format!("connection {connection} has received nothing of channel {channel}")
                     }
-                    None if have_failed(now, &answers) => "publishes have failed".into(),
+                    None if have_failed(now, &answers)
+                        && (!is_served || still_fail(trace, now)) =>
+                    {
+                        "publishes have failed".into()
+                    }
                     None => continue,
                 };
                 trace.count(Case::UsersFailForLong);
@@ -117,6 +172,23 @@ pub fn status_sees_failures(trace: &Trace) -> Verdict {
         }
     }
     Ok(())
+}
+
+/// A publish fails at its deadline, when its cause may have ended. So one of the last second, or a
+/// later one, has to fail as well.
+fn still_fail(trace: &Trace, now: Moment) -> bool {
+    let mut recent = HashSet::new();
+    trace.facts().any(|(entry, fact)| match *fact {
+        Fact::PublishRequested { order, .. } => {
+            recent.extend((now.since(trace.entries[entry].at).as_secs() < 1).then_some(order));
+            false
+        }
+        Fact::Answered {
+            order,
+            answer: Answer::Failed(_),
+        } => recent.contains(&order),
+        _ => false,
+    })
 }
 
 fn have_failed(now: Moment, answers: &[(Moment, u8, bool)]) -> bool {
@@ -223,20 +295,21 @@ mod tests {
 
     #[test]
     fn served_is_wrong_after_publishes_have_failed_for_15_s() {
-        let holds = |times: &[u64], is_served| {
-            let failed = Fact::Answered {
-                order: 1,
+        let holds = |times: &[u64], last_at: u64, is_served| {
+            let failed = |order| Fact::Answered {
+                order,
                 answer: Answer::Failed(ErrorCode::Unavailable),
             };
-            let facts = [(0, asked(1))]
-                .into_iter()
-                .chain(times.iter().map(|ms| (*ms, failed)))
-                .chain([(15_000, status(is_served, Missed::No))]);
+            let mut facts = vec![(0, asked(1)), (last_at, asked(2))];
+            facts.extend(times.iter().map(|ms| (*ms, failed(1))));
+            facts.extend([(15_000, status(is_served, Missed::No)), (19_000, failed(2))]);
+            facts.sort_by_key(|(ms, _)| *ms);
             status_sees_failures(&Trace::timed(facts)).is_ok()
         };
-        assert!(!holds(&[1_000, 7_000, 14_000], true));
-        assert!(holds(&[1_000, 7_000, 14_000], false));
-        assert!(holds(&[7_000, 14_000], true));
+        assert!(!holds(&[1_000, 7_000, 14_000], 14_500, true));
+        assert!(holds(&[1_000, 7_000, 14_000], 14_500, false));
+        assert!(holds(&[7_000, 14_000], 14_500, true));
+        assert!(holds(&[1_000, 7_000, 14_000], 14_000, true));
     }
 
     #[test]

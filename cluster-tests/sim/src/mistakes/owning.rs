@@ -67,6 +67,12 @@ impl NodeMistake {
 
     /// Changes the leases that an owner uses.
     pub fn leases(&self, me: &NodeRef, agreed: &Agreed, leases: &mut Leases) {
+        if self.is(Mistake::SlowStandbyKept) {
+            leases
+                .pairs
+                .values_mut()
+                .for_each(|lease| lease.keep_slow(true));
+        }
         if !self.is(Mistake::PairByMap) {
             return;
         }

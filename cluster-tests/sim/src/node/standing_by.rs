@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use node_core::cluster::agreed::Agreed;
+use node_core::cluster::detection::pairs::PairReport;
 use node_core::cluster::lease::{Grant, RENEW_PACE};
 use node_core::cluster::placement::Targets;
 use node_core::serving::pairs;
@@ -33,6 +34,7 @@ impl Node {
         self.perform_pairs(effects, out);
         let mut effects = Vec::new();
         self.replicas.begin(now, &mut effects);
+        self.replicas.resume(now, &mut effects);
         self.perform_replicas(now, effects, trace, out);
         self.send_leases();
         self.run(now, trace, out);
@@ -74,6 +76,11 @@ impl Node {
     /// Whether the node has a lease from the leader.
     pub fn has_lease(&self, now: Timestamp) -> bool {
         now < self.leases().node
+    }
+
+    /// Its results with its standbys.
+    pub fn pair_report(&self, now: Timestamp) -> PairReport {
+        PairReport::of(now, &self.leases.pairs)
     }
 
     /// The nodes to which it needs a connection.

@@ -247,16 +247,25 @@ impl World {
         );
     }
 
-    pub(super) fn commit(&mut self, proposal: Proposal) {
+    pub(super) fn commit(&mut self, mut proposal: Proposal) {
         let by = proposal.by;
         if self.slots[by].life != proposal.life {
             return;
         }
         let Some(lead) = proposal.lead else {
-            let is_committed = self
-                .leader_of(by)
-                .is_some_and(|leader| !self.is_muted(leader));
-            return self.conclude(proposal, is_committed);
+            let leader = self.leader_of(by).filter(|leader| !self.is_muted(*leader));
+            if let (Some(leader), [RaftRequest::Propose(Command::Replicas(sets))]) =
+                (leader, &mut proposal.requests[..])
+            {
+                let slot = &self.slots[leader];
+                let cluster = &self.agreement.state(slot.applied).cluster;
+                slot.membership.observations.stalls.keep_standbys(
+                    self.timestamp(leader),
+                    cluster,
+                    sets,
+                );
+            }
+            return self.conclude(proposal, leader.is_some());
         };
         let is_last_term = lead.term == self.agreement.term;
         let is_command = matches!(proposal.requests[..], [RaftRequest::Propose(_), ..]);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use node_core::cluster::detection::BeatContent;
-use node_core::cluster::detection::stalls::DiskReport;
+use node_core::cluster::detection::stalls::{DiskReport, Health};
 use node_core::cluster::lease::Grant;
 use proto::id::NodeRef;
 
@@ -18,7 +18,7 @@ use crate::trace::Fact;
 pub(super) struct Beat {
     from: NodeRef,
     content: BeatContent,
-    disk: Option<DiskReport>,
+    health: Option<Health>,
     /// Whether the node announces its end.
     leaves: bool,
 }
@@ -54,17 +54,24 @@ impl World {
         let votes = slot.voters.contains(&slot.raft_id);
         let misses = votes.then(|| slot.membership.true_beats().missed(now, cluster));
         let sync_ms = slot.machine.disk.sync_time(self.now).as_millis() as u64;
-        let has_disk = !cluster.format().is_one()
-            && self.scenario.mistake != Some(Mistake::StalledDiskIgnored);
+        let has_health = !cluster.format().is_one()
+            && !matches!(
+                self.scenario.mistake,
+                Some(Mistake::StalledDiskIgnored | Mistake::SlowStandbyKept)
+            );
         let beat = Beat {
             from: node.me.clone(),
             content: BeatContent {
                 has_lease: node.has_lease(now),
                 misses,
             },
-            disk: has_disk.then_some(DiskReport {
-                sync_ms,
-                is_full: false,
+            health: has_health.then(|| Health {
+                disk: DiskReport {
+                    sync_ms,
+                    is_full: false,
+                },
+                lacks_lease: !node.has_lease(now),
+                pairs: node.pair_report(now),
             }),
             leaves,
         };
@@ -110,6 +117,8 @@ impl World {
     fn renew(&mut self, at: usize, me: NodeRef, number: u64) {
         let believers: Vec<usize> = (0..self.nodes())
             .filter(|node| self.agreement.believes[*node])
+            // A node that hears a leader has stopped asking a silent one.
+            .filter(|node| self.slots[*node].pause.is_none() || self.leader_of(at).is_none())
             .collect();
         if believers.is_empty() {
             return;
@@ -133,7 +142,7 @@ impl World {
         Beat {
             from,
             content,
-            disk,
+            health,
             leaves,
         }: Beat,
     ) {
@@ -143,8 +152,9 @@ impl World {
             return;
         }
         let observations = &mut slot.membership.observations;
-        disk.into_iter()
-            .for_each(|disk| observations.stalls.report(now, &from, disk));
+        if let Some(health) = health {
+            observations.stalls.report(now, &from, health);
+        }
         let falsified = leading::beat(self.scenario.mistake, content.clone());
         let tables = [
             (Some(&mut observations.beats), falsified),

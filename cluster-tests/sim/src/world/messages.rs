@@ -128,9 +128,10 @@ impl World {
                         incarnation,
                     }
                 });
-                notice
-                    .into_iter()
-                    .for_each(|(first, rebirths)| self.record_notice(first, rebirths));
+                self.records
+                    .unsent
+                    .extend(notice.map(|notice| (number, notice)));
+                self.record_notices();
             }
         }
         if std::mem::take(&mut self.gateway_out.superseded) {
@@ -139,6 +140,11 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: usize, to: &Address, bytes: Bytes) {
+        if bytes.len() > self.scenario.features.payload_limit().message() {
+            // The flood has no real gateway, which would refuse its publications.
+            let has_flood = self.rows_before_flood.is_some();
+            return assert!(has_flood, "a message is too large for the bus");
+        }
         let from = self.slots[from].process;
         if !self.network.leaves(from) {
             return;

@@ -89,7 +89,8 @@ impl World {
             let lives = node.gateways(self.slots[at].clock.timestamp(self.now));
             for (channel, key) in (0..).zip(&self.channels) {
                 let shard = self.shards[usize::from(channel)];
-                let Some(Some(state)) = node.describe(shard, key) else {
+                let state = node.describe(shard, key).filter(|_| !node.has_more(shard));
+                let Some(Some(state)) = state else {
                     continue;
                 };
                 for (follower, _) in state.followers {

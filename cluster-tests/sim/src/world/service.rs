@@ -18,6 +18,7 @@ use crate::coverage::Case;
 use crate::faults::{Fault, Harm, Window};
 use crate::features::Feature;
 use crate::invariants::served_during_fault::SERVED_WITHIN;
+use crate::rules::Ack;
 use crate::scenario::SHARDS_MAX;
 use crate::trace::{Channel, Fact, Order, Process};
 
@@ -111,9 +112,16 @@ impl World {
             .owners()
             .filter(|node| self.is_healthy(Process::Node(*node)))
             .count();
+        // A durable channel keeps the only standby that it can have, and waits for its disk.
+        let rules = self.scenario.rules.of(channel);
+        let has_slow_disk = || {
+            self.open_faults()
+                .any(|it| matches!(it, Fault::SlowDisk(..)))
+        };
+        let needs_standby = rules.requires_standby || rules.ack == Ack::Disk && has_slow_disk();
         if !row.is_some_and(|row| self.has_healthy_copy(row)) {
             self.trace.count(Case::ExcusedOnlyCopyHarmed);
-        } else if healthy < 2 && self.scenario.rules.of(channel).requires_standby {
+        } else if healthy < 2 && needs_standby {
             self.trace.count(Case::ExcusedNoNodeForStandby);
         } else {
             let gateways = (0..self.scenario.gateways)
@@ -162,8 +170,31 @@ impl World {
                 .all(|standby| standby.incarnation > row.owner.incarnation)
                 && self.agreement.leader.is_some_and(assumes_stop)
         };
-        let mut copies = row.copies().filter_map(|node| self.place_of(node));
-        copies.any(|at| self.is_healthy(Process::Node(at as u8))) && !is_awaited()
+        // It also waits for an owner that sends beats, unless a standby is in sync.
+        let hears_owner = |leader: u8| {
+            let beats = self.slots[usize::from(leader)].membership.true_beats();
+            !beats.is_dead(self.timestamp(leader.into()), cluster, &row.owner)
+        };
+        let is_complete = |node: &&NodeRef| {
+            **node == row.owner
+                || row.is_in_sync(node)
+                || !self.agreement.leader.is_some_and(hears_owner)
+        };
+        let mut copies = row
+            .copies()
+            .filter(is_complete)
+            .filter_map(|node| self.place_of(node));
+        // A cut between two nodes harms the one that does not lead.
+        let is_cut_off = |node: u8| {
+            self.agreement.leader.is_some_and(|leader| {
+                let cuts = [Fault::PeerCut(leader, node), Fault::PeerCut(node, leader)];
+                let lasts = |window: &Window| (window.from..=window.to).contains(&self.now);
+                let mut windows = self.scenario.faults.iter();
+                windows.any(|window| cuts.contains(&window.fault) && lasts(window))
+            })
+        };
+        copies.any(|at| self.is_healthy(Process::Node(at as u8)) && !is_cut_off(at as u8))
+            && !is_awaited()
     }
 
     /// The processes with a lasting fault. `None`: no service is required now.
@@ -184,8 +215,24 @@ impl World {
                     && since.since(earlier.to) < ADAPTS_WITHIN / 4
             };
             match window.fault.harm() {
+                // Only format 2 can record a stalled node, so the cluster adapts again.
+                _ if window.fault == Fault::Upgrade
+                    && self
+                        .scenario
+                        .faults
+                        .iter()
+                        .any(|other| matches!(other.fault, Fault::Far(..) | Fault::Narrow(..))) =>
+                {
+                    return None;
+                }
                 Harm::None => {}
                 Harm::All => return None,
+                // Format 1 cannot record a stalled disk.
+                _ if self.scenario.format.is_one()
+                    && matches!(window.fault, Fault::HungDisk(_)) =>
+                {
+                    return None;
+                }
                 _ if !windows.iter().any(is_old) => return None,
                 Harm::One(process) => drop(harmed.insert(process)),
                 Harm::Zone(zone) => harmed.extend(self.scenario.nodes_in(zone).map(Process::Node)),

@@ -3,7 +3,7 @@
 //! The members are those that one node knows. The vitals come from the processes that reach this
 //! node on the bus. The journal is idealised: all nodes have the same one, and lose nothing of it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use admin_core::board::Board;
 use admin_core::findings::{Findings, Question, State};
@@ -26,6 +26,8 @@ use crate::trace::{Fact, Missed};
 pub(super) struct Records {
     journal: Journal,
     roster: Roster,
+    /// By gateway: its first incarnation and its rebirths, for a notice that has not left yet.
+    pub(super) unsent: BTreeMap<usize, (GatewayRef, u64)>,
 }
 
 impl World {
@@ -68,14 +70,30 @@ impl World {
         }
     }
 
+    /// Records the notices of the gateways that reach the bus.
+    pub(super) fn record_notices(&mut self) {
+        let lines = &self.network.lines[self.nodes()..];
+        let sent = self
+            .records
+            .unsent
+            .extract_if(.., |at, _| !lines[*at].cut_out);
+        for (_, (first, rebirths)) in Vec::from_iter(sent) {
+            self.record_notice(first, rebirths);
+        }
+    }
+
     /// Records the notice of a gateway that has begun to serve, or continues as this incarnation.
-    pub(super) fn record_notice(&mut self, first: GatewayRef, rebirths: u64) {
+    fn record_notice(&mut self, first: GatewayRef, rebirths: u64) {
         let notice = GatewayNotice {
             gateway: first,
             rebirths,
             is_new: rebirths == 0,
             stops: false,
-            clients: Clients::default(),
+            // A gateway sends only one notice here, so this client stands for all its later ones.
+            clients: Clients {
+                all: 1,
+                ..Clients::default()
+            },
         };
         for what in self.records.roster.receive(notice) {
             self.records.journal.add(Entry {
@@ -87,6 +105,7 @@ impl World {
 
     /// Records what status says at one of the nodes that serve.
     pub(super) fn ask_status(&mut self) {
+        self.record_notices();
         let at = self.random.index(self.nodes());
         let Some(members) = self.members_at(at) else {
             return;

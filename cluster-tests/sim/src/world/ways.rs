@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use node_core::cluster::placement::Target;
 use node_core::cluster::{Command, Replica, ReplicaSet, Standby};
 use proto::id::NodeRef;
 use proto::shard::ShardId;
@@ -12,6 +13,7 @@ use proto::shard::ShardId;
 use super::{Event, Program, World};
 use crate::clock::Moment;
 use crate::features::Feature;
+use crate::scenario::SHARDS_MAX;
 
 /// By the places of owner and standby.
 #[derive(Debug, Default)]
@@ -239,11 +241,16 @@ impl World {
         let mut targets = Arc::clone(&self.slots[at].membership.targets);
         if self.scenario.features.has(Feature::BareShards) {
             // Such a shard has a standby only while it moves.
-            let bare = Arc::make_mut(&mut targets)
-                .iter_mut()
-                .filter(|(shard, _)| self.is_bare(**shard));
-            bare.filter(|(_, target)| target.owner.is_none())
-                .for_each(|(_, target)| target.standby = None);
+            let is_bare = |shard: &ShardId, target: &mut Target| {
+                self.is_bare(*shard) && target.owner.is_none()
+            };
+            let targets = Arc::make_mut(&mut targets);
+            for (shard, target) in Vec::from_iter(targets.extract_if(.., is_bare)) {
+                let (owner, standby) = (None, None);
+                targets.insert(shard, Target { owner, standby });
+                // Under a number that no shard has, because owners find substitutes in the targets.
+                targets.insert(ShardId(shard.0 + SHARDS_MAX), target);
+            }
         }
         let now = self.timestamp(at);
         if let Program::Node(node) = &mut self.slots[at].program {

@@ -10,7 +10,6 @@ mod mistakes;
 mod power_cuts;
 mod search;
 
-use simulation::known;
 use simulation::scenario::{Constraints, Scenario};
 use simulation::sweep::{Sweep, saved, sweep};
 use simulation::world::World;
@@ -45,19 +44,11 @@ fn no_seed_breaks_a_promise() {
             missing.is_empty(),
             "neither a seed nor a saved scenario has {missing:?}"
         );
-        let shown = swept.known[0].first();
-        assert!(
-            shown.is_some_and(|seed| *seed < 200),
-            "{}: seed {shown:?}",
-            known::ALL[0].what
-        );
     }
 }
 
 #[test]
 fn each_saved_scenario_reaches_its_case_and_keeps_the_promises() {
-    // Ordinary seeds show the first known fault, and saved scenarios the others.
-    let mut unshown = Vec::from_iter(1..known::ALL.len());
     for (path, scenario) in saved().unwrap() {
         let case = scenario
             .reaches
@@ -75,13 +66,7 @@ fn each_saved_scenario_reaches_its_case_and_keeps_the_promises() {
             "{} does not reach {case:?}",
             path.display()
         );
-        unshown.retain(|index| swept.known[*index].is_empty());
     }
-    let unshown = Vec::from_iter(unshown.iter().map(|index| known::ALL[*index].what));
-    assert!(
-        unshown.is_empty(),
-        "no scenario shows {unshown:?}; delete the entry of a fault that is mended"
-    );
 }
 
 #[test]

@@ -199,6 +199,11 @@ fn a_stopping_standby_that_saves_nothing_is_found() {
 }
 
 #[test]
+fn an_owner_that_keeps_a_slow_standby_is_found() {
+    breaks(Mistake::SlowStandbyKept, &["served_during_fault"]);
+}
+
+#[test]
 fn a_leader_that_ignores_a_hung_disk_is_found() {
     breaks(Mistake::StalledDiskIgnored, &["hung_disk_is_replaced"]);
 }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use apps_core::edit::Refusal;
 use proto::channel::ChannelKey;
 use proto::id::AppId;
+use proto::payload::PayloadLimit;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -111,15 +112,15 @@ pub struct Fragment {
 
 impl Fragment {
     /// The messages for a reply, in order.
-    pub fn all(errand: u64, from: &Peer, reply: &Reply) -> Vec<Self> {
+    pub fn all(errand: u64, from: &Peer, reply: &Reply, limit: PayloadLimit) -> Vec<Self> {
         let whole = serde_json::json!(reply).to_string();
         if whole.len() > REPLY_BYTES_MAX {
             let why = format!("its reply exceeds {} MiB", REPLY_BYTES_MAX >> 20);
-            return Self::all(errand, from, &Err((503, why)));
+            return Self::all(errand, from, &Err((503, why)), limit);
         }
         let (mut all, mut start) = (Vec::new(), 0);
         while start < whole.len() {
-            let end = whole.floor_char_boundary(start + FRAGMENT_BYTES);
+            let end = whole.floor_char_boundary(start + limit.share(FRAGMENT_BYTES));
             all.push(Self {
                 errand,
                 from: from.clone(),
@@ -208,7 +209,7 @@ mod tests {
             errand: Errand::Describe,
         });
         let sent = Value::from("\"€".repeat(100_000));
-        let mut fragments = Fragment::all(7, &peer, &Ok(sent.clone()));
+        let mut fragments = Fragment::all(7, &peer, &Ok(sent.clone()), PayloadLimit::default());
         edit(&mut fragments);
         for fragment in fragments {
             let bytes = serde_json::to_vec(&fragment).unwrap().len();

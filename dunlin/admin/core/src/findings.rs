@@ -12,7 +12,7 @@ use proto::inspection::EventKind;
 use serde::{Deserialize, Serialize};
 
 use crate::problems::Problem;
-use crate::seen::{ClusterView, Members};
+use crate::seen::{ClusterView, Members, is_stalled};
 use crate::words::{ago, names_or_count, omitted_names};
 use alerts::Alert;
 
@@ -105,7 +105,7 @@ impl Findings {
                     served(seen, members, shards, &conditions),
                     restart,
                     missed::missed(seen, members, &conditions),
-                    slow::slow(seen, members),
+                    slow::slow(seen, members, &conditions),
                 ]
             }
             Err(why) => questions.map(|question| match outage(&conditions) {
@@ -306,7 +306,7 @@ fn headline(seen: &ClusterView<'_>, answers: &[Answer; 4], problems: &[Problem])
 fn dead_nodes(seen: &ClusterView<'_>) -> Option<String> {
     let members = seen.members.ok()?;
     let silent = seen.silent(members);
-    let without_shards = members.names(|node| node.shards == 0);
+    let without_shards = members.names(|node| node.shards == 0 && !is_stalled(node));
     let recent = seen
         .journal
         .iter()

@@ -261,10 +261,8 @@ fn sentence(entries: &[&Entry]) -> String {
                 format!("Gateways cannot reach {subject}, so it gives its shards away.")
             }
             EventKind::OnBus => format!("Gateways can reach {to} again."),
-            EventKind::DiskStalled => {
-                format!("The disk of {subject} is slow or full, so it gives its shards away.")
-            }
-            EventKind::DiskUsable => format!("The disk of {to} is used again."),
+            EventKind::DiskStalled => format!("{subject} is stalled, so it gives its shards away."),
+            EventKind::DiskUsable => format!("{to} gets shards again."),
             EventKind::Removed => format!("{subject} was removed from the cluster."),
             EventKind::Assigned => format!("{to} received the first {number}."),
             EventKind::Moved => format!("{number} moved to {to}."),

@@ -293,9 +293,9 @@ pub struct ClientProblems {
     pub limited: u32,
     /// A client resumed after its position had left the history.
     pub late_resumes: u32,
-    /// A channel with subscribers lost its state.
+    /// A channel without a standby lost its state. 0.2.0 counts all channels here.
     pub gaps_reset: u32,
-    /// The gateway missed publications that could not be repaired.
+    /// Another channel did, or the gateway missed publications that could not be repaired.
     pub gaps_expired: u32,
     /// A client that cannot resume was disconnected for reading too slowly.
     pub plain_slow: u32,

@@ -217,7 +217,7 @@ fn node(seen: &ClusterView<'_>, info: &NodeInfo, slow: &[&str]) -> NodeRow {
         note: note([
             (!responds, "does not respond"),
             (is_off_bus(info), "has lost NATS"),
-            (is_stalled(info), "has a stalled disk"),
+            (is_stalled(info), "is stalled"),
             (
                 drains(info),
                 if info.shards > 0 {

@@ -20,6 +20,9 @@ pub use compat::Envelope;
 
 /// A page takes no further apps beyond this size. As JSON it is up to six times as large.
 const PAGE_BYTES: usize = 32 * 1_024;
+/// After so many announcements in a row of an earlier version, the nodes were restored. A leader that
+/// was replaced sends only a few.
+const EARLIER_MAX: u8 = 10;
 
 /// A part of the catalog. A page without entries only announces the version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -73,6 +76,10 @@ impl Page {
 pub struct Mirror {
     complete: Option<Catalog>,
     coming: Option<Catalog>,
+    /// The announcements of earlier versions since the last page of another one.
+    earlier: u8,
+    /// Whether the nodes have returned to a state before the complete catalog.
+    is_outdated: bool,
     /// The webhooks that this gateway wants for each app, and whether the catalog has had them.
     declared: BTreeMap<AppId, (Option<Webhooks>, bool)>,
 }
@@ -97,14 +104,20 @@ impl Mirror {
             entries,
         }: Page,
     ) -> bool {
-        if self
-            .catalog()
-            .is_some_and(|catalog| catalog.version >= version)
-            || self
-                .coming
-                .as_ref()
-                .is_some_and(|catalog| catalog.version > version)
-        {
+        let version_of = |catalog: &Option<Catalog>| catalog.as_ref().map(|it| it.version);
+        let complete = version_of(&self.complete).filter(|_| !self.is_outdated);
+        if complete.max(version_of(&self.coming)) > Some(version) {
+            self.earlier += u8::from(entries.is_empty());
+            if self.earlier < EARLIER_MAX {
+                return false;
+            }
+            self.is_outdated = true;
+            self.declared
+                .values_mut()
+                .for_each(|(_, is_done)| *is_done = false);
+        }
+        self.earlier = 0;
+        if complete == Some(version) && !self.is_outdated {
             return false;
         }
         let known = self
@@ -122,10 +135,11 @@ impl Mirror {
         } else {
             &mut self.coming
         }) = Some(coming);
-        let version_of =
-            |catalog: &Option<Catalog>| catalog.as_ref().map(|catalog| catalog.version);
+        self.is_outdated &= !is_complete;
         assert!(
-            self.coming.is_none() || version_of(&self.complete) < version_of(&self.coming),
+            self.coming.is_none()
+                || self.is_outdated
+                || version_of(&self.complete) < version_of(&self.coming),
             "pages are collected for a catalog that is out of date"
         );
         is_complete
@@ -190,6 +204,27 @@ mod tests {
                 .map(|n| (n.to_string().parse().unwrap(), entry.clone()))
                 .collect(),
         }
+    }
+
+    #[test]
+    fn a_gateway_returns_to_the_catalog_of_restored_nodes() {
+        let (later, restored) = (catalog(9, 3, None), catalog(2, 1, None));
+        let mut mirror = Mirror::default();
+        for page in Page::all(&later) {
+            mirror.receive(page);
+        }
+        for interrupts in [true, false] {
+            for _ in 1..EARLIER_MAX {
+                mirror.receive(Page::empty(&restored));
+            }
+            assert!(!mirror.is_behind());
+            mirror.receive(Page::empty(if interrupts { &later } else { &restored }));
+        }
+        assert!(mirror.is_behind());
+        assert_eq!(mirror.catalog(), Some(&later));
+        assert!(mirror.receive(Page::all(&restored).remove(0)));
+        assert_eq!(mirror.catalog(), Some(&restored));
+        assert!(!mirror.is_behind() && !mirror.receive(Page::empty(&restored)));
     }
 
     #[test]

@@ -24,6 +24,7 @@ use proto::content::Content;
 use proto::format::Format;
 use proto::id::{GatewayRef, Incarnation, NodeId};
 use proto::message::{Message, Request, Requests};
+use proto::payload::PayloadLimit;
 use proto::subject::{Address, ClusterName, Subject};
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::{BusHandle, Subscription};
@@ -399,7 +400,7 @@ impl Follower {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Request { node, request } => {
-                    for batch in batches(vec![request]) {
+                    for batch in batches(vec![request], PayloadLimit::default()) {
                         self.request(edge.me(), edge.map_version(), &node, batch);
                     }
                 }

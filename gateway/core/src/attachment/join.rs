@@ -29,6 +29,8 @@ impl Ask {
 #[derive(Debug, Default)]
 pub(super) struct JoinState {
     pending: Option<PendingJoin>,
+    /// The version of the latest join.
+    pub(super) last_version: u64,
     /// Something may have been lost since the join was sent. Its answer may not contain it,
     /// so another join must follow.
     is_stale: bool,
@@ -112,13 +114,14 @@ impl JoinState {
     }
 
     pub(super) fn begin(&mut self, version: u64, since: Since) {
-        self.pending = Some(PendingJoin { version, since });
+        (self.pending, self.last_version) = (Some(PendingJoin { version, since }), version);
     }
 
     /// The answer has been applied. `is_behind`: later publications are known to exist.
     pub(super) fn end(&mut self, is_attached: bool, is_behind: bool) -> Ask {
         *self = Self {
             pending: None,
+            last_version: self.last_version,
             is_stale: false,
             is_behind: is_behind || !is_attached || self.is_stale,
             has_other_epoch: !is_attached,

@@ -1,7 +1,8 @@
 //! Beats of this gateway, with a digest of the followed channels per shard. Each beat
-//! covers an eighth of all shards. An owner with a different digest asks for a restatement.
+//! covers an eighth of all shards, and those whose owners still lack a digest. An owner with a different digest asks for a restatement.
 //! The deliveries in the same shards are sent along, for the owners to count.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
@@ -14,6 +15,7 @@ use proto::time::Timestamp;
 use super::channels::Channels;
 use super::cluster::Cluster;
 use super::effect::Effect;
+use super::passes::{Kind, Passes};
 use crate::attachment::Attachment;
 use crate::deliveries::{Deliveries, Totals};
 use crate::workers::{WorkerId, Workers};
@@ -22,12 +24,15 @@ use crate::workers::{WorkerId, Workers};
 pub const BEAT: Duration = Duration::from_millis(500);
 /// Beats until every shard was included.
 const ROTATION: usize = 8;
+/// Most shards that a beat has out of their turn.
+const ADDED_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(super) struct Beats {
     due: Timestamp,
     /// The shard with which the next beat begins.
     next_shard: usize,
+    is_first: bool,
     /// By shard.
     deliveries: Vec<ShardDeliveries>,
 }
@@ -50,6 +55,7 @@ impl Beats {
         Self {
             due: Timestamp(0),
             next_shard: 0,
+            is_first: true,
             deliveries: deliveries.collect(),
         }
     }
@@ -63,18 +69,29 @@ impl Beats {
         now: Timestamp,
         me: &GatewayRef,
         cluster: &Cluster,
-        channels: &Channels,
+        (channels, passes): (&Channels, &mut Passes),
         effects: &mut Vec<Effect>,
     ) {
         let (first, count) = (self.next_shard, self.deliveries.len());
         let end = first + count.div_ceil(ROTATION);
-        (self.due, self.next_shard) = (now + BEAT, end % count);
+        let added: Vec<_> = match self.is_first {
+            true => self
+                .deliveries
+                .iter()
+                .map(|known| known.shard)
+                .take(ADDED_MAX)
+                .collect(),
+            false => passes.rejoined(now).take(ADDED_MAX).collect(),
+        };
+        (self.due, self.next_shard, self.is_first) = (now + BEAT, end % count, false);
         let in_turn = (first..end).map(|at| &self.deliveries[at % count]);
         // Shards without channels are included, because an owner may still have interest of
         // this gateway.
-        let interest = in_turn
-            .clone()
-            .map(|&ShardDeliveries { shard, .. }| ShardInterest {
+        let shards = BTreeSet::from_iter(in_turn.clone().map(|known| known.shard).chain(added));
+        let interest = shards
+            .into_iter()
+            .filter(|shard| passes.kind(*shard) != Some(Kind::Rejoin))
+            .map(|shard| ShardInterest {
                 shard,
                 digest: channels.digest(shard),
             });

@@ -1,10 +1,11 @@
 //! The channels that this gateway follows, or did until recently.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use proto::channel::ChannelKey;
 use proto::message::InterestDigest;
+use proto::quota::Quota;
 use proto::recent::RecentPublications;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
@@ -30,7 +31,7 @@ pub(super) struct Channels {
 #[derive(Debug, Default)]
 struct ShardChannels {
     /// Boxed, because up to half of the places in a map are empty.
-    attachments: HashMap<ChannelKey, Box<Attachment>>,
+    attachments: IndexMap<ChannelKey, Box<Attachment>>,
     /// The digest of the keys, which beats carry to the owner.
     digest: InterestDigest,
 }
@@ -68,15 +69,21 @@ impl Channels {
         )
     }
 
-    /// The channels of a shard, sorted, so that effects have a fixed order.
-    pub(super) fn of_shard(&self, shard: ShardId) -> Vec<ChannelAddress> {
-        let keys = self.shards[usize::from(shard.0)]
-            .attachments
-            .keys()
-            .cloned();
-        let mut channels: Vec<_> = keys.map(|key| ChannelAddress { shard, key }).collect();
-        channels.sort_unstable();
-        channels
+    /// The number of channels in a shard.
+    pub(super) fn len(&self, shard: ShardId) -> usize {
+        self.shards[usize::from(shard.0)].attachments.len()
+    }
+
+    /// The channel at an index. Indexes change as [`Quota::next_index`] allows.
+    pub(super) fn at(&self, shard: ShardId, index: usize) -> ChannelAddress {
+        let attachments = &self.shards[usize::from(shard.0)].attachments;
+        let (key, _) = attachments
+            .get_index(index)
+            .expect("the index is below the length");
+        ChannelAddress {
+            shard,
+            key: key.clone(),
+        }
     }
 
     pub(super) fn insert(&mut self, channel: &ChannelAddress, attachment: Attachment) {
@@ -90,7 +97,7 @@ impl Channels {
 
     pub(super) fn remove(&mut self, channel: &ChannelAddress) {
         let shard = &mut self.shards[usize::from(channel.shard.0)];
-        shard.attachments.remove(&channel.key);
+        shard.attachments.swap_remove(&channel.key);
         shard.digest.remove(&channel.key);
         shard.check_digest();
         // There are many shards, so unused memory adds up.
@@ -122,8 +129,8 @@ impl Channels {
     }
 
     /// Removes publications from the windows that are too old or exceed the limit.
-    pub(super) fn release_windows(&mut self, now: Timestamp) {
-        while let Some((channel, offset)) = self.windows.pop_due(now) {
+    pub(super) fn release_windows(&mut self, now: Timestamp, quota: &mut Quota) {
+        while let Some((channel, offset)) = quota.next(|| self.windows.pop_due(now)) {
             if let Some(attachment) = self.get_mut(&channel) {
                 attachment.release(offset);
             }

@@ -109,6 +109,8 @@ pub enum Effect {
         /// The new incarnation.
         incarnation: Incarnation,
     },
+    /// The nodes are not the cluster that this gateway knows, so it has to start again.
+    ClusterReplaced(super::ClusterChange),
     /// End: another process has this gateway's id and a higher incarnation.
     Superseded {
         /// The incarnation of the other process.

@@ -1,5 +1,5 @@
 //! Following channels. Each change of an attachment may need a join or a query, and each
-//! answer to a join may end a restatement. [`Following`] borrows these parts for one input and
+//! answer to a join may end a pass. [`Following`] borrows these parts for one input and
 //! connects them.
 
 use std::time::Duration;
@@ -9,15 +9,16 @@ use proto::id::NodeId;
 use proto::message::{Joined, Leave, QueryAnswer, Request};
 use proto::namespace::Namespaces;
 use proto::position::Position;
+use proto::quota::Quota;
 use proto::rules::Source;
 use proto::shard::ShardId;
 
 use super::channels::Channels;
 use super::context::{ChannelAddress, Context, Timer};
 use super::effect::Effect;
-use super::joins::{Joins, RefreshQueue};
+use super::joins::{Joins, Priority};
+use super::passes::{Kind, Passes};
 use super::querying::{Queries, Subject};
-use super::restating::Restatements;
 use crate::attachment::{Ask, Attachment};
 use crate::step::{FollowId, Step};
 use crate::workers::WorkerId;
@@ -27,17 +28,15 @@ use crate::workers::WorkerId;
 const LINGER: Duration = Duration::from_secs(5);
 /// How soon an owner is asked again that does not know all members yet.
 const ROSTER_RETRY: Duration = Duration::from_millis(250);
-/// Channels that are refreshed in one tick. An owner of 100,000 channels does not receive all
-/// joins at once.
-pub(super) const REFRESH_PER_TICK: usize = 512;
+/// Most publications that leave the windows for one change. Ticks remove the rest.
+const RELEASES_MAX: usize = 64;
 
 pub(super) struct Following<'a> {
     pub(super) context: Context<'a>,
     pub(super) namespaces: &'a Namespaces,
     pub(super) channels: &'a mut Channels,
     pub(super) joins: &'a mut Joins,
-    pub(super) refreshes: &'a mut RefreshQueue,
-    pub(super) restatements: &'a mut Restatements,
+    pub(super) passes: &'a mut Passes,
     pub(super) queries: &'a mut Queries,
 }
 
@@ -54,18 +53,40 @@ impl Following<'_> {
         channel: &ChannelAddress,
         change: impl FnOnce(&mut Attachment, &mut Vec<Step>) -> Ask,
     ) {
-        let context = &mut self.context;
+        self.change_with(Priority::Urgent, channel, change);
+    }
+
+    /// Returns whether the channel waits for the answer to a join.
+    fn change_with(
+        &mut self,
+        priority: Priority,
+        channel: &ChannelAddress,
+        change: impl FnOnce(&mut Attachment, &mut Vec<Step>) -> Ask,
+    ) -> bool {
+        let (context, owner_since) = (&mut self.context, self.passes.owner_since(channel.shard));
+        let change = |attachment: &mut Attachment, steps: &mut Vec<Step>| {
+            let has_moved = attachment.last_version() < owner_since;
+            let rejoin = if has_moved {
+                attachment.detach()
+            } else {
+                Ask::No
+            };
+            rejoin.or(change(attachment, steps))
+        };
         let Some((attachment, ask)) = self.channels.change(context, channel, change) else {
-            return;
+            return false;
         };
         if ask.or(attachment.ask_for_members()) == Ask::Join {
-            self.joins.begin(context, channel, attachment);
+            self.joins.begin(context, channel, attachment, priority);
         }
+        let is_pending = attachment.asked().is_some();
         if attachment.presence().is_some() {
             self.queries
                 .ask_for_members(context, self.channels, channel);
         }
-        self.channels.release_windows(context.now);
+        self.channels
+            .release_windows(context.now, &mut Quota(RELEASES_MAX));
+        is_pending
     }
 
     /// A [`Self::change`] that needs no join by itself.
@@ -151,7 +172,7 @@ impl Following<'_> {
             is_unanswered: true,
         };
         self.context.send(shard, Request::Leave(leave));
-        self.restatements.settle(&mut self.context, channel, None);
+        self.passes.settle(&mut self.context, channel, None);
     }
 
     /// Sets the number of subscribers of a worker. The owner receives it after the next beat.
@@ -163,25 +184,17 @@ impl Following<'_> {
         }
     }
 
-    /// Owners receive changed numbers with joins, which are repeated until they are answered.
-    pub(super) fn state_counts(&mut self) {
-        for channel in std::mem::take(&mut self.joins.recounts) {
-            let attachment = self.channels.get(channel.shard, &channel.key);
-            if attachment.is_some_and(Attachment::owes_count) {
-                self.refreshes.push(channel);
-            }
-        }
-    }
-
-    /// Applies the answer to a join, unless a later join has replaced it.
+    /// Applies the answer to a join, unless a later join or another owner has replaced it.
     pub(super) fn joined(&mut self, channel: &ChannelAddress, version: u64, joined: Joined) {
         let attachment = self.channels.get(channel.shard, &channel.key);
-        if attachment.and_then(Attachment::asked) == Some(version) {
+        if version < self.passes.owner_since(channel.shard) {
+            self.change(channel, |_, _| Ask::No);
+        } else if attachment.and_then(Attachment::asked) == Some(version) {
             let now = self.context.now;
             self.change(channel, |attachment, steps| {
                 attachment.joined(now, joined, steps)
             });
-            self.restatements
+            self.passes
                 .settle(&mut self.context, channel, Some(version));
         }
     }
@@ -218,75 +231,62 @@ impl Following<'_> {
         }
     }
 
-    /// Joins the channels of a shard at its new owner, except the one that it has just answered.
-    pub(super) fn rejoin(&mut self, shard: ShardId, except: Option<&ChannelKey>) {
-        self.restatements
-            .change_owner(&self.context, shard, except.is_none());
-        for channel in self.channels.of_shard(shard) {
-            if Some(&channel.key) != except {
-                self.change(&channel, |attachment, _| attachment.detach());
-                self.refreshes.remove(&channel);
-            }
-        }
-    }
-
-    /// The owner asks for a restatement. Recent joins at a new owner count as one.
-    pub(super) fn restate(&mut self, shard: ShardId) {
-        let Some(since) = self.restatements.take_rejoin(self.context.now, shard) else {
-            return self.restate_all(shard);
-        };
-        let mut channels = self.channels.of_shard(shard);
-        channels.retain(|channel| {
-            self.channels
-                .get(shard, &channel.key)
-                .and_then(Attachment::asked)
-                .is_some()
-        });
-        self.restatements
-            .begin(&mut self.context, shard, since, channels);
-    }
-
-    /// Joins all channels of a shard again, as a restatement.
-    pub(super) fn restate_all(&mut self, shard: ShardId) {
-        let channels = self.channels.of_shard(shard);
-        for channel in &channels {
-            self.refreshes.push(channel.clone());
-        }
-        let since = self.context.versions.peek();
-        self.restatements
-            .begin(&mut self.context, shard, since, channels);
+    /// Begins to join all channels of a shard again.
+    pub(super) fn begin_pass(&mut self, shard: ShardId, kind: Kind) {
+        self.passes
+            .begin(&mut self.context, self.channels, shard, kind);
     }
 
     /// A link has lost entries. Any channel of that node may have missed something.
     pub(super) fn refresh_node(&mut self, node: &NodeId) {
-        let routes = self
-            .context
-            .owners
-            .iter()
-            .filter(|route| route.owner.id == *node);
-        for channel in routes.flat_map(|route| self.channels.of_shard(route.shard)) {
-            self.refreshes.push(channel);
+        let routes = self.context.owners.iter();
+        for route in routes.filter(|route| route.owner.id == *node) {
+            self.begin_pass(route.shard, Kind::Refresh);
         }
     }
 
-    /// Plans a join, unless the channel has reached this position or has another epoch.
-    pub(super) fn refresh_if_behind(&mut self, channel: ChannelAddress, expected: Position) {
+    /// Asks for everything after the position of a channel.
+    pub(super) fn refresh(&mut self, channel: &ChannelAddress) {
+        self.change_with(Priority::Later, channel, |attachment, _| {
+            attachment.refresh()
+        });
+    }
+
+    /// Refreshes a channel, unless it has reached this position or has another epoch.
+    pub(super) fn refresh_if_behind(&mut self, channel: &ChannelAddress, expected: Position) {
         let attachment = self.channels.get(channel.shard, &channel.key);
         if let Some(position) = attachment.and_then(Attachment::position)
             && position.epoch == expected.epoch
             && position.offset < expected.offset
         {
-            self.refreshes.push(channel);
+            self.refresh(channel);
         }
     }
 
-    /// Sends the joins of the next channels that wait for one.
-    pub(super) fn tick_refreshes(&mut self) {
-        for channel in self.refreshes.take(REFRESH_PER_TICK) {
-            if self.restatements.awaits(&channel) {
-                self.change(&channel, |attachment, _| attachment.restate());
-            } else {
-                self.change(&channel, |attachment, _| attachment.refresh());
+    /// Sends the joins that have room: those that wait, those of passes, and those that state a number
+    /// of subscribers.
+    pub(super) fn send_joins(&mut self, quota: &mut Quota) {
+        self.joins.is_blocked = false;
+        self.joins
+            .send_queued(&mut self.context, self.channels, quota);
+        for shard in self.passes.waiting() {
+            while self
+                .joins
+                .has_room(&self.context.owners[shard].owner.id, Priority::Later)
+                && let Some((channel, visit)) =
+                    self.passes
+                        .next(&mut self.context, self.channels, quota, shard)
+            {
+                let is_pending = self.change_with(Priority::Later, &channel, |attachment, _| {
+                    visit.apply(attachment)
+                });
+                self.passes.visited(&mut self.context, channel, is_pending);
+            }
+        }
+        while let Some(channel) = quota.next(|| self.joins.due_recounts.pop_first()) {
+            let attachment = self.channels.get(channel.shard, &channel.key);
+            if attachment.is_some_and(Attachment::owes_count) {
+                self.refresh(&channel);
             }
         }
     }

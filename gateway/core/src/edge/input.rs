@@ -147,4 +147,6 @@ pub enum Input {
     Message(Message),
     /// Time has passed. Sent about every 20 ms.
     Tick,
+    /// Do the next slice of the work that [is left](super::Edge::has_more).
+    Continue,
 }

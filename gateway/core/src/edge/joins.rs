@@ -1,32 +1,80 @@
-//! Joins that have no answer yet, and channels whose join is still to be sent.
+//! Joins that have no answer yet.
+//!
+//! Each owner has a **window** of joins that are on their way, and answers make room for the next
+//! ones. Joins for which clients wait go first, and have a second window, so they never wait behind
+//! a [pass](super::passes). A join without an answer leaves its window and queues up again, so that a
+//! shard which does not answer delays no other.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
+use proto::id::NodeId;
 use proto::message::{Join, Request};
+use proto::quota::Quota;
+use proto::time::Timestamp;
 
 use super::channels::Channels;
 use super::context::{ChannelAddress, Context, Timer};
 use crate::attachment::Attachment;
-use proto::time::Timestamp;
 
 /// After how long without an answer a join is sent again.
 const RETRY: Duration = Duration::from_secs(1);
+/// Most joins in a window.
+pub(super) const WINDOW: usize = 2_048;
+
+/// The window of a join.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// A client subscribes or resumes, or a publication cannot be delivered.
+    Urgent,
+    Later,
+}
 
 /// The unanswered joins. Each is repeated until its channel no longer waits for it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Joins {
     /// By version.
     pending: HashMap<u64, PendingJoin>,
+    /// By owner, and then by priority.
+    windows: BTreeMap<NodeId, [Window; 2]>,
+    pub(super) window_max: usize,
+    /// Whether a window was full since the queues were last served.
+    pub(super) is_blocked: bool,
     /// Channels whose number of subscribers the owner receives with a join after the next beat.
     pub(super) recounts: BTreeSet<ChannelAddress>,
+    /// Those whose beat has passed.
+    pub(super) due_recounts: BTreeSet<ChannelAddress>,
+}
+
+#[derive(Debug, Default)]
+struct Window {
+    sent: usize,
+    /// The versions of the joins that wait for room. Some may have ended.
+    queue: VecDeque<u64>,
 }
 
 #[derive(Debug)]
 struct PendingJoin {
     channel: ChannelAddress,
-    /// When it is sent again. Timers that expire earlier are outdated.
-    due: Timestamp,
+    priority: Priority,
+    /// The owner in whose window it counts.
+    sent_to: Option<NodeId>,
+    is_repeated: bool,
+    /// When it is sent again. Timers that expire earlier are outdated. `None`: it is in a queue.
+    due: Option<Timestamp>,
+}
+
+impl Default for Joins {
+    fn default() -> Self {
+        Self {
+            pending: HashMap::new(),
+            windows: BTreeMap::new(),
+            window_max: WINDOW,
+            is_blocked: false,
+            recounts: BTreeSet::new(),
+            due_recounts: BTreeSet::new(),
+        }
+    }
 }
 
 impl Joins {
@@ -34,12 +82,13 @@ impl Joins {
         self.pending.get(&version).map(|join| &join.channel)
     }
 
-    /// Sends a join with a new version.
+    /// Sends a join with a new version, or queues it.
     pub(super) fn begin(
         &mut self,
         context: &mut Context<'_>,
         channel: &ChannelAddress,
         attachment: &mut Attachment,
+        priority: Priority,
     ) {
         assert_eq!(
             attachment.asked(),
@@ -50,32 +99,84 @@ impl Joins {
         attachment.set_asked(version);
         let join = PendingJoin {
             channel: channel.clone(),
-            due: context.now,
+            priority,
+            sent_to: None,
+            is_repeated: false,
+            due: None,
         };
         let earlier = self.pending.insert(version, join);
         assert!(earlier.is_none(), "a version is used once");
-        self.send(context, version, attachment, false);
+        let owner = &context.owners[channel.shard].owner.id;
+        if self.has_room(owner, priority) {
+            self.send(context, version, attachment);
+        } else {
+            self.window(owner, priority).queue.push_back(version);
+        }
+    }
+
+    /// Whether another join may be sent to an owner. If not, the next answer serves the queues.
+    pub(super) fn has_room(&mut self, owner: &NodeId, priority: Priority) -> bool {
+        let sent = self
+            .windows
+            .get(owner)
+            .map_or(0, |windows| windows[priority as usize].sent);
+        self.is_blocked |= sent >= self.window_max;
+        sent < self.window_max
     }
 
     /// The timer of a join has expired.
-    pub(super) fn repeat(
-        &mut self,
-        context: &mut Context<'_>,
-        version: u64,
-        channels: &mut Channels,
-    ) {
-        let Some(join) = self
-            .pending
-            .get(&version)
-            .filter(|join| join.due <= context.now)
-        else {
+    pub(super) fn repeat(&mut self, context: &Context<'_>, version: u64) {
+        let Some(join) = self.pending.get_mut(&version) else {
             return;
         };
-        match channels.get_mut(&join.channel) {
-            Some(attachment) if attachment.asked() == Some(version) => {
-                self.send(context, version, attachment, true);
+        if join.due.take_if(|due| *due <= context.now).is_some() {
+            let (owner, priority) = (&context.owners[join.channel.shard].owner.id, join.priority);
+            self.leave_window(version);
+            self.window(owner, priority).queue.push_back(version);
+        }
+    }
+
+    /// Sends the joins that wait, as far as they have room. Those of the later window get at most half
+    /// of its room, because passes need the rest.
+    pub(super) fn send_queued(
+        &mut self,
+        context: &mut Context<'_>,
+        channels: &mut Channels,
+        quota: &mut Quota,
+    ) {
+        self.windows.retain(|_, windows| {
+            windows
+                .iter()
+                .any(|window| window.sent > 0 || !window.queue.is_empty())
+        });
+        let owners = Vec::from_iter(self.windows.keys().cloned());
+        for priority in [Priority::Urgent, Priority::Later] {
+            for owner in &owners {
+                let room = self
+                    .window_max
+                    .saturating_sub(self.window(owner, priority).sent);
+                let mut room = if priority == Priority::Later {
+                    room.div_ceil(2)
+                } else {
+                    room
+                };
+                while room > 0
+                    && let Some(version) =
+                        quota.next(|| self.window(owner, priority).queue.pop_front())
+                {
+                    let channel = self
+                        .channel(version)
+                        .and_then(|channel| channels.get_mut(channel));
+                    match channel.filter(|attachment| attachment.asked() == Some(version)) {
+                        Some(attachment) => {
+                            self.send(context, version, attachment);
+                            room -= 1;
+                        }
+                        None => self.end(version),
+                    }
+                }
+                self.is_blocked |= !self.window(owner, priority).queue.is_empty();
             }
-            _ => self.end(version),
         }
     }
 
@@ -86,13 +187,26 @@ impl Joins {
         version: u64,
         pause: Duration,
     ) {
+        if let Some(due) = self
+            .pending
+            .get_mut(&version)
+            .and_then(|join| join.due.as_mut())
+        {
+            *due = context.now + pause;
+            context.timers.set(*due, Timer::Join(version));
+        }
+    }
+
+    /// The owner has no room for the channel. Its repetitions must not delay other subscribers.
+    pub(super) fn refused(&mut self, version: u64) {
+        self.leave_window(version);
         if let Some(join) = self.pending.get_mut(&version) {
-            join.due = context.now + pause;
-            context.timers.set(join.due, Timer::Join(version));
+            join.priority = Priority::Later;
         }
     }
 
     pub(super) fn end(&mut self, version: u64) {
+        self.leave_window(version);
         self.pending.remove(&version);
     }
 
@@ -103,17 +217,28 @@ impl Joins {
         }
     }
 
-    fn send(
-        &mut self,
-        context: &mut Context<'_>,
-        version: u64,
-        attachment: &mut Attachment,
-        is_repeated: bool,
-    ) {
-        let channel = &self.pending[&version].channel;
+    fn window(&mut self, owner: &NodeId, priority: Priority) -> &mut Window {
+        &mut self.windows.entry(owner.clone()).or_default()[priority as usize]
+    }
+
+    fn leave_window(&mut self, version: u64) {
+        let join = self.pending.get_mut(&version);
+        if let Some((owner, priority)) =
+            join.and_then(|join| Some((join.sent_to.take()?, join.priority)))
+        {
+            self.window(&owner, priority).sent -= 1;
+        }
+    }
+
+    fn send(&mut self, context: &mut Context<'_>, version: u64, attachment: &mut Attachment) {
+        let pending = self
+            .pending
+            .get_mut(&version)
+            .expect("the caller has found it");
+        let (channel, route) = (&pending.channel, &context.owners[pending.channel.shard]);
         let join = Join {
             shard: channel.shard,
-            fence: context.owners[channel.shard].fence,
+            fence: route.fence,
             key: channel.key.clone(),
             count: attachment.subscribers(),
             since: attachment.asked_since(),
@@ -121,46 +246,15 @@ impl Joins {
             is_counted: attachment.counting().is_some(),
         };
         if let Some(counting) = attachment.counting() {
-            counting.state(is_repeated);
+            counting.state(pending.is_repeated);
         }
         if attachment.owes_count() {
             self.recounts.insert(channel.clone());
         }
-        context.send(channel.shard, Request::Join(join));
-        self.repeat_after(context, version, RETRY);
-    }
-}
-
-/// Channels that may have missed something, in the order in which their owners are asked. A
-/// channel that waits already keeps its place, so repeated losses cannot delay it forever.
-#[derive(Debug, Default)]
-pub(super) struct RefreshQueue {
-    /// May also contain channels that have been removed.
-    order: VecDeque<ChannelAddress>,
-    waiting: HashSet<ChannelAddress>,
-}
-
-impl RefreshQueue {
-    pub(super) fn push(&mut self, channel: ChannelAddress) {
-        if self.waiting.insert(channel.clone()) {
-            self.order.push_back(channel);
-        }
-    }
-
-    pub(super) fn remove(&mut self, channel: &ChannelAddress) {
-        self.waiting.remove(channel);
-    }
-
-    /// Takes the channels in the first `places` of the queue.
-    pub(super) fn take(&mut self, places: usize) -> Vec<ChannelAddress> {
-        let first = self.order.drain(..places.min(self.order.len()));
-        let taken = first
-            .filter(|channel| self.waiting.remove(channel))
-            .collect();
-        assert!(
-            self.waiting.len() <= self.order.len(),
-            "each waiting channel has a place"
-        );
-        taken
+        context.send(route.shard, Request::Join(join));
+        (pending.sent_to, pending.is_repeated) = (Some(route.owner.id.clone()), true);
+        let (priority, due) = (pending.priority, *pending.due.insert(context.now + RETRY));
+        context.timers.set(due, Timer::Join(version));
+        self.window(&route.owner.id, priority).sent += 1;
     }
 }

@@ -144,10 +144,10 @@ impl Edge {
         self.nodes.read_shared(now, &mut self.versions, effects);
         for (channel, expected) in self.nodes.done_waiting(now) {
             self.following(now, effects)
-                .refresh_if_behind(channel, expected);
+                .refresh_if_behind(&channel, expected);
         }
         for channel in self.nodes.take_adrift() {
-            self.refreshes.push(channel);
+            self.following(now, effects).refresh(&channel);
         }
     }
 
@@ -174,7 +174,7 @@ impl Edge {
             return false;
         }
         if self.owners.hear(shard, arrival.from, fence) {
-            self.change_owner(now, shard, None, effects);
+            self.change_owner(now, shard, effects);
         }
         if let Body::Echo(echo) = publication.body {
             if echo.is_valid() {
@@ -204,7 +204,7 @@ impl Edge {
             if !incoming.is_some_and(|incoming| {
                 incoming.wait(now, arrival.entry, channel.clone(), position)
             }) {
-                self.refreshes.push(channel);
+                self.following(now, effects).refresh(&channel);
             }
         }
         is_followed

@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::id::{ClusterUuid, Incarnation, NodeRef};
 use proto::message::{
     JoinResult, MissedPublications, NodeBeat, PublishResult, Published, QueryAnswer, Refusal,
-    Replies, Reply, Subscribers,
+    Replies, Reply, Request, Subscribers,
 };
 use proto::position::Position;
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::Timestamp;
 
 use super::context::ChannelAddress;
+use super::continuity::{self, ClusterChange};
 use super::following::Following;
+use super::passes::Kind;
 use super::presence::MemberKey;
 use super::{Edge, Effect};
 use crate::branches;
@@ -38,6 +39,9 @@ enum Knowledge {
 impl Edge {
     pub(super) fn replies(&mut self, now: Timestamp, replies: Replies, effects: &mut Vec<Effect>) {
         let from = &replies.from;
+        if self.continuity.confirms(now, &replies) {
+            return effects.push(Effect::ClusterReplaced(ClusterChange::Restored));
+        }
         if replies.to != self.me.incarnation || self.nodes.hear(now, from).is_none() {
             return;
         }
@@ -91,7 +95,14 @@ impl Edge {
 
     pub(super) fn node_beat(&mut self, now: Timestamp, beat: &NodeBeat, effects: &mut Vec<Effect>) {
         if beat.cluster != self.cluster.uuid {
+            if self.continuity.other_beat(now, beat) {
+                effects.push(Effect::ClusterReplaced(ClusterChange::Founded));
+            }
             return self.stranger(now, Some(&beat.from), beat.cluster, effects);
+        }
+        if self.continuity.beat(now, beat) {
+            let (node, request) = (beat.from.id.clone(), Request::Map { since: 0 });
+            effects.push(Effect::Request { node, request });
         }
         if !self.nodes.hear_ours(now, &beat.from) {
             return;
@@ -120,6 +131,9 @@ impl Edge {
         if update.cluster != self.cluster.uuid || update.sharding != self.owners.sharding() {
             return self.stranger(now, from, update.cluster, effects);
         }
+        if update.since == 0 && update.is_sound() && continuity::contradicts(update, &self.owners) {
+            return effects.push(Effect::ClusterReplaced(ClusterChange::Restored));
+        }
         if update.version <= self.cluster.map_version() {
             return;
         }
@@ -144,18 +158,17 @@ impl Edge {
         }
     }
 
-    /// Sends everything unanswered to the new owner of a shard, and joins all channels there,
-    /// except the one that it has just answered.
+    /// Sends everything unanswered to the new owner of a shard, and begins to join all channels there.
     pub(super) fn change_owner(
         &mut self,
         now: Timestamp,
         shard: ShardId,
-        except: Option<&ChannelKey>,
         effects: &mut Vec<Effect>,
     ) {
         self.uplinks.change_owner(now, &self.owners[shard], effects);
         self.probing.change_owner();
-        self.following(now, effects).rejoin(shard, except);
+        self.following(now, effects).begin_pass(shard, Kind::Rejoin);
+        self.has_new_owner = true;
     }
 
     /// A node has named the owner of a shard.
@@ -168,9 +181,14 @@ impl Edge {
         effects: &mut Vec<Effect>,
     ) -> Knowledge {
         if self.owners.learn(shard, owner, fence) {
-            self.change_owner(now, shard, None, effects);
-            Knowledge::Newer
-        } else if fence < self.owners[shard].fence {
+            self.change_owner(now, shard, effects);
+            return Knowledge::Newer;
+        }
+        let route = &self.owners[shard];
+        if (fence, owner) != (route.fence, &route.owner) && self.continuity.refused(now) {
+            effects.push(route.request(Request::Map { since: 0 }));
+        }
+        if fence < route.fence {
             Knowledge::Older
         } else {
             Knowledge::Same
@@ -232,7 +250,7 @@ impl Edge {
             uplink.answered(sequence, result)
         });
         if fence.is_some_and(|fence| self.owners.hear(shard, from, fence)) {
-            self.change_owner(now, shard, None, effects);
+            self.change_owner(now, shard, effects);
         }
         match settled {
             Some(Settled::Publish(answer)) => self.probing.answer(now, answer, is_skipped, effects),
@@ -326,10 +344,8 @@ impl Edge {
                     return effects.push(Effect::Malformed);
                 }
                 self.joins.end(version);
-                // Before the answer is applied: a new owner detaches its channels, and this
-                // join is one that it has already answered.
                 if self.owners.hear(channel.shard, from, joined.fence) {
-                    self.change_owner(now, channel.shard, Some(&channel.key), effects);
+                    self.change_owner(now, channel.shard, effects);
                 }
                 self.following(now, effects)
                     .joined(&channel, version, joined);
@@ -342,15 +358,17 @@ impl Edge {
                     joins.repeat_after(&mut context, version, SOON);
                 }
             }
-            // The timer sends the join again. For a restatement the join counts as
+            // The timer sends the join again. For a pass the join counts as
             // answered: one channel without room must not delay the others.
             Err(_) => {
                 let Following {
                     mut context,
-                    restatements,
+                    passes,
+                    joins,
                     ..
                 } = self.following(now, effects);
-                restatements.settle(&mut context, &channel, Some(version));
+                joins.refused(version);
+                passes.settle(&mut context, &channel, Some(version));
             }
         }
     }
@@ -370,7 +388,7 @@ impl Edge {
             Ok(answer) if answer.fence() >= self.owners[shard].floor => {
                 let subject = self.queries.end(id).expect("the query is unanswered");
                 if self.owners.hear(shard, from, answer.fence()) {
-                    self.change_owner(now, shard, None, effects);
+                    self.change_owner(now, shard, effects);
                 }
                 self.following(now, effects).queried(id, subject, answer);
             }
@@ -402,10 +420,16 @@ impl Edge {
         let Some(route) = self.owners.get(shard) else {
             return effects.push(Effect::Malformed);
         };
-        if route.fence == fence && !self.restatements.is_running(shard) {
+        if route.fence == fence
+            && self
+                .passes
+                .kind(shard)
+                .is_none_or(|kind| kind == Kind::Refresh)
+        {
             self.uplinks
                 .change(now, route, effects, |_, members| members.restate());
-            self.following(now, effects).restate(shard);
+            self.following(now, effects)
+                .begin_pass(shard, Kind::Restatement);
         }
     }
 
@@ -433,7 +457,8 @@ impl Edge {
         }
         for shard in (0..self.shards()).map(ShardId) {
             if self.channels.digest(shard).count > 0 {
-                self.following(now, effects).restate_all(shard);
+                self.following(now, effects)
+                    .begin_pass(shard, Kind::Restatement);
             }
         }
         effects.extend(self.inspections.requests());

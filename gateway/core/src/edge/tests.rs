@@ -22,7 +22,7 @@ use proto::time::UnixTime;
 use proto::id::{Incarnation, NodeRef};
 use proto::message::{GatewayBeat, QueryAnswer, QueryKind, Request};
 
-use super::following::REFRESH_PER_TICK;
+use super::joins::WINDOW;
 use super::*;
 use crate::deliveries::Deliveries;
 use crate::step::{FollowId, Place};
@@ -30,6 +30,7 @@ use crate::workers::WorkerId;
 
 mod asking;
 mod cluster;
+mod continuity;
 mod counting;
 mod crowd;
 mod format;
@@ -41,6 +42,7 @@ mod probing;
 mod restating;
 mod shared;
 mod subscribers;
+mod windows;
 
 const FENCE: Fence = Fence(1);
 const W: WorkerId = WorkerId(0);

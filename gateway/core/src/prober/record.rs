@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use proto::error::ErrorCode;
 use proto::id::NodeId;
@@ -73,6 +74,8 @@ pub struct Record {
     pub(super) returned: BTreeMap<NodeId, Timestamp>,
     /// The owners whose probes keep failing.
     pub failing: BTreeMap<NodeId, Cause>,
+    /// The owners whose probes take much longer than those of another one, with their time.
+    pub slow: BTreeMap<NodeId, Duration>,
     /// See [`Evidence::map_version`].
     pub(super) map_version: u64,
 }

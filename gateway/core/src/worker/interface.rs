@@ -11,6 +11,7 @@ use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::message::Read;
 use proto::namespace::Namespaces;
 use proto::outcome::Outcome;
+use proto::position::GapReason;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
@@ -204,8 +205,8 @@ pub enum Count {
         /// Whether it had missed publications.
         missed: bool,
     },
-    /// A client resumed a channel with a gap. Contains the label of the metric.
-    ResumedWithGap(&'static str),
+    /// A client resumed a channel with a gap.
+    ResumedWithGap(ChannelKey, GapReason),
     /// Deliveries in a channel of this app.
     Delivered(AppId, Counts),
     /// A publication has reached all its recipients.

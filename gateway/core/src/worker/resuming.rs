@@ -194,7 +194,7 @@ impl<S: io::Write> Delivery<'_, S> {
         let mut counts = Counts::default();
         for subscriber in subscribers {
             self.clients
-                .count(Count::ResumedWithGap(gap.reason.as_str()));
+                .count(Count::ResumedWithGap(key.clone(), gap.reason));
             // The acknowledgement of a stream moves the client's cursor. The gap must come before
             // it: if the connection broke between the two, the client would never learn of the
             // gap. On a WebSocket the acknowledgement itself reports it.

@@ -21,6 +21,8 @@
 
 pub mod bus;
 pub mod judge;
+pub mod pairs;
+mod probation;
 pub mod stalls;
 pub mod sync_time;
 

@@ -4,6 +4,9 @@
 //! it is sent. With slow disks, each election would be replaced by the next one before its votes
 //! arrive. Longer timeouts would slow down every failover. So the timeouts stay, and elections
 //! are held back only while there is a sign that waiting helps. A dead node gives no such sign.
+//!
+//! The same holds for a voter that is far from the others. It receives one append per round trip,
+//! and would depose each leader before that leader's first message arrives.
 
 use std::time::Duration;
 
@@ -18,6 +21,8 @@ const LEADER_SILENCE: Duration = Duration::from_millis(400);
 const BUSY_LASTS: Duration = Duration::from_millis(300);
 /// Longest wait of the first attempt for other voters, in addition to the time for syncs.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// A round trip up to this holds no election back.
+const NEAR: Duration = Duration::from_millis(100);
 /// How often the patience doubles.
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -74,18 +79,20 @@ impl Elections {
         }
     }
 
-    /// Whether Raft may start an election when its own timeout has passed.
-    pub fn may_start(&self, now: Timestamp, disk: &SyncTimes) -> bool {
+    /// Whether Raft may start an election when its own timeout has passed. `round_trip` is that to a
+    /// majority of the voters.
+    pub fn may_start(&self, now: Timestamp, disk: &SyncTimes, round_trip: Duration) -> bool {
+        let far = 3 * round_trip.saturating_sub(NEAR);
         let is_within = |at: Option<Timestamp>, time| at.is_some_and(|at| now.since(at) < time);
         let patience = PATIENCE * (1 << self.failed_waits) + disk.allowance(now, 3);
         let waits_for_voter = self.attempt.is_some_and(|attempt| {
             let has_reason =
                 attempt.has_shorter_log || is_within(attempt.voter_busy_at, BUSY_LASTS);
-            has_reason && now.since(attempt.began) < patience
+            now.since(attempt.began) < if has_reason { patience + far } else { far }
         });
         // The timeout of Raft runs on during a write, and the other nodes have to write too.
         let has_written = disk.has_written_within(now, 2);
-        !is_within(self.leader_seen_at, LEADER_SILENCE) && !has_written && !waits_for_voter
+        !is_within(self.leader_seen_at, LEADER_SILENCE + far) && !has_written && !waits_for_voter
     }
 }
 
@@ -100,7 +107,7 @@ mod tests {
             if is_busy {
                 elections.voter_is_busy(Timestamp(*now));
             }
-            elections.may_start(Timestamp(*now), disk)
+            elections.may_start(Timestamp(*now), disk, NEAR)
         };
         (from..from + 60_000).find(may_start).unwrap()
     }
@@ -114,11 +121,23 @@ mod tests {
     }
 
     #[test]
+    fn a_far_voter_waits_for_more_than_two_round_trips() {
+        let (mut elections, disk) = (Elections::default(), synced(0, 1));
+        let starts = |elections: &Elections, ms| {
+            elections.may_start(Timestamp(ms), &disk, Duration::from_millis(700))
+        };
+        elections.leader_seen(Timestamp(1_000));
+        assert!(!starts(&elections, 3_199) && starts(&elections, 3_200));
+        elections.begin_attempt(Timestamp(3_200));
+        assert!(!starts(&elections, 4_999) && starts(&elections, 5_000));
+    }
+
+    #[test]
     fn no_election_starts_during_a_write_or_for_two_syncs_after_it() {
         let (mut elections, mut disk) = (Elections::default(), synced(0, 1_000));
         assert_eq!(next_start(&mut elections, &disk, 1_000, false), 3_000);
         disk.begin_write(Timestamp(5_000));
-        assert!(!elections.may_start(Timestamp(60_000), &disk));
+        assert!(!elections.may_start(Timestamp(60_000), &disk, NEAR));
     }
 
     #[test]

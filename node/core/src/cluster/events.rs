@@ -129,7 +129,8 @@ fn kind(after: &Cluster, had: Option<&Row>, has: &Row) -> EventKind {
     };
     // Only a planned move begins with a standby.
     let began_with_one = has.version == has.fence.0 && !has.standbys.is_empty();
-    let is_planned = began_with_one || after.gives_away(&had.owner);
+    let is_planned = began_with_one
+        || after.gives_away(&had.owner) && after.stalled().all(|node| node != had.owner);
     match has.promoted {
         false => EventKind::StateLost,
         true if had.owner.id == has.owner.id => EventKind::Restored,

@@ -12,7 +12,7 @@ use proto::id::{GatewayRef, NodeId, NodeRef};
 use proto::time::Timestamp;
 
 use super::destinations::Placement;
-use super::detection::Unavailable;
+use super::detection::{Cause, Unavailable};
 use super::lease::LeaseTable;
 use super::observations::Observations;
 use super::periods::Periods;
@@ -27,11 +27,12 @@ use super::{Assignment, Cluster, Command, RaftId};
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The steps of a round, the most urgent first.
-const STEPS: [Step; 9] = [
+const STEPS: [Step; 10] = [
     Leadership::replace_owners,
     Leadership::declare_gateways_dead,
     Leadership::record_buses,
-    Leadership::record_disks,
+    Leadership::record_stalls,
+    Leadership::relieve_owners,
     Leadership::move_shards,
     Leadership::cancel_moves,
     Leadership::exchange_shards,
@@ -74,7 +75,7 @@ pub struct View<'a> {
 /// A decision of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Standbys become the owners, because these are dead or unreachable.
+    /// Standbys become the owners, because these are dead, unreachable or stalled.
     Promote(Vec<Assignment>),
     /// Shards begin without state.
     StartEmpty(Vec<Assignment>),
@@ -82,8 +83,8 @@ pub enum Decision {
     GatewaysGone(Vec<GatewayRef>),
     /// A node has lost the bus (`false`), or has it again.
     Bus(NodeRef, bool),
-    /// The disk of a node is stalled (`true`), or usable again.
-    Disk(NodeRef, bool),
+    /// A node is stalled (`true`), or has recovered.
+    Stall(NodeRef, bool),
     /// Planned moves are complete.
     Move(Vec<Assignment>),
     /// Moves of single shards cannot be completed.
@@ -118,7 +119,7 @@ impl Decision {
             Self::Promote(all) | Self::StartEmpty(all) | Self::Move(all) => Command::Assign(all),
             Self::GatewaysGone(gateways) => Command::GatewaysGone(gateways),
             Self::Bus(node, hears) => Command::Bus { node, hears },
-            Self::Disk(node, is_stalled) => Command::Disk { node, is_stalled },
+            Self::Stall(node, is_stalled) => Command::Disk { node, is_stalled },
             Self::CancelMoves(placements) => Command::place(placements).in_format(format),
             Self::Exchange(placements) => Command::place(placements).in_format(format),
             Self::RemoveMember(node) => Command::Remove(node),
@@ -268,6 +269,18 @@ impl Leadership {
         ) = (context.now, context.view);
         self.grant_again(status, context.leases);
         let mut out = context.out();
+        let beats = &context.observations.beats;
+        let is_planned = |node: &NodeRef| {
+            let drains = cluster
+                .members()
+                .get(&node.id)
+                .is_some_and(|member| member.drains);
+            drains || beats.cause(cluster, node) == Cause::Farewell
+        };
+        context
+            .observations
+            .stalls
+            .count_failures(now, &out, is_planned);
         out.unreachable.extend(excluded(context.view));
 
         let mut apps = cluster.catalog.entries.values();
@@ -326,15 +339,28 @@ impl Leadership {
             .collect()
     }
 
-    fn record_disks(&mut self, context: &mut Context<'_>) -> Vec<Decision> {
+    fn record_stalls(&mut self, context: &mut Context<'_>) -> Vec<Decision> {
         let changes = context
             .observations
             .stalls
             .changes(context.now, context.view.cluster);
         changes
             .into_iter()
-            .map(|(node, is_stalled)| Decision::Disk(node, is_stalled))
+            .map(|(node, is_stalled)| Decision::Stall(node, is_stalled))
             .collect()
+    }
+
+    /// Promotes the standbys of stalled owners that cannot complete planned moves.
+    fn relieve_owners(&mut self, context: &mut Context<'_>) -> Vec<Decision> {
+        let cluster = context.view.cluster;
+        let stuck = context.observations.stalls.stuck(context.now, cluster);
+        if stuck.is_empty() {
+            return Vec::new();
+        }
+        unless_empty(
+            placement::relief(cluster, &stuck, &context.out()),
+            Decision::Promote,
+        )
     }
 
     /// Completes planned moves whose next owners are ready.

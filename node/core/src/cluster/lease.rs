@@ -23,7 +23,7 @@ use proto::time::Timestamp;
 
 pub use pair::{
     PAIR_BEAT, PAIR_BEAT_IDLE, PAIR_LEASE, PAIR_LEASE_AT_STANDBY, PAIR_LOST, PairLease,
-    may_serve_from,
+    ROUND_TRIP_MAX, may_serve_from,
 };
 pub use table::{Grant, LeaseTable, NODE_LEASE_AT_LEADER, ROUND_PACE};
 

@@ -12,7 +12,7 @@ use super::gateways::Silence;
 use super::periods::Periods;
 use super::placement::Exchanges;
 use super::raft_status::RaftStatus;
-use super::{Cluster, RaftId};
+use super::{Cluster, Member, RaftId};
 
 /// The beats and reports of all nodes.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Observations {
     me: RaftId,
     /// The last beat of each node.
     pub beats: Beats,
-    /// The disks, according to the beats.
+    /// The health of each node, according to the beats.
     pub stalls: Stalls,
     /// The work of the shards.
     pub exchanges: Exchanges,
@@ -46,7 +46,9 @@ impl Observations {
         self.beats
             .observe_vote(now, status.voters.contains(&self.me));
         self.beats.observe(now, cluster);
+        self.stalls.observe(now, cluster);
         self.exchanges.observe(now, cluster);
+        self.gateways.observe(now, cluster);
     }
 
     /// Records a node's report about the bus and about silent gateways.
@@ -55,12 +57,32 @@ impl Observations {
         self.gateways.report(now, node, silence);
     }
 
-    /// Whether this node leads without receiving anything from a majority of the voters.
+    /// Whether this node leads without receiving anything from a majority of the voters, or far
+    /// from such a majority.
     pub fn is_isolated(&self, now: Timestamp, cluster: &Cluster, status: &RaftStatus) -> bool {
         status.leads
-            && !self
+            && (!self
                 .beats
                 .receives_from_majority(now, cluster, self.me, &status.voters)
+                || self.is_far(now, cluster, status))
+    }
+
+    fn is_far(&self, now: Timestamp, cluster: &Cluster, status: &RaftStatus) -> bool {
+        let voters = cluster
+            .members()
+            .values()
+            .filter(|member| status.voters.contains(&member.registration.raft_id));
+        let is_me = |member: &Member| member.registration.raft_id == self.me;
+        let could_elect = |member: &&Member| {
+            let node = member.node();
+            !member.is_stalled
+                && !self.stalls.is_far(&node)
+                && !self.beats.is_dead(now, cluster, &node)
+        };
+        voters
+            .clone()
+            .any(|member| is_me(member) && self.stalls.is_far(&member.node()))
+            && 2 * voters.filter(could_elect).count() > status.voters.len()
     }
 
     /// The nodes that do not serve, as seen by this node, which has led since this time.

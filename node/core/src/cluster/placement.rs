@@ -162,6 +162,23 @@ pub fn plan(cluster: &Cluster, seen: &LeaderView<'_>) -> Plan {
     plan
 }
 
+/// The promotions that take shards from these living owners, as far as other nodes can serve them.
+pub fn relief(cluster: &Cluster, owners: &BTreeSet<NodeRef>, out: &Unavailable) -> Vec<Assignment> {
+    let is_able =
+        |node: &&NodeRef| cluster.may_hold(node) && !cluster.gives_away(node) && !out.has(node);
+    let promotion = |(shard, row): (ShardId, Option<&Row>)| {
+        let row = row.filter(|row| owners.contains(&row.owner))?;
+        Some(Assignment {
+            shard,
+            owner: row.in_sync().find(is_able)?.clone(),
+            under: Some(row.fence),
+            version: Some(row.version),
+            how: AssignmentKind::Promote { keep: None },
+        })
+    };
+    shards(cluster).filter_map(promotion).collect()
+}
+
 /// Finds a new owner for a shard whose owner is out.
 fn replace(
     cluster: &Cluster,
@@ -273,11 +290,7 @@ fn eligible(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> impl Iterator<Ite
 
 /// A member as a possible owner. A witness cannot own shards.
 fn owner(member: &Member) -> Option<NodeRef> {
-    let registration = &member.registration;
-    (!registration.witness).then(|| NodeRef {
-        id: registration.name.clone(),
-        incarnation: member.incarnation,
-    })
+    (!member.registration.witness).then(|| member.node())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proto::format::Format;
 use proto::id::{ClusterUuid, Incarnation, NodeId, NodeRef};
 use proto::namespace::Namespaces;
+use proto::quota::Quota;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
 
@@ -130,7 +131,7 @@ impl Recovery {
                 known.shard.replay(then, record);
             }
             // At once, so that a start never holds more than the process before it.
-            known.shard.age(now);
+            known.shard.age(now, true, &mut Quota(usize::MAX));
         }
         Ok(())
     }

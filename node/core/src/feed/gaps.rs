@@ -78,6 +78,23 @@ impl Gaps {
         self.owed.contains_key(name)
     }
 
+    /// Returns whether a channel has yet to be subscribed on this connection, and counts that as begun.
+    pub(super) fn resubscribe(
+        &mut self,
+        now: Timestamp,
+        name: &str,
+        channel: &mut Channel,
+        connection: u64,
+    ) -> bool {
+        let is_behind = std::mem::replace(&mut channel.connection, connection) < connection;
+        // The first connection replaces none.
+        if is_behind && connection > 1 {
+            channel.coverage.asked_at = Some(now);
+            self.owed.insert(name.into(), Cause::Connection);
+        }
+        is_behind
+    }
+
     pub(super) fn forget(&mut self, name: &str) {
         self.owed.remove(name);
     }
@@ -129,7 +146,11 @@ impl Feed {
     /// Whether the held messages of a stopped channel directly follow those that its shard has.
     pub(super) fn holds_continuation(&self, name: &str) -> bool {
         let channel = self.channels.get(name);
-        channel.is_some_and(|it| !it.coverage.is_taken && self.released.contains(&it.shard))
+        channel.is_some_and(|it| {
+            it.connection == self.connection
+                && !it.coverage.is_taken
+                && self.released.contains(&it.shard)
+        })
     }
 
     /// The shard is back at this node, which has not stopped listening. If the channel cannot continue,
@@ -169,18 +190,6 @@ impl Feed {
         }
     }
 
-    /// A connection to the source has begun or ended.
-    pub(super) fn lose_subscriptions(&mut self, now: Timestamp) {
-        self.gaps.subscribing.clear();
-        // The first connection replaces none.
-        if self.refreshed_at.is_some() {
-            for (name, channel) in &mut self.channels {
-                channel.coverage.asked_at = Some(now);
-                self.gaps.owed.insert(name.clone(), Cause::Connection);
-            }
-        }
-    }
-
     /// The source has performed the last work.
     pub(super) fn confirm_subscriptions(&mut self, now: Timestamp, fed: &mut Vec<FeedItem>) {
         for name in take(&mut self.gaps.subscribing) {
@@ -198,6 +207,7 @@ impl Feed {
     /// Announces the gap that a channel owes, if this node serves the channel and listens.
     pub(super) fn announce(&mut self, name: &str, fed: &mut Vec<FeedItem>) {
         if let Some(channel) = self.channels.get_mut(name)
+            && channel.connection == self.connection
             && channel.coverage.asked_at.is_none()
             && channel.before_claim.is_none()
             && !self.leaving.contains_key(name)

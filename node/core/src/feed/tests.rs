@@ -191,3 +191,27 @@ fn keys_are_set_again_in_time_but_not_for_system_channels() {
         );
     }
 }
+
+#[test]
+fn a_new_connection_subscribes_many_channels_in_slices() {
+    let (mut feed, count) = (Feed::new(1, SOURCE), 3 * VISITS_MAX + 5);
+    run(&mut feed, (0..count).map(|name| demand(&name.to_string())));
+    // The keys that the demands have collected.
+    feed.work(NOW);
+    run(&mut feed, [Input::Claimed(0)]);
+    for gaps in [0, count] {
+        let mut fed = run(&mut feed, [Input::Connected]);
+        let (mut subscribed, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        for _ in 0..4 {
+            let work = feed.work(NOW);
+            assert!(work.subscribe.len().max(work.keys.len()) <= VISITS_MAX);
+            subscribed.extend(work.subscribe);
+            keys.extend(work.keys);
+            fed.extend(run(&mut feed, [Input::Claimed(0), Input::Worked]));
+        }
+        assert_eq!(
+            (subscribed.len(), keys.len(), fed.len()),
+            (count, count, gaps)
+        );
+    }
+}

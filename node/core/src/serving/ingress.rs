@@ -7,6 +7,7 @@ use proto::id::{ClusterUuid, GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::inspection::Question;
 use proto::message::{GatewayBeat, NodeBeat, Reply, Request, Requests, ShardCounts};
 use proto::namespace::Namespaces;
+use proto::payload::PayloadLimit;
 use proto::shard::{ShardId, ShardMap};
 use proto::time::Timestamp;
 
@@ -28,6 +29,8 @@ pub enum Input {
     Deliveries(GatewayDeliveries),
     /// The beat of a node, which may be this one.
     NodeBeat(NodeBeat),
+    /// The size of messages that the bus takes.
+    PayloadLimit(PayloadLimit),
     /// Half a second has passed.
     Tick,
 }
@@ -63,6 +66,7 @@ pub enum Effect {
 pub struct Ingress {
     namespaces: Arc<Namespaces>,
     workers: usize,
+    limit: PayloadLimit,
     /// The gateways.
     pub gateways: Gateways,
     /// The other nodes.
@@ -80,6 +84,7 @@ impl Ingress {
             live_gateways: Arc::default(),
             namespaces,
             workers,
+            limit: PayloadLimit::default(),
         }
     }
 
@@ -103,6 +108,11 @@ impl Ingress {
             Input::GatewayBeat(beat) => self.gateway_beat(now, map, beat, effects),
             Input::NodeBeat(beat) => self.node_beat(now, map, &beat, effects),
             Input::Deliveries(report) => self.deliveries(map, report, effects),
+            Input::PayloadLimit(limit) => {
+                if std::mem::replace(&mut self.limit, limit) != limit {
+                    self.send_to_all(|| shards::Input::PayloadLimit(limit), effects);
+                }
+            }
             Input::Tick => self.tick(now, effects),
         }
     }

@@ -27,11 +27,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::codec::{self, PAYLOAD_BYTES_MAX};
+use proto::codec;
 use proto::format::Format;
 use proto::id::{GatewayId, GatewayRef, Incarnation, NodeRef};
 use proto::link;
 use proto::message::{Entry, LinkKind, Message, NodeBeat, ReadShared, Repair, Replies, Reply};
+use proto::payload::PayloadLimit;
 use proto::probe;
 use proto::shard::{MapUpdate, ShardMap};
 use proto::subject::Address;
@@ -82,6 +83,7 @@ pub struct Outbound {
     from: NodeRef,
     namespaces: u64,
     format: Format,
+    limit: PayloadLimit,
     map: Arc<ShardMap>,
     gone: Arc<Gone>,
     peers: BTreeMap<GatewayId, Peer>,
@@ -148,6 +150,7 @@ impl Outbound {
         Self {
             namespaces,
             format: Format::One,
+            limit: PayloadLimit::default(),
             map,
             gone: Arc::default(),
             peers: BTreeMap::new(),
@@ -169,6 +172,16 @@ impl Outbound {
     /// Sets the format of all further messages.
     pub fn set_format(&mut self, format: Format) {
         (self.format, self.shared.format) = (format, format);
+    }
+
+    /// Sets the size of all further messages.
+    pub fn set_payload_limit(&mut self, limit: PayloadLimit) {
+        if std::mem::replace(&mut self.limit, limit) != limit {
+            self.shared.set_payload_limit(limit);
+            self.peers
+                .values_mut()
+                .for_each(|peer| peer.link.limit = limit);
+        }
     }
 
     /// Limits the direct rings to an eighth of a memory budget, and the shared ring to a sixteenth.
@@ -506,7 +519,7 @@ impl Outbound {
                 Some((incarnation, next)) if incarnation == to.incarnation => next,
                 _ => self.floor,
             };
-            let peer = Peer {
+            let mut peer = Peer {
                 link: link::Sender::continuing(self.from.clone(), to.incarnation, next, now),
                 sent: Numbering(next),
                 replies: Vec::new(),
@@ -515,6 +528,7 @@ impl Outbound {
                 reading_version: 0,
                 reads_shared: false,
             };
+            peer.link.limit = self.limit;
             self.peers.insert(to.id.clone(), peer);
             self.count_direct_only();
         }
@@ -572,7 +586,7 @@ impl Outbound {
         let Message::Replies(Replies { mut replies, .. }) = message else {
             return;
         };
-        if bytes.len() > PAYLOAD_BYTES_MAX && replies.len() > 1 {
+        if bytes.len() > self.limit.message() && replies.len() > 1 {
             let rest = replies.split_off(replies.len() / 2);
             self.reply(id, to, replies, parcels);
             self.reply(id, to, rest, parcels);

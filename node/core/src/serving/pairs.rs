@@ -7,10 +7,12 @@
 //! So clocks of different machines are never compared, and a slow echo only shortens
 //! the lease. A batch is sent at least every 50 ms, or every 100 ms by an idle node.
 //!
-//! Changes that are queued together are split into batches of bounded size. After a new
-//! connection, everything unconfirmed of all shards is queued at once.
+//! Changes leave in batches of bounded size, as fast as the standby echoes them (`flow`). After a
+//! new connection, everything unconfirmed of all shards is queued at once.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod flow;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proto::id::NodeRef;
@@ -18,14 +20,13 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use self::flow::Flow;
 use crate::budget::Refused;
+use crate::cluster::Cluster;
 use crate::cluster::lease::{PAIR_BEAT, PAIR_BEAT_IDLE, PairLease};
 use crate::shard::record::Changes;
 use crate::wire;
 
-/// The approximate limit for the records of a batch, in bytes, unless a single part is
-/// larger. The limit of a frame is many times higher.
-const BATCH_BYTES: usize = 1_024 * 1_024;
 /// A beat may leave this much too early. Otherwise a late tick would delay the next beat by a
 /// whole tick.
 const JITTER: Duration = Duration::from_millis(5);
@@ -115,12 +116,14 @@ pub enum Effect {
 pub struct Pairs {
     me: NodeRef,
     pairs: BTreeMap<NodeRef, Pair>,
+    /// Whether the cluster has agreed that this node is stalled.
+    is_stalled: bool,
 }
 
 #[derive(Debug)]
 struct Pair {
     is_open: bool,
-    parts: Vec<Changes>,
+    flow: Flow,
     lease: PairLease,
     sent_at: Option<Timestamp>,
     refused_apps: Refused,
@@ -132,6 +135,7 @@ impl Pairs {
         Self {
             me,
             pairs: BTreeMap::new(),
+            is_stalled: false,
         }
     }
 
@@ -143,13 +147,13 @@ impl Pairs {
         }
         // Without a connection, the shard sends the changes again when there is one.
         if pair.is_open {
-            pair.parts.push(part);
+            pair.flow.push(now, part);
         }
     }
 
-    /// Sends the queued changes.
+    /// Sends the queued changes, as far as their standbys have room.
     pub fn flush(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
-        self.send(now, |pair| !pair.parts.is_empty(), effects);
+        self.send(now, |_| false, effects);
     }
 
     /// Time has passed: standbys that were sent nothing recently get an empty batch.
@@ -158,15 +162,14 @@ impl Pairs {
             pair.sent_at
                 .is_none_or(|at| now.since(at) + JITTER >= PAIR_BEAT)
         };
-        self.send(now, |pair| !pair.parts.is_empty() || is_due(pair), effects);
+        self.send(now, is_due, effects);
     }
 
     /// Replaces [`tick`](Self::tick) at a node without traffic, every [`PAIR_BEAT_IDLE`]: all
     /// standbys get a batch.
     pub fn tick_idle(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         for pair in self.pairs.values_mut() {
-            pair.lease
-                .set_idle(pair.parts.iter().all(Changes::are_probes));
+            pair.lease.set_idle(pair.flow.has_only_probes());
         }
         self.send(now, |_| true, effects);
     }
@@ -189,17 +192,26 @@ impl Pairs {
         self.pairs.keys()
     }
 
-    /// Sets the members of the cluster. Other incarnations are no standbys any more.
-    pub fn members(&mut self, members: &BTreeSet<NodeRef>, effects: &mut Vec<Effect>) {
-        let ended = self.pairs.extract_if(.., |node, _| !members.contains(node));
+    /// Takes the members of the cluster. Other incarnations are no standbys any more. Stalled
+    /// members get beats, so that the leader learns when they have recovered.
+    pub fn follow(&mut self, now: Timestamp, cluster: &Cluster, effects: &mut Vec<Effect>) {
+        let ended = self
+            .pairs
+            .extract_if(.., |node, _| !cluster.is_current(node));
         effects.extend(ended.map(|(node, _)| Effect::Ended(node)));
+        self.is_stalled = cluster.stalled().any(|node| node == self.me);
+        for node in cluster.stalled() {
+            if node != self.me && cluster.may_hold(&node) && cluster.may_hold(&self.me) {
+                self.pairs.entry(node).or_insert_with(|| Pair::new(now));
+            }
+        }
     }
 
     /// There is a new connection to a standby.
     pub fn opened(&mut self, now: Timestamp, to: &NodeRef, effects: &mut Vec<Effect>) {
         if let Some(pair) = self.pairs.get_mut(to) {
             pair.is_open = true;
-            pair.parts.clear();
+            pair.flow = Flow::default();
             pair.sent_at = None;
             pair.lease.reopened(now);
             effects.push(Effect::Reopened(to.clone()));
@@ -210,7 +222,7 @@ impl Pairs {
     pub fn closed(&mut self, to: &NodeRef) {
         if let Some(pair) = self.pairs.get_mut(to) {
             pair.is_open = false;
-            pair.parts.clear();
+            pair.flow = Flow::default();
         }
     }
 
@@ -225,11 +237,14 @@ impl Pairs {
         let from = &echo.from;
         let refused = echo.refused.into_iter();
         effects.extend(refused.map(|(shard, fence)| Effect::Refused(from.clone(), shard, fence)));
-        pair.lease.echo(now, Timestamp(echo.sent_at));
         // An echo without a time has waited for the disk, so it is out of date.
-        if echo.sent_at > 0 && echo.refused_apps != pair.refused_apps {
-            pair.refused_apps = echo.refused_apps.clone();
-            effects.push(Effect::RefusedApps(from.clone(), echo.refused_apps));
+        if echo.sent_at > 0 {
+            pair.lease.echo(now, Timestamp(echo.sent_at));
+            pair.flow.echo(now, Timestamp(echo.sent_at));
+            if echo.refused_apps != pair.refused_apps {
+                pair.refused_apps = echo.refused_apps.clone();
+                effects.push(Effect::RefusedApps(from.clone(), echo.refused_apps));
+            }
         }
         let lost = echo.lost.into_iter();
         effects.extend(lost.map(|(shard, fence)| Effect::Lost(from.clone(), shard, fence)));
@@ -239,57 +254,43 @@ impl Pairs {
 
     /// The leases that standbys have given to this node.
     pub fn leases(&self) -> BTreeMap<NodeRef, PairLease> {
-        let lease = |(node, pair): (&NodeRef, &Pair)| (node.clone(), pair.lease);
+        let lease = |(node, pair): (&NodeRef, &Pair)| {
+            let mut lease = pair.lease;
+            (lease.round_trip, lease.queued_at) = (pair.flow.round_trip(), pair.flow.queued_at());
+            lease.keep_slow(self.is_stalled);
+            (node.clone(), lease)
+        };
         self.pairs.iter().map(lease).collect()
     }
 
-    fn send(&mut self, now: Timestamp, is_due: impl Fn(&Pair) -> bool, effects: &mut Vec<Effect>) {
-        for (to, pair) in &mut self.pairs {
-            if pair.is_open && is_due(pair) {
+    /// Sends the records for which there is room, or else a beat if one is due.
+    fn send(
+        &mut self,
+        now: Timestamp,
+        needs_beat: impl Fn(&Pair) -> bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        for (to, pair) in self.pairs.iter_mut().filter(|(_, pair)| pair.is_open) {
+            let mut is_due = pair.flow.is_due() || needs_beat(pair);
+            while is_due {
                 pair.sent_at = Some(now);
-                let mut rest = std::mem::take(&mut pair.parts);
-                loop {
-                    let mut parts = rest;
-                    rest = parts.split_off(parts_in_batch(&parts));
-                    assert!(
-                        rest.is_empty() || !parts.is_empty(),
-                        "a batch takes no part"
-                    );
-                    effects.push(Effect::Send(Batch {
-                        from: self.me.clone(),
-                        to: to.clone(),
-                        sent_at: now.0,
-                        parts,
-                    }));
-                    if rest.is_empty() {
-                        break;
-                    }
-                }
+                effects.push(Effect::Send(Batch {
+                    from: self.me.clone(),
+                    to: to.clone(),
+                    sent_at: now.0,
+                    parts: pair.flow.take(now),
+                }));
+                is_due = pair.flow.is_due();
             }
         }
     }
-}
-
-/// How many parts fit into one batch: at least one, if there are any.
-fn parts_in_batch(parts: &[Changes]) -> usize {
-    let mut bytes = 0;
-    let fits = |part: &&Changes| {
-        let before = bytes;
-        bytes += part
-            .records
-            .iter()
-            .map(|record| record.bytes())
-            .sum::<usize>();
-        before == 0 || bytes <= BATCH_BYTES
-    };
-    parts.iter().take_while(fits).count()
 }
 
 impl Pair {
     fn new(now: Timestamp) -> Self {
         Self {
             is_open: false,
-            parts: Vec::new(),
+            flow: Flow::default(),
             lease: PairLease::new(now),
             sent_at: None,
             refused_apps: Refused::None,
@@ -324,23 +325,16 @@ mod tests {
         }
     }
 
-    /// The shards in each batch that goes out when these are pushed.
-    fn batches(parts: Vec<Changes>) -> Vec<Vec<u16>> {
-        let (now, to) = (Timestamp(1_000), node("standby"));
-        let mut pairs = Pairs::new(node("owner"));
-        let mut effects = Vec::new();
-        pairs.push(now, to.clone(), part(0, 0));
-        pairs.opened(now, &to, &mut effects);
-        for part in parts {
-            pairs.push(now, to.clone(), part);
+    fn echo_of(sent_at: u64) -> Echo {
+        Echo {
+            from: node("standby"),
+            to: node("owner"),
+            sent_at,
+            refused: Vec::new(),
+            confirmed: Vec::new(),
+            lost: Vec::new(),
+            refused_apps: Refused::None,
         }
-        effects.clear();
-        pairs.tick(now, &mut effects);
-        let shards = |effect: &Effect| match effect {
-            Effect::Send(batch) => batch.parts.iter().map(|part| part.shard.0).collect(),
-            other => panic!("not sent: {other:?}"),
-        };
-        effects.iter().map(shards).collect()
     }
 
     /// A pair whose idle beat at 1,000 ms was echoed.
@@ -351,16 +345,7 @@ mod tests {
         pairs.opened(now, &to, &mut effects);
         pairs.tick_idle(now, &mut effects);
         assert!(!pairs.are_all_echoed() && pairs.is_any_late(now));
-        let echo = Echo {
-            from: to,
-            to: node("owner"),
-            sent_at: now.0,
-            refused: Vec::new(),
-            confirmed: Vec::new(),
-            lost: Vec::new(),
-            refused_apps: Refused::None,
-        };
-        pairs.echo(now, echo, &mut effects);
+        pairs.echo(now, echo_of(now.0), &mut effects);
         assert!(pairs.are_all_echoed());
         pairs
     }
@@ -378,22 +363,53 @@ mod tests {
         let mut pairs = idle_pair();
         let is_lost = |pairs: &Pairs, ms| pairs.leases()[&node("standby")].is_lost(Timestamp(ms));
         assert!(!is_lost(&pairs, 1_449) && is_lost(&pairs, 1_450));
-        pairs.push(Timestamp(1_200), node("standby"), part(0, BATCH_BYTES));
+        pairs.push(Timestamp(1_200), node("standby"), part(0, 1_000));
         assert!(!is_lost(&pairs, 1_399) && is_lost(&pairs, 1_400));
     }
 
+    /// Sends 64 MiB at once over a path with this round trip and these bytes per millisecond.
+    /// Returns the milliseconds that it takes, and those without a lease.
+    fn transfer(round_trip: u64, bytes_per_ms: usize) -> (u64, usize) {
+        let (mut pairs, to) = (idle_pair(), node("standby"));
+        let (mut echoes, mut shards) = (std::collections::VecDeque::new(), Vec::new());
+        let (mut busy_until, mut lapsed) = (0, 0);
+        for now in (1_001..200_000).map(Timestamp) {
+            if now.0 == 2_000 {
+                (0..4_096).for_each(|shard| pairs.push(now, to.clone(), part(shard, 16 * 1_024)));
+            }
+            let mut effects = Vec::new();
+            while let Some((_, sent_at)) = echoes.pop_front_if(|(at, _)| *at <= now.0) {
+                pairs.echo(now, echo_of(sent_at), &mut effects);
+            }
+            pairs.tick(now, &mut effects);
+            for effect in effects {
+                let Effect::Send(batch) = effect else {
+                    panic!("not sent: {effect:?}")
+                };
+                assert!(batch.parts.len() <= 65, "a batch is bounded");
+                busy_until =
+                    now.0.max(busy_until) + (batch.parts.len() * 16 * 1_024 / bytes_per_ms) as u64;
+                echoes.push_back((busy_until + round_trip, batch.sent_at));
+                shards.extend(batch.parts.iter().map(|part| part.shard.0));
+            }
+            lapsed += usize::from(!pairs.leases()[&to].holds(now));
+            if shards.len() == 4_096 {
+                assert!(shards.into_iter().eq(0..4_096), "all, in order");
+                return (now.0 - 2_000, lapsed);
+            }
+        }
+        panic!("only {} parts were sent", shards.len())
+    }
+
     #[test]
-    fn queued_changes_are_split_into_bounded_batches() {
-        let half = BATCH_BYTES / 2;
-        assert_eq!(batches(vec![]), [vec![0; 0]], "a beat");
-        let three = (1..=3).map(|shard| part(shard, half)).collect();
-        assert_eq!(batches(three), [vec![1, 2], vec![3]]);
-        // A part that exceeds the limit has its own batch, and delays no other part.
-        let large = vec![part(1, 3 * half), part(2, half), part(3, 0)];
-        assert_eq!(batches(large), [vec![1], vec![2, 3]]);
-        let many: Vec<Changes> = (0..1_024).map(|shard| part(shard, half)).collect();
-        let sent = batches(many);
-        assert!(sent.iter().all(|batch| batch.len() <= 2));
-        assert!(sent.concat().into_iter().eq(0..1_024), "all, in order");
+    fn a_burst_uses_the_path_and_keeps_the_lease() {
+        for (round_trip, bytes_per_ms) in [(1, 1_024), (1, 16_384), (50, 4_096), (100, 16_384)] {
+            let (ms, lapsed) = transfer(round_trip, bytes_per_ms);
+            let least = (64 * 1_024 * 1_024 / bytes_per_ms) as u64;
+            assert!(
+                lapsed == 0 && ms < 2 * least,
+                "{round_trip} ms, {bytes_per_ms} B/ms: {ms} ms, {lapsed} without a lease"
+            );
+        }
     }
 }

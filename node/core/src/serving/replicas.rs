@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use proto::id::NodeRef;
 use proto::namespace::Namespaces;
+use proto::quota::Quota;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
@@ -40,6 +41,8 @@ use crate::shard::{Shard, Tenure};
 
 /// After this time without an echo, an owner is forgotten. Much longer than any lease.
 const FORGET: Duration = Duration::from_secs(60);
+/// After this silence of its owner, a shard counts as not served.
+const OWNER_SILENCE: Duration = Duration::from_secs(1);
 
 /// What is to be done.
 #[derive(Debug)]
@@ -88,6 +91,11 @@ pub struct Replicas {
     refused_apps: Refused,
     changed_memory: usize,
     round: Round,
+    /// The replicas that the last tick has not aged yet, and whether the node had a lease then.
+    unaged: Vec<ShardId>,
+    has_lease: bool,
+    /// Whether shards wait to be taken over only because of the quota.
+    has_due_takeovers: bool,
 }
 
 #[derive(Debug)]
@@ -150,6 +158,9 @@ impl Replicas {
             refused_apps: Refused::None,
             changed_memory: 0,
             round: Round::default(),
+            unaged: Vec::new(),
+            has_lease: true,
+            has_due_takeovers: false,
         }
     }
 
@@ -271,8 +282,33 @@ impl Replicas {
     /// called often, because leases end without an event.
     pub fn begin(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
         let coming: Vec<ShardId> = self.coming.keys().copied().collect();
+        let mut quota = Quota::default();
         for id in coming {
-            self.begin_one(now, id, effects);
+            let (channels, before) = (
+                self.replicas
+                    .get(&id)
+                    .map_or(0, |replica| replica.shard.channels()),
+                effects.len(),
+            );
+            if !quota.is_spent() {
+                self.begin_one(now, id, effects);
+            }
+            quota.spend(if effects.len() > before { channels } else { 0 });
+        }
+        self.has_due_takeovers = quota.is_spent();
+    }
+
+    /// Whether work is left for [`Self::resume`].
+    pub fn has_more(&self) -> bool {
+        self.has_due_takeovers || !self.unaged.is_empty()
+    }
+
+    /// Does the next slice of the work that is left.
+    pub fn resume(&mut self, now: Timestamp, effects: &mut Vec<Effect>) {
+        if self.has_due_takeovers {
+            self.begin(now, effects);
+        } else {
+            self.age(now);
         }
     }
 
@@ -309,7 +345,7 @@ impl Replicas {
         let shard = self.replicas.remove(&id).map(|replica| {
             let mut shard = replica.shard;
             self.changed_memory = self.changed_memory.saturating_add(shard.memory());
-            shard.succeed(now, tenure.clone(), stays);
+            shard.succeed(tenure.clone(), stays);
             shard
         });
         effects.push(Effect::Begin(Box::new(Succession {
@@ -353,15 +389,37 @@ impl Replicas {
         }
     }
 
-    /// Time has passed.
-    pub fn tick(&mut self, now: Timestamp) {
-        for replica in self.replicas.values_mut() {
-            replica.shard.age(now);
+    /// Time has passed. `has_lease`: this node has the lease of the leader. If not, owners probably
+    /// lack theirs too.
+    pub fn tick(&mut self, now: Timestamp, has_lease: bool) {
+        self.has_lease = has_lease;
+        if self.unaged.is_empty() {
+            self.unaged.extend(self.replicas.keys());
         }
+        self.age(now);
         // Old incarnations of nodes never return.
         let is_recent = |at: Timestamp| now.since(at) < FORGET;
         self.owners
             .retain(|_, owner| owner.echoed.is_some_and(is_recent));
+    }
+
+    fn age(&mut self, now: Timestamp) {
+        let mut quota = Quota::default();
+        while let Some(id) = self.unaged.last() {
+            if let Some(replica) = self.replicas.get_mut(id) {
+                let echoed = self
+                    .owners
+                    .get(&replica.owner)
+                    .and_then(|owner| owner.echoed);
+                let is_served =
+                    self.has_lease && echoed.is_some_and(|at| now.since(at) < OWNER_SILENCE);
+                replica.shard.age(now, is_served, &mut quota);
+            }
+            if quota.is_spent() {
+                return;
+            }
+            self.unaged.pop();
+        }
     }
 
     /// The replicas, with their owners and fences.

@@ -31,9 +31,12 @@ mod writing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexSet;
 use proto::id::{GatewayRef, NodeRef};
 use proto::message::{Request, ShardInterest};
 use proto::namespace::Namespaces;
+use proto::payload::PayloadLimit;
+use proto::quota::Quota;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
@@ -112,6 +115,8 @@ pub enum Input {
     DiskFull(bool),
     /// The apps for which this node has no more memory.
     Refuse(Refused),
+    /// The size of messages that the bus takes.
+    PayloadLimit(PayloadLimit),
     /// Where webhooks go.
     Endpoints(Arc<Endpoints>),
     /// What has become of webhook jobs.
@@ -120,6 +125,8 @@ pub enum Input {
     Feed(FeedItem),
     /// Time has passed.
     Tick,
+    /// Do the next slice of the work that [is left](Shards::has_more).
+    Continue,
 }
 
 /// The shards that belong to a worker if its node owns them: every `of`-th.
@@ -155,6 +162,11 @@ pub struct Shards {
     member_reports: MemberReports,
     served: BTreeMap<ShardId, Shard>,
     unsettled: leases::UnsettledShards,
+    /// The shards that have work left, each once, the next one first.
+    unfinished: IndexSet<ShardId>,
+    /// What is left of the quota, which ticks and [`Input::Continue`] renew.
+    quota: Quota,
+    full_quota: Quota,
     /// The fence under which each shard was last stopped. A standby's refusal stops it before the map does.
     stopped: BTreeMap<ShardId, Fence>,
     handoffs: Handoffs,
@@ -166,6 +178,7 @@ pub struct Shards {
     uses_disk: bool,
     endpoints: Arc<Endpoints>,
     is_disk_full: bool,
+    payload_limit: PayloadLimit,
     refusals: Arc<Refusals>,
     changed_memory: usize,
     round: Round,
@@ -194,6 +207,9 @@ impl Shards {
             member_reports: MemberReports::default(),
             served: BTreeMap::new(),
             unsettled: leases::UnsettledShards::default(),
+            unfinished: IndexSet::new(),
+            quota: Quota::default(),
+            full_quota: Quota::default(),
             stopped: BTreeMap::new(),
             handoffs: Handoffs::default(),
             backlog: Backlog::default(),
@@ -202,6 +218,7 @@ impl Shards {
             uses_disk: false,
             endpoints: Arc::default(),
             is_disk_full: false,
+            payload_limit: PayloadLimit::default(),
             refusals: Arc::default(),
             changed_memory: 0,
             round: Round::default(),
@@ -223,6 +240,18 @@ impl Shards {
     pub fn minting_from(mut self, epoch_seed: u64) -> Self {
         self.epoch_seed = epoch_seed;
         self
+    }
+
+    /// Sets the visits of one call. For tests with few channels.
+    #[must_use]
+    pub fn with_quota(mut self, quota: Quota) -> Self {
+        (self.quota, self.full_quota) = (quota, quota);
+        self
+    }
+
+    /// Whether work is left for [`Input::Continue`].
+    pub fn has_more(&self) -> bool {
+        !self.rests && !self.unfinished.is_empty()
     }
 
     /// Applies one input. Nothing else changes the shards, except [`Self::rest`] and [`Self::evict`].
@@ -279,13 +308,28 @@ impl Shards {
             }
             Input::Feed(fed) => effects.push(Effect::Worker(ToWorker::Dropped(fed))),
             Input::Refuse(refused) => self.refuse(now, None, refused, effects),
+            Input::PayloadLimit(limit) => {
+                self.payload_limit = limit;
+                self.served
+                    .values_mut()
+                    .for_each(|shard| shard.answer_within(limit));
+            }
             Input::UseDisk => self.use_disk(now, effects),
             Input::Synced(receipts) => self.synced(now, receipts, effects),
             Input::DiskFull(is_full) => {
                 self.is_disk_full = is_full;
                 self.all(now, || shard::Input::DiskFull(is_full), effects);
             }
+            Input::Continue => {
+                self.quota = self.full_quota;
+                while !self.quota.is_spent()
+                    && let Some(id) = self.unfinished.shift_remove_index(0)
+                {
+                    self.one(now, id, shard::Input::Continue, effects);
+                }
+            }
             Input::Tick => {
+                self.quota = self.full_quota;
                 self.all(now, || shard::Input::Tick, effects);
                 self.handoffs.all(now, || handoff::Input::Tick, effects);
                 self.backlog.expire(now);
@@ -310,7 +354,8 @@ impl Shards {
     /// Applies an input to all shards, and passes their decisions through their gates.
     fn all(&mut self, now: Timestamp, input: impl Fn() -> shard::Input, effects: &mut Vec<Effect>) {
         for (id, shard) in &mut self.served {
-            shard.handle(now, input(), &mut self.decisions);
+            shard.handle_within(now, input(), &mut self.quota, &mut self.decisions);
+            self.unfinished.extend(shard.has_more().then_some(*id));
             shard.gate(now, &self.leases, &mut self.decisions, effects);
             self.unsettled.update(*id, shard);
         }
@@ -320,7 +365,10 @@ impl Shards {
     fn one(&mut self, now: Timestamp, id: ShardId, input: shard::Input, effects: &mut Vec<Effect>) {
         if let Some(shard) = self.served.get_mut(&id) {
             let before = shard.memory();
-            shard.handle(now, input, &mut self.decisions);
+            shard.handle_within(now, input, &mut self.quota, &mut self.decisions);
+            if shard.has_more() {
+                self.unfinished.insert(id);
+            }
             shard.gate(now, &self.leases, &mut self.decisions, effects);
             self.unsettled.update(id, shard);
             let grown = shard.memory().saturating_sub(before);

@@ -1,9 +1,10 @@
-//! Whether the memory and the disk have room for more.
+//! Whether the memory, the disk, the standbys and the bus have room for more.
 
 use std::sync::Arc;
 
 use proto::id::AppId;
 use proto::message::Refusal;
+use proto::payload::PayloadLimit;
 
 use super::effect::{Count, Decision};
 use super::replication::Replication;
@@ -14,6 +15,9 @@ use crate::budget::Refusals;
 pub(super) struct Capacity {
     pub(super) refusals: Arc<Refusals>,
     pub(super) is_disk_full: bool,
+    /// Whether a standby does not keep up with the records.
+    pub(super) is_congested: bool,
+    pub(super) payload_limit: PayloadLimit,
 }
 
 impl Capacity {

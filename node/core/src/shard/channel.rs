@@ -18,9 +18,6 @@ use super::reading::Reader;
 use super::record::{ChannelPiece, Record};
 use crate::budget::{Account, Kind, Usage};
 
-/// Most bytes of missed publications in one answer. A gateway requests the rest.
-const MISSED_BYTES_MAX: usize = 400 * 1_024;
-
 /// The memory of a channel without its name: its place in a table that grows by doubling, its
 /// timer, and the smallest ring.
 const CHANNEL_BYTES: usize = 512;
@@ -186,7 +183,7 @@ impl Channel {
     /// than fit into one message; then the list ends early. An earlier epoch is valid up to
     /// its branch. Any other results in a gap that ends before the last branch, or before the first
     /// available publication.
-    pub fn since(&self, since: Since) -> (Position, MissedPublications) {
+    pub fn since(&self, since: Since, bytes_max: usize) -> (Position, MissedPublications) {
         let head = self.position();
         let (have, audience) = match since {
             Since::Now => return (head, MissedPublications::Publications(Vec::new())),
@@ -219,13 +216,22 @@ impl Channel {
         }
         let past = self
             .history
-            .since(have.offset, self.head, audience, MISSED_BYTES_MAX);
+            .since(have.offset, self.head, audience, bytes_max);
         match past {
             Past::Expired => gap(GapReason::Expired, self.head),
             Past::Publications(publications) => {
                 (head, MissedPublications::Publications(publications))
             }
         }
+    }
+
+    /// A gap up to the last publication.
+    pub(super) fn skip_all(&self) -> MissedPublications {
+        MissedPublications::Gap(Gap {
+            reason: GapReason::Expired,
+            earliest: self.head.next(),
+            latest: self.position(),
+        })
     }
 
     /// Sets its kind, which decides what counts against its history.

@@ -12,10 +12,11 @@ mod expiry;
 mod memory;
 mod records;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use indexmap::IndexMap;
 use proto::channel::ChannelKey;
 use proto::id::{GatewayId, GatewayRef, Incarnation};
 use proto::message::Refusal;
@@ -54,7 +55,7 @@ pub(super) const REPAIR_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 #[derive(Debug)]
 pub(super) struct Channels {
     pub(super) namespaces: Arc<Namespaces>,
-    by_key: HashMap<ChannelKey, Channel>,
+    by_key: IndexMap<ChannelKey, Channel>,
     pub(super) rosters: Rosters,
     pub(super) caches: Caches,
     pub(super) tombstones: Tombstones,
@@ -65,6 +66,15 @@ pub(super) struct Channels {
     usage: Usage,
     /// The number of (gateway, channel) pairs that receive publications.
     interest: usize,
+    /// Whether a gateway has ever joined or left a channel here. A standby has no interest.
+    has_rows: bool,
+    /// Whether a channel has arrived that the namespaces of this node replicate differently.
+    has_foreign: bool,
+    /// No owner serves the shard, or gateways are still joining a new one. The repair log then keeps
+    /// its publications, and idle channels stay.
+    awaits_gateways: bool,
+    /// The number of channels that a new owner has not given a timer yet.
+    unscheduled: usize,
 }
 
 /// A channel with the parts that a change of it affects.
@@ -76,13 +86,14 @@ pub(super) struct OpenChannel<'a> {
     repair: &'a mut RecentPublications<ChannelKey>,
     usage: &'a mut Usage,
     interest: &'a mut usize,
+    has_rows: &'a mut bool,
 }
 
 impl Channels {
     pub(super) fn new(namespaces: Arc<Namespaces>) -> Self {
         Self {
             namespaces,
-            by_key: HashMap::new(),
+            by_key: IndexMap::new(),
             rosters: Rosters::default(),
             caches: Caches::default(),
             tombstones: Tombstones::default(),
@@ -91,6 +102,10 @@ impl Channels {
             timers: Timers::default(),
             usage: Usage::default(),
             interest: 0,
+            has_rows: false,
+            has_foreign: false,
+            awaits_gateways: false,
+            unscheduled: 0,
         }
     }
 
@@ -104,6 +119,15 @@ impl Channels {
 
     pub(super) fn get(&self, key: &ChannelKey) -> Option<&Channel> {
         self.by_key.get(key)
+    }
+
+    /// The channel at an index. Indexes change as [`proto::quota::Quota::next_index`] allows.
+    pub(super) fn at(&self, index: usize) -> Option<(&ChannelKey, &Channel)> {
+        self.by_key.get_index(index)
+    }
+
+    pub(super) fn has_rows(&self) -> bool {
+        self.has_rows
     }
 
     /// All channels, in an order that must decide nothing.
@@ -176,6 +200,7 @@ impl Channels {
             repair: &mut self.repair,
             usage: &mut self.usage,
             interest: &mut self.interest,
+            has_rows: &mut self.has_rows,
         })
     }
 
@@ -186,38 +211,25 @@ impl Channels {
         }
     }
 
-    /// Removes a gateway's interest by incarnation and version. Returns the channels
-    /// whose publications it received until now, in order.
+    /// Removes a gateway's interest in a channel by incarnation and version. Returns whether the
+    /// gateway has received its publications.
     pub(super) fn drop_interest(
         &mut self,
         now: Timestamp,
+        key: &ChannelKey,
         gateway: &GatewayId,
         is_dropped: impl Fn(Incarnation, u64) -> bool,
-    ) -> Vec<ChannelKey> {
-        let (mut ended, mut idle) = (Vec::new(), Vec::new());
-        for (key, channel) in &mut self.by_key {
-            let forget = |channel: &mut Channel| channel.interest.forget(gateway, &is_dropped);
-            if channel.change(key, &mut self.usage, forget) == Change::Ended {
-                ended.push(key.clone());
-            }
-            idle.extend(channel.is_idle().then(|| key.clone()));
+    ) -> bool {
+        let Some(channel) = self.by_key.get_mut(key) else {
+            return false;
+        };
+        let forget = |channel: &mut Channel| channel.interest.forget(gateway, &is_dropped);
+        let has_ended = channel.change(key, &mut self.usage, forget) == Change::Ended;
+        self.interest -= usize::from(has_ended);
+        if channel.is_idle() {
+            self.schedule(now, key);
         }
-        // The order in which a `HashMap` returns its keys must not decide what happens first.
-        ended.sort_unstable();
-        idle.sort_unstable();
-        self.interest -= ended.len();
-        debug_assert_eq!(
-            self.interest,
-            self.by_key
-                .values()
-                .map(|channel| channel.interest.followers().count())
-                .sum::<usize>(),
-            "the counted interest equals the followers of all channels"
-        );
-        for key in idle {
-            self.schedule(now, &key);
-        }
-        ended
+        has_ended
     }
 
     /// Replaces a channel by a new one with the same followers and another epoch.
@@ -284,6 +296,7 @@ impl Channels {
     /// Adds a channel, in place of any other with this name.
     fn insert(&mut self, key: &ChannelKey, mut channel: Channel) {
         let rules = self.namespaces.rules(key);
+        self.has_foreign |= channel.is_unreplicated != (rules.standby == Standby::None);
         channel.is_durable = rules.is_durable;
         channel.set_kind(rules.access);
         channel.is_cache = rules.is_cache;
@@ -298,7 +311,7 @@ impl Channels {
     fn remove(&mut self, key: &ChannelKey) -> bool {
         self.caches.remove(key);
         self.rosters.replace(key, Roster::default());
-        let Some(channel) = self.by_key.remove(key) else {
+        let Some(channel) = self.by_key.swap_remove(key) else {
             return false;
         };
         self.usage
@@ -353,6 +366,7 @@ impl OpenChannel<'_> {
 
     /// Applies a join or a leave.
     pub(super) fn change_interest(self, set: impl FnOnce(&mut Interest) -> Change) -> Change {
+        *self.has_rows = true;
         let set = |channel: &mut Channel| set(&mut channel.interest);
         let change = self.channel.change(self.key, self.usage, set);
         match change {

@@ -84,7 +84,7 @@ impl Shard {
 
     /// The publications after a cursor, for tests. `None`: the channel has no state.
     pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, MissedPublications)> {
-        Some(self.channels.get(key)?.since(since))
+        Some(self.channels.get(key)?.since(since, usize::MAX))
     }
 
     /// The latest publications of a channel, the latest first.

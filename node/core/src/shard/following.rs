@@ -1,8 +1,11 @@
 //! Which gateways follow which channels: joins, leaves, restatements, and the end of gateways.
 
+use std::collections::VecDeque;
+
 use proto::channel::ChannelKey;
-use proto::id::{GatewayId, GatewayRef, Incarnation};
+use proto::id::{GatewayRef, Incarnation};
 use proto::message::{InterestDigest, Join, Leave, Refusal, RestateEnd, Since};
+use proto::quota::Quota;
 use proto::time::Timestamp;
 
 use super::change::{ChangeKind, ChannelChange};
@@ -19,11 +22,32 @@ use super::{Shard, Tenure};
 use crate::cluster::gone::Gone;
 use crate::feed;
 
+/// Interest that has ended, and is still being removed from the channels. A channel that its gateway
+/// joins or leaves meanwhile is cleared first, so the result does not depend on the pace.
+#[derive(Debug)]
+pub(super) struct EndedInterest {
+    gateway: GatewayRef,
+    reason: Ending,
+    /// The number of channels that are left.
+    left: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// The incarnation is dead or silent.
+    Gone,
+    /// The incarnation has replaced the lower ones.
+    Restarted,
+    /// The incarnation has stated all its channels from this version on.
+    Restated(u64),
+}
+
 /// Changes the interest of gateways, and updates the parts that depend on it.
 pub(super) struct Following<'a> {
     now: Timestamp,
     tenure: &'a Tenure,
     gateways: &'a mut Gateways,
+    ended: &'a mut VecDeque<EndedInterest>,
     channels: &'a mut Channels,
     presence: &'a mut Presence,
     counting: &'a mut Counting,
@@ -38,6 +62,7 @@ impl<'a> Following<'a> {
             now,
             tenure: &shard.tenure,
             gateways: &mut shard.gateways,
+            ended: &mut shard.ended_interest,
             channels: &mut shard.channels,
             presence: &mut shard.presence,
             counting: &mut shard.counting,
@@ -59,7 +84,14 @@ impl<'a> Following<'a> {
                 .end_gateways(self.now, &self.channels.rosters, has_ended);
         }
         if meeting == Meeting::Restart {
-            self.drop_interest(&from.id, |incarnation, _| incarnation < from.incarnation);
+            self.end_interest(from, Ending::Restarted);
+        }
+        // A silent gateway is back, and its new joins would look like its old ones.
+        let is_back = |ended: &EndedInterest| {
+            ended.gateway.id == from.id && ended.gateway.incarnation >= from.incarnation
+        };
+        if meeting == Meeting::First && self.ended.iter().any(is_back) {
+            self.remove_ended(&mut Quota(usize::MAX), &mut Vec::new());
         }
         Ok(())
     }
@@ -76,14 +108,14 @@ impl<'a> Following<'a> {
     /// Removes a silent incarnation of a gateway.
     pub(super) fn forget(&mut self, gateway: &GatewayRef) {
         if self.gateways.forget(gateway) {
-            self.drop_interest(&gateway.id, |_, _| true);
+            self.end_interest(gateway, Ending::Gone);
         }
     }
 
     /// Removes the gateways that the cluster has declared dead.
     pub(super) fn remove_dead(&mut self, gone: &Gone) {
         for gateway in self.gateways.remove_dead(gone) {
-            self.drop_interest(&gateway, |_, _| true);
+            self.end_interest(&gateway, Ending::Gone);
         }
         let has_ended = |gateway: &GatewayRef| gone.contains(gateway);
         self.presence
@@ -94,29 +126,41 @@ impl<'a> Following<'a> {
     pub(super) fn beat(&mut self, from: &GatewayRef, digest: InterestDigest) -> Option<Decision> {
         // A gateway that follows nothing here is not recorded.
         if digest == InterestDigest::default() && !self.gateways.contains(&from.id) {
+            self.gateways.census.add_agreed(from);
             return None;
         }
         self.meet(from).ok()?;
         let verdict = self.gateways.met(from).check.beat(digest);
+        self.gateways.count_if_agreed(from);
         verdict.decision(self.tenure, from)
     }
 
     /// A gateway has stated all channels that it follows, under the version
     /// `end.since` or a higher one. Channels with a lower version are removed.
-    pub(super) fn end_restatement(
-        &mut self,
-        from: &GatewayRef,
-        end: RestateEnd,
-        decisions: &mut Vec<Decision>,
-    ) {
-        if self.tenure.check_fence(end.fence).is_err() {
-            return;
+    pub(super) fn end_restatement(&mut self, from: &GatewayRef, end: RestateEnd) {
+        if self.tenure.check_fence(end.fence).is_ok() {
+            let gateway = self.gateways.met(from);
+            gateway.restated = gateway.restated.max(end.since);
+            self.end_interest(from, Ending::Restated(end.since));
         }
-        let ended = self.drop_interest(&from.id, |_, version| version < end.since);
-        let gateway = self.gateways.met(from);
-        gateway.restated = gateway.restated.max(end.since);
-        for key in ended {
-            decisions.extend(gateway.check.remove(&key).decision(self.tenure, from));
+    }
+
+    /// Removes interest that has ended, as far as the quota allows.
+    pub(super) fn remove_ended(&mut self, quota: &mut Quota, decisions: &mut Vec<Decision>) {
+        while let Some(ended) = self.ended.front_mut() {
+            match quota.next_index(&mut ended.left, self.channels.len()) {
+                Some(index) => {
+                    let (key, channel) = self
+                        .channels
+                        .at(index)
+                        .expect("the index is below the length");
+                    if !channel.interest.is_empty() {
+                        decisions.extend(self.drop_interest(0, &key.clone()));
+                    }
+                }
+                None if ended.left == 0 => drop(self.ended.pop_front()),
+                None => return,
+            }
         }
     }
 
@@ -150,7 +194,9 @@ impl<'a> Following<'a> {
             self.demand(key, join.since);
         }
         self.channel_changes.push(ChangeKind::Followed.of(key));
-        Ok(Some(self.gateways.met(from).check.insert(key)))
+        let verdict = self.gateways.met(from).check.insert(key);
+        self.gateways.count_if_agreed(from);
+        Ok(Some(verdict))
     }
 
     /// Creates the channel's state if there is none. It holds the tombstone that
@@ -177,6 +223,12 @@ impl<'a> Following<'a> {
         subscribers: u32,
         version: u64,
     ) -> Result<Change, Refusal> {
+        for at in 0..self.ended.len() {
+            if self.ended[at].gateway.id == from.id {
+                // The caller's verdict follows.
+                let _ = self.drop_interest(at, key);
+            }
+        }
         let gateway = self.gateways.met(from);
         if version < gateway.restated {
             return Ok(Change::Stale);
@@ -187,21 +239,40 @@ impl<'a> Following<'a> {
             .change_interest(|interest| interest.set(self.now, &gateway.me, subscribers, version)))
     }
 
-    /// Removes a gateway's interest by incarnation and version. Returns the channels
-    /// whose publications it received until now.
-    fn drop_interest(
-        &mut self,
-        gateway: &GatewayId,
-        is_dropped: impl Fn(Incarnation, u64) -> bool,
-    ) -> Vec<ChannelKey> {
-        let ended = self.channels.drop_interest(self.now, gateway, is_dropped);
-        for key in &ended {
-            self.restart_if_fed(key, 0);
-            self.demand(key, Since::Now);
-            self.counting.unwatch(self.now, key, gateway);
-            self.channel_changes.push(ChangeKind::FollowerLost.of(key));
+    fn end_interest(&mut self, gateway: &GatewayRef, reason: Ending) {
+        if self.channels.has_rows() {
+            let (gateway, left) = (gateway.clone(), self.channels.len());
+            self.ended.push_back(EndedInterest {
+                gateway,
+                reason,
+                left,
+            });
         }
-        ended
+    }
+
+    /// Removes from one channel the interest that has ended at this place of the queue.
+    fn drop_interest(&mut self, at: usize, key: &ChannelKey) -> Option<Decision> {
+        let (gateway, reason) = (self.ended[at].gateway.clone(), self.ended[at].reason);
+        let is_dropped = |incarnation, version| match reason {
+            Ending::Gone => incarnation <= gateway.incarnation,
+            Ending::Restarted => incarnation < gateway.incarnation,
+            Ending::Restated(since) => incarnation == gateway.incarnation && version < since,
+        };
+        if !self
+            .channels
+            .drop_interest(self.now, key, &gateway.id, is_dropped)
+        {
+            return None;
+        }
+        self.restart_if_fed(key, 0);
+        self.demand(key, Since::Now);
+        self.counting.unwatch(self.now, key, &gateway.id);
+        self.channel_changes.push(ChangeKind::FollowerLost.of(key));
+        let check = self
+            .gateways
+            .check_of(&gateway)
+            .filter(|_| matches!(reason, Ending::Restated(_)))?;
+        check.remove(key).decision(self.tenure, &gateway)
     }
 
     /// Whether the previous owner may still hold the messages that follow its last publications.

@@ -84,6 +84,26 @@ impl Gateways {
         self.known.get_mut(&from.id).expect("meet() has added it")
     }
 
+    /// The comparison of interest with this incarnation, unless it has ended.
+    pub(super) fn check_of(&mut self, gateway: &GatewayRef) -> Option<&mut InterestCheck> {
+        let known = self
+            .known
+            .get_mut(&gateway.id)
+            .filter(|known| known.me == *gateway);
+        known.map(|known| &mut known.check)
+    }
+
+    /// Notes in the census if this owner has known all channels of a gateway.
+    pub(super) fn count_if_agreed(&mut self, gateway: &GatewayRef) {
+        if self.census.awaits_interest()
+            && self
+                .check_of(gateway)
+                .is_some_and(|check| check.has_agreed())
+        {
+            self.census.add_agreed(gateway);
+        }
+    }
+
     /// Removes a silent incarnation, but keeps its next sequence number. `false`: it is unknown.
     pub(super) fn forget(&mut self, gateway: &GatewayRef) -> bool {
         let known = self.known.get(&gateway.id);
@@ -103,10 +123,10 @@ impl Gateways {
 
     /// Removes dead gateways with their publish tables: nodes ignore dead gateways, so none of
     /// their requests can be repeated. Returns those that were not silent, in order.
-    pub(super) fn remove_dead(&mut self, gone: &Gone) -> Vec<GatewayId> {
+    pub(super) fn remove_dead(&mut self, gone: &Gone) -> Vec<GatewayRef> {
         self.silent.retain(|(gateway, _)| !gone.contains(gateway));
         let dead = self.known.extract_if(|_, known| gone.contains(&known.me));
-        let mut dead: Vec<GatewayId> = dead.map(|(id, _)| id).collect();
+        let mut dead: Vec<GatewayRef> = dead.map(|(_, known)| known.me).collect();
         dead.sort_unstable();
         dead
     }

@@ -352,9 +352,11 @@ impl History {
             return Past::Publications(skipped.map(blank).collect());
         }
         let at = first + (after.next().0 - earliest.0) as usize;
+        // A publication that fills the answer comes alone.
+        let room = bytes_max.saturating_sub(self.ring[at].1.bytes());
         let along = match audience {
             Audience::Gateway => 0,
-            Audience::Client => self.along(first, at),
+            Audience::Client => self.along(first, at, ALONG_BYTES_MAX.min(room / 8)),
         };
         let mut bytes = 0;
         let wanted = self.ring.range(at..).map(|(_, publication)| publication);
@@ -373,13 +375,13 @@ impl History {
     }
 
     /// How many publications before the one at `at` are included for clients.
-    fn along(&self, first: usize, at: usize) -> usize {
+    fn along(&self, first: usize, at: usize, bytes_max: usize) -> usize {
         let mut bytes = 0;
         let before = self.ring.range(first..at).rev().take(ALONG);
         before
             .take_while(|(_, publication)| {
                 bytes += publication.bytes();
-                bytes <= ALONG_BYTES_MAX
+                bytes <= bytes_max
             })
             .count()
     }

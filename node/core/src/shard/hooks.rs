@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::quota::Quota;
 use proto::time::Timestamp;
 use proto::webhook::Kind;
 
@@ -165,12 +166,12 @@ impl<'a> Webhooks<'a> {
     }
 
     /// Ends the deferrals and doubts that have lasted long enough.
-    pub(super) fn tick(&mut self) {
+    pub(super) fn tick(&mut self, quota: &mut Quota) {
         self.hooks.missed.clear();
         let now = self.now;
         let has_listened = self.gateways.census.has_listened(now, DOUBT);
         if has_listened || self.presence.has_converged() {
-            for (key, users) in std::mem::take(&mut self.hooks.deferred) {
+            while let Some((key, users)) = quota.next(|| self.hooks.deferred.pop_first()) {
                 self.remove_absent(&key, users);
             }
         }
@@ -180,23 +181,25 @@ impl<'a> Webhooks<'a> {
         }
         let doubted = &mut self.hooks.doubted;
         let ended = doubted.extract_if(.., |_, since| now.since(*since) >= DOUBT);
-        for (key, _) in ended.collect::<Vec<_>>() {
+        for (key, _) in ended.take(quota.0).collect::<Vec<_>>() {
+            quota.spend(1);
             // The roster may have been lost, while the outbox was not.
             let reported = self.hooks.outbox.reported.get(&key).cloned();
             self.remove_absent(&key, reported.unwrap_or_default());
         }
-        self.remove_maybe_reported();
+        self.remove_maybe_reported(quota);
     }
 
     /// Reports the end of the channels and users that have not been found again.
-    fn remove_maybe_reported(&mut self) {
+    fn remove_maybe_reported(&mut self, quota: &mut Quota) {
         let Hooks {
             maybe_reported,
             doubted,
             ..
         } = &mut *self.hooks;
         let certain = maybe_reported.extract_if(.., |key, _| !doubted.contains_key(key));
-        for (key, users) in certain.collect::<Vec<_>>() {
+        for (key, users) in certain.take(quota.0).collect::<Vec<_>>() {
+            quota.spend(1);
             let found = self.hooks.outbox.reported.get(&key).cloned();
             let is_found = |user: &Arc<str>| found.as_ref().is_some_and(|all| all.contains(user));
             for user in users.into_iter().filter(|user| !is_found(user)) {
@@ -235,7 +238,8 @@ impl<'a> Webhooks<'a> {
         {
             return;
         }
-        if self.gateways.census.has_listened(self.now, RESTATING) {
+        let census = &self.gateways.census;
+        if census.has_listened(self.now, RESTATING) && census.knows_interest(self.now) {
             self.record_event(key, ChannelEvent::Vacated);
         } else {
             self.doubt(key);

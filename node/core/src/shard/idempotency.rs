@@ -16,6 +16,7 @@ use std::time::Duration;
 use proto::id::AppId;
 use proto::message::{Digest, Idempotency};
 use proto::position::{Epoch, Position};
+use proto::quota::Quota;
 use proto::time::Timestamp;
 
 use super::record::KeyPiece;
@@ -101,7 +102,7 @@ impl Keys {
     /// Decides on a publish.
     pub fn admit(&mut self, now: Timestamp, publish: &Idempotency) -> Admission {
         // Expired keys make room at once, not only at the next tick.
-        self.expire(now);
+        self.expire(now, &mut Quota::default());
         match self.known.get(&publish.key) {
             Some(known) if known.body == publish.body => Admission::Repeat(known.first),
             Some(_) => Admission::Mismatch,
@@ -218,9 +219,9 @@ impl Keys {
     }
 
     /// Forgets keys that are older than [`KEPT`].
-    pub fn expire(&mut self, now: Timestamp) {
+    pub fn expire(&mut self, now: Timestamp, quota: &mut Quota) {
         let is_due = |(at, _): &mut (Timestamp, Digest)| now.since(*at) >= KEPT;
-        while let Some((_, key)) = self.order.pop_front_if(is_due) {
+        while let Some((_, key)) = quota.next(|| self.order.pop_front_if(is_due)) {
             if let Some(known) = self.known.remove(&key) {
                 known.uncount(&mut self.usage);
             }
@@ -347,7 +348,7 @@ mod tests {
         let repeat = Admission::Repeat(publication(9));
         assert_eq!(keys.admit(later, &publish(1, 1)), repeat);
         assert_eq!(keys.admit(later, &publish(2, 2)), repeat);
-        keys.expire(Timestamp(60_000) + KEPT);
+        keys.expire(Timestamp(60_000) + KEPT, &mut Quota::default());
         assert!(keys.is_empty() && keys.order.is_empty());
     }
 

@@ -26,6 +26,7 @@ use super::effect::{Count, Decision};
 pub struct InterestCheck {
     known: InterestDigest,
     stage: Stage,
+    has_agreed: bool,
 }
 
 /// The digests are those of the last beat.
@@ -87,6 +88,11 @@ impl InterestCheck {
         })
     }
 
+    /// Whether the owner has ever known exactly what a beat has reported.
+    pub fn has_agreed(&self) -> bool {
+        self.has_agreed
+    }
+
     /// Whether the owner knows that it lacks joins or leaves of the gateway.
     pub fn is_restating(&self) -> bool {
         matches!(self.stage, Stage::Restating(_))
@@ -112,6 +118,7 @@ impl InterestCheck {
             (stage, next) => panic!("an interest check may not go from {stage:?} to {next:?}"),
         };
         self.stage = next;
+        self.has_agreed |= next == Stage::Agreed;
         verdict
     }
 }

@@ -3,7 +3,7 @@
 use proto::time::Timestamp;
 
 use super::Shard;
-use crate::budget::{Eviction, Usage};
+use crate::budget::{Account, Eviction, Kind, Usage};
 
 impl Shard {
     /// The memory of the shard, in bytes.
@@ -15,12 +15,22 @@ impl Shard {
     pub fn measure(&self, sum: &mut Usage) {
         self.channels.measure(sum);
         sum.merge(self.keys.usage());
+        self.measure_filling(sum);
     }
 
     /// What [`Self::measure`] must find, from a visit of everything. For tests.
     pub fn recount_memory(&self, sum: &mut Usage) {
         self.channels.recount(sum);
         self.keys.recount(sum);
+        self.measure_filling(sum);
+    }
+
+    /// What a new standby has not received stays in memory, also if its history has dropped it.
+    fn measure_filling(&self, sum: &mut Usage) {
+        sum.add(
+            None,
+            &Account::of(Kind::Repair, self.replication.filling_memory()),
+        );
     }
 
     /// Evicts at a standby, which removes no channel.

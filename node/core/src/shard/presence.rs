@@ -10,6 +10,7 @@ mod members;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use proto::channel::ChannelKey;
 use proto::id::GatewayRef;
 use proto::time::Timestamp;
 
@@ -31,6 +32,8 @@ const NEVER_HEARD: Duration = Duration::from_secs(60);
 pub(super) struct Presence {
     /// Ended incarnations of gateways, and when their members are removed. In order of time.
     leaving: VecDeque<(Timestamp, GatewayRef)>,
+    /// The last channel from which the members of the first of them were removed.
+    left_through: Option<ChannelKey>,
     /// This owner has received every member from its gateway.
     is_confirmed: bool,
     /// This owner knows all members.
@@ -89,14 +92,20 @@ impl Presence {
         self.leaving.front().is_some_and(|(due, _)| *due <= now)
     }
 
-    /// The members of the next gateway whose grace period is over.
+    /// The members in the next channel, of the first gateway whose grace period is over.
     pub(super) fn pop_leaving(
         &mut self,
         now: Timestamp,
         rosters: &Rosters,
     ) -> Option<Vec<MemberRef>> {
-        let (_, ended) = self.leaving.pop_front_if(|(due, _)| *due <= now)?;
-        Some(rosters.select(|gateway, _| *gateway == ended))
+        let (_, ended) = self.leaving.front().filter(|(due, _)| *due <= now)?;
+        let next = rosters.select_after(self.left_through.as_ref(), |gateway, _| gateway == ended);
+        let (key, members) = next.unzip();
+        if key.is_none() {
+            self.leaving.pop_front();
+        }
+        self.left_through = key;
+        Some(members.unwrap_or_default())
     }
 
     /// The members that an earlier owner knew, and whose gateway has never sent a beat to this

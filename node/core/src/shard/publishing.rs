@@ -74,6 +74,9 @@ impl<'a> Publishing<'a> {
             return Ok(Outcome::Accepted(channel.position()));
         }
         self.check_copies(&key, standby)?;
+        if self.capacity.is_congested {
+            return Err(Refusal::Overloaded);
+        }
         let Appender {
             replication,
             decisions,

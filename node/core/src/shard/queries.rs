@@ -3,7 +3,9 @@
 
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::{AppId, ConnectionId};
+use proto::message::MissedPublications;
 use proto::message::{ChannelCounts, ChannelsPage, Joined, QueryAnswer, QueryKind, Refusal, Since};
+use proto::payload::PayloadLimit;
 use proto::presence::{MembersPage, RosterPage};
 use proto::time::Timestamp;
 
@@ -15,6 +17,8 @@ use super::{Shard, Tenure};
 
 /// Most channels in one page of occupied channels.
 const CHANNELS_PAGE: usize = 1_000;
+/// Most bytes of missed publications in one answer. A gateway requests the rest.
+const MISSED_BYTES_MAX: usize = 400 * 1_024;
 
 /// Reads a shard for gateways.
 pub(super) struct Queries<'a> {
@@ -22,6 +26,7 @@ pub(super) struct Queries<'a> {
     tenure: &'a Tenure,
     channels: &'a Channels,
     gateways: &'a Gateways,
+    limit: PayloadLimit,
 }
 
 impl<'a> Queries<'a> {
@@ -31,6 +36,7 @@ impl<'a> Queries<'a> {
             tenure: &shard.tenure,
             channels: &shard.channels,
             gateways: &shard.gateways,
+            limit: shard.capacity.payload_limit,
         }
     }
 
@@ -50,19 +56,49 @@ impl<'a> Queries<'a> {
             },
             QueryKind::Read(read) => {
                 let channel = self.channels.get(&read.key).ok_or(Refusal::Overloaded)?;
-                QueryAnswer::History(channel.reader().page(self.now, self.tenure.fence, read))
+                QueryAnswer::History(channel.reader().within(self.limit).page(
+                    self.now,
+                    self.tenure.fence,
+                    read,
+                ))
             }
         })
     }
 
-    /// What a gateway has missed in a channel. `None`: the channel has no state.
+    /// What a gateway has missed in a channel. `None`: the channel has no state. A publication
+    /// that is too large for the bus is a gap, because the channel would otherwise stop at it.
     pub(super) fn joined(&self, key: &ChannelKey, since: Since) -> Option<Joined> {
-        let (position, missed) = self.channels.get(key)?.since(since);
+        let channel = self.channels.get(key)?;
+        let mut cached = self.channels.caches.get(self.now, key);
+        let cached_bytes = cached
+            .as_ref()
+            .map_or(0, |cached| cached.publication.bytes());
+        let (position, mut missed) = channel.since(
+            since,
+            self.limit
+                .share(MISSED_BYTES_MAX)
+                .saturating_sub(cached_bytes),
+        );
+        if let MissedPublications::Publications(publications) = &missed {
+            let bytes: usize = publications
+                .iter()
+                .map(|publication| publication.bytes())
+                .sum();
+            // A gateway that continues from its own position does not use the cached event.
+            let needs_cached = !matches!(since, Since::Delivered(_));
+            if bytes + usize::from(needs_cached) * cached_bytes > self.limit.batch()
+                && publications.len() == 1
+            {
+                missed = channel.skip_all();
+            } else if bytes + cached_bytes > self.limit.batch() && !needs_cached {
+                cached = None;
+            }
+        }
         Some(Joined {
             fence: self.tenure.fence,
             position,
             missed,
-            cached: self.channels.caches.get(self.now, key),
+            cached: cached.filter(|_| cached_bytes <= self.limit.batch()),
         })
     }
 
@@ -76,10 +112,11 @@ impl<'a> Queries<'a> {
                 && !(prefix.is_empty() && self.channels.namespaces.rules(key).is_of_user())
         };
         let mut keys: Vec<&ChannelKey> = self.channels.occupied().filter(is_wanted).collect();
-        let more = keys.len() > CHANNELS_PAGE;
+        let page = self.limit.share(CHANNELS_PAGE);
+        let more = keys.len() > page;
         if more {
-            keys.select_nth_unstable(CHANNELS_PAGE);
-            keys.truncate(CHANNELS_PAGE);
+            keys.select_nth_unstable(page);
+            keys.truncate(page);
         }
         keys.sort_unstable();
         let with_users = |key: &&ChannelKey| (key.channel.clone(), self.roster(key).users() as u32);
@@ -98,7 +135,7 @@ impl<'a> Queries<'a> {
 
     pub(super) fn users(&self, key: &ChannelKey, after: Option<&str>) -> RosterPage {
         let roster = self.roster(key);
-        let (users, more) = roster.page(after);
+        let (users, more) = roster.page(after, self.limit);
         RosterPage {
             fence: self.tenure.fence,
             position: self.channels.get(key).map(Channel::position),
@@ -111,7 +148,7 @@ impl<'a> Queries<'a> {
 
     fn members(&self, key: &ChannelKey, after: Option<ConnectionId>) -> MembersPage {
         let roster = self.roster(key);
-        let (members, has_more) = roster.members_page(after);
+        let (members, has_more) = roster.members_page(after, self.limit);
         MembersPage {
             fence: self.tenure.fence,
             position: self.channels.get(key).map(Channel::position),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::message::{HistoryPage, PAGE_MESSAGES_MAX, Read, ReadFrom};
+use proto::payload::PayloadLimit;
 use proto::position::{Epoch, GapReason, Offset, Position};
 use proto::publication::Publication;
 use proto::shard::Fence;
@@ -24,6 +25,7 @@ pub(super) struct Reader<'a> {
     other_epoch: GapReason,
     /// The end of each earlier epoch: the offset of its branch. The oldest first.
     branches: &'a [(Offset, Epoch)],
+    limit: PayloadLimit,
 }
 
 impl<'a> Reader<'a> {
@@ -33,7 +35,12 @@ impl<'a> Reader<'a> {
             head,
             other_epoch,
             branches: history.kept_branches(),
+            limit: PayloadLimit::default(),
         }
+    }
+
+    pub(super) fn within(self, limit: PayloadLimit) -> Self {
+        Self { limit, ..self }
     }
 
     pub(super) fn page(&self, now: Timestamp, fence: Fence, read: &Read) -> HistoryPage {
@@ -113,16 +120,18 @@ impl<'a> Reader<'a> {
     ) {
         let (mut bytes, mut last) = (0, None);
         for (examined, (_, publication)) in entries.enumerate() {
-            let is_message = publication.kept_content().is_some();
+            let is_kept = publication.kept_content().is_some();
+            let is_message = is_kept && publication.bytes() <= self.limit.batch();
             bytes += if is_message { publication.bytes() } else { 0 };
             if page.messages.len() == limit
                 || examined == EXAMINED_MAX
-                || bytes > BYTES_MAX && !page.messages.is_empty()
+                || bytes > self.limit.share(BYTES_MAX) && !page.messages.is_empty()
             {
                 page.next = last;
                 return;
             }
-            if publication.branch().is_some_and(Epoch::is_truncated) {
+            // A message that the bus cannot take is a gap too.
+            if is_kept != is_message || publication.branch().is_some_and(Epoch::is_truncated) {
                 page.gap.get_or_insert(GapReason::Expired);
             }
             let position = self.position_of(publication.offset);

@@ -394,4 +394,26 @@ impl Record {
                 | Self::Attach(_) => 0,
             }
     }
+
+    /// The part of [`Self::bytes`] that no history shares with the record.
+    pub fn own_bytes(&self) -> usize {
+        let shared = |publication: &Arc<Publication>| match Arc::strong_count(publication) {
+            1 => 0,
+            _ => publication.bytes(),
+        };
+        let of_past = |past: &[(u64, Arc<Publication>)]| {
+            past.iter()
+                .map(|(_, publication)| shared(publication))
+                .sum()
+        };
+        self.bytes().saturating_sub(match self {
+            Self::Channel(piece) => of_past(&piece.past),
+            Self::Presence(piece) => of_past(&piece.channel.past),
+            Self::Fragment(Fragment::Past(past)) => of_past(past),
+            Self::Cached { cached, .. } => shared(&cached.publication),
+            Self::Append { publication, .. } => shared(publication),
+            Self::Publish(performed) => shared(&performed.publication),
+            _ => 0,
+        })
+    }
 }

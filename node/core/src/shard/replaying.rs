@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proto::id::GatewayRef;
 use proto::message::Published;
 use proto::position::{Epoch, Position};
+use proto::quota::Quota;
 use proto::time::Timestamp;
 
 use super::channels::{Append, Channels};
@@ -111,10 +112,11 @@ impl Shard {
         }
     }
 
-    /// Drops old state at a standby. Channels stay until the owner removes them.
-    pub fn age(&mut self, now: Timestamp) {
-        self.channels.age(now, &self.replication);
-        self.keys.expire(now);
+    /// Drops old state at a standby. Channels stay until the owner removes them. `is_served`:
+    /// gateways can ask an owner for what they have missed.
+    pub fn age(&mut self, now: Timestamp, is_served: bool, quota: &mut Quota) {
+        self.channels.age(now, is_served, &self.replication, quota);
+        self.keys.expire(now, quota);
     }
 
     /// Drops the publish tables of dead gateways at a standby. Because of probes, every gateway
@@ -145,7 +147,7 @@ impl Shard {
 
     /// The standby becomes the owner. Another standby may stay. Gateways restate their
     /// interest.
-    pub fn succeed(&mut self, now: Timestamp, tenure: Tenure, stays: Option<StandbyProgress>) {
+    pub fn succeed(&mut self, tenure: Tenure, stays: Option<StandbyProgress>) {
         // The fence may be lower than that of the copy, if this node's map is out of date.
         assert_eq!(
             tenure.shard, self.tenure.shard,
@@ -153,7 +155,7 @@ impl Shard {
         );
         self.tenure = tenure;
         self.replication.begin(stays);
-        self.channels.succeed(now, &mut self.replication);
+        self.channels.succeed(&mut self.replication);
         forget_lost(&mut self.gateways, &mut self.keys, &self.channels);
     }
 }

@@ -38,7 +38,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::channel::ChannelKey;
 use proto::id::NodeRef;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
@@ -139,9 +138,9 @@ impl Replication {
         }
     }
 
-    /// Makes a node a standby, which has to be sent these channels first. `None`:
+    /// Makes a node a standby, which has to be sent this number of channels first. `None`:
     /// the node is a standby already, or there are enough.
-    pub fn recruit(&mut self, node: NodeRef, channels: Vec<ChannelKey>) -> Option<&mut Peer> {
+    pub fn recruit(&mut self, node: NodeRef, channels: usize) -> Option<&mut Peer> {
         let is_known = self.peers.iter().any(|peer| peer.node == node);
         if is_known || self.peers.len() >= STANDBYS_MAX {
             return None;
@@ -154,11 +153,8 @@ impl Replication {
     }
 
     /// Sends the next channels to standbys that are being filled. `pieces` returns
-    /// the present state of a channel, or `None` if the channel has gone.
-    pub fn fill<P: IntoIterator<Item = Record>>(
-        &mut self,
-        pieces: impl Fn(&ChannelKey) -> Option<P>,
-    ) {
+    /// the present state of the channel at an index, if there is one to send.
+    pub fn fill<P: IntoIterator<Item = Record>>(&mut self, pieces: impl Fn(usize) -> Option<P>) {
         for peer in &mut self.peers {
             peer.fill(&pieces);
         }
@@ -347,6 +343,13 @@ impl Replication {
     pub fn filling(&self) -> impl Iterator<Item = (&NodeRef, usize)> {
         let filling = self.peers.iter().filter(|peer| !peer.counts());
         filling.map(|peer| (&peer.node, peer.unconfirmed_bytes()))
+    }
+
+    /// The memory that only the records for new standbys hold.
+    pub fn filling_memory(&self) -> usize {
+        let filling = self.peers.iter().filter(|peer| !peer.counts());
+        let records = filling.flat_map(|peer| peer.unconfirmed.iter().chain(peer.backlog.iter()));
+        records.map(|record| record.own_bytes()).sum()
     }
 
     /// The standbys that have not been given up.

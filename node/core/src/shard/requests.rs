@@ -8,6 +8,7 @@ use proto::message::{
 };
 use proto::namespace::Standby;
 use proto::publication::Body;
+use proto::quota::Quota;
 use proto::time::Timestamp;
 
 use super::Shard;
@@ -21,6 +22,9 @@ use super::probing::Probing;
 use super::publish_table::Admission;
 use super::publishing::Publishing;
 use super::queries::Queries;
+
+/// Most counts that a join sends. Ticks send the rest.
+const COUNTS_MAX: usize = 16;
 
 impl Shard {
     pub(super) fn answer(
@@ -133,7 +137,7 @@ impl Shard {
                     }
                 }
                 Request::RestateEnd(end) => {
-                    return Following::new(self, now).end_restatement(from, end, decisions);
+                    return Following::new(self, now).end_restatement(from, end);
                 }
                 // The node answers these requests, not a shard.
                 Request::Map { .. }
@@ -236,7 +240,7 @@ impl Shard {
         self.emit_webhooks(now, decisions);
         decisions.extend(verdict.decision(&self.tenure, from));
         if join.is_counted {
-            self.send_counts(now, decisions);
+            self.send_counts(now, &mut Quota(COUNTS_MAX), decisions);
         }
         Ok(Queries::new(self, now).joined(key, join.since))
     }

@@ -10,6 +10,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use proto::id::{ConnectionId, GatewayRef};
+use proto::payload::PayloadLimit;
 use proto::presence::{Change, Member, USERS_MAX, User};
 
 use super::record::{RosterPiece, UserPiece};
@@ -261,14 +262,14 @@ impl Roster {
 
     /// The first users after one, as many as fit into an answer, and whether there are
     /// more.
-    pub fn page(&self, after: Option<&str>) -> (Vec<User>, bool) {
+    pub fn page(&self, after: Option<&str>, limit: PayloadLimit) -> (Vec<User>, bool) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut page = Vec::new();
         let mut bytes = 0;
         for (id, here) in self.users.range::<str, _>((from, Bound::Unbounded)) {
             let info = here.info.clone();
             bytes += USER_BYTES + id.len() + info.as_ref().map_or(0, |info| info.len());
-            if bytes > PAGE_BYTES_MAX && !page.is_empty() {
+            if bytes > limit.share(PAGE_BYTES_MAX) && !page.is_empty() {
                 return (page, true);
             }
             let id = Arc::clone(id);
@@ -279,14 +280,18 @@ impl Roster {
 
     /// The first members after a connection, as many as fit into an answer, and whether there are
     /// more.
-    pub fn members_page(&self, after: Option<ConnectionId>) -> (Vec<Member>, bool) {
+    pub fn members_page(
+        &self,
+        after: Option<ConnectionId>,
+        limit: PayloadLimit,
+    ) -> (Vec<Member>, bool) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut page, mut bytes) = (Vec::new(), 0);
         for (&connection, entry) in self.members.range((from, Bound::Unbounded)) {
             let here = &self.users[&entry.user];
             bytes += MEMBER_BYTES + here.texts(&entry.user);
             bytes += entry.info.as_ref().map_or(0, |info| info.len());
-            if bytes > PAGE_BYTES_MAX && !page.is_empty() {
+            if bytes > limit.share(PAGE_BYTES_MAX) && !page.is_empty() {
                 return (page, true);
             }
             let user = User {
@@ -438,9 +443,12 @@ mod tests {
         for number in 0..10_000 {
             here(&mut roster, number, &format!("user-{}", number % 7));
         }
-        let (first, has_more) = roster.members_page(None);
+        let (first, has_more) = roster.members_page(None, PayloadLimit::default());
         assert!(has_more);
-        let (second, has_more) = roster.members_page(first.last().map(|last| last.connection));
+        let (second, has_more) = roster.members_page(
+            first.last().map(|last| last.connection),
+            PayloadLimit::default(),
+        );
         assert!(!has_more);
         for (number, listed) in (0..).zip(first.iter().chain(&second)) {
             assert_eq!(listed.connection, connection(number));
@@ -461,7 +469,7 @@ mod tests {
         let (mut all, mut pages) = (Vec::new(), 0);
         loop {
             let after = all.last().map(|user: &User| Arc::clone(&user.id));
-            let (page, more) = roster.page(after.as_deref());
+            let (page, more) = roster.page(after.as_deref(), PayloadLimit::default());
             let bytes: usize = page.iter().map(|_| 2_000 + 4 + USER_BYTES).sum();
             assert!(bytes <= PAGE_BYTES_MAX);
             all.extend(page);
@@ -471,7 +479,10 @@ mod tests {
             }
         }
         assert_eq!((all.len(), pages), (300, 3));
-        assert_eq!(roster.page(Some("u299")), (Vec::new(), false));
+        assert_eq!(
+            roster.page(Some("u299"), PayloadLimit::default()),
+            (Vec::new(), false)
+        );
     }
 
     proptest! {
@@ -495,12 +506,12 @@ mod tests {
                     prop_assert_eq!(users.apply(&change), change.is_of_users());
                 }
             }
-            let (page, more) = roster.page(None);
+            let (page, more) = roster.page(None, PayloadLimit::default());
             prop_assert!(!more);
             prop_assert_eq!(page, users.iter().collect::<Vec<_>>());
             let piece = roster.piece();
             let copy = piece.as_ref().map(|piece| Roster::of_piece(piece, false)).unwrap_or_default();
-            prop_assert_eq!(copy.page(None), roster.page(None));
+            prop_assert_eq!(copy.page(None, PayloadLimit::default()), roster.page(None, PayloadLimit::default()));
             prop_assert_eq!(copy.members(), roster.members());
             prop_assert_eq!(copy.piece(), piece);
         }

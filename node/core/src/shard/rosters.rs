@@ -1,6 +1,7 @@
 //! The rosters of all channels of a shard. Only a channel with members has one.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use proto::channel::ChannelKey;
 use proto::id::{ConnectionId, GatewayRef};
@@ -25,6 +26,18 @@ pub(super) struct MemberRef {
 
 fn account(roster: &Roster) -> Account {
     Account::of(Kind::Members, roster.memory())
+}
+
+fn selected(
+    key: &ChannelKey,
+    roster: &Roster,
+    is_selected: impl Fn(&GatewayRef, bool) -> bool,
+) -> Vec<MemberRef> {
+    let member = |connection| MemberRef {
+        key: key.clone(),
+        connection,
+    };
+    roster.select(is_selected).into_iter().map(member).collect()
 }
 
 impl Rosters {
@@ -56,15 +69,23 @@ impl Rosters {
 
     /// Selects members by their gateway and by whether they are confirmed, in a fixed order.
     pub(super) fn select(&self, is_selected: impl Fn(&GatewayRef, bool) -> bool) -> Vec<MemberRef> {
-        let of_channel = |(key, roster): (&ChannelKey, &Roster)| {
-            let key = key.clone();
-            let connections = roster.select(&is_selected).into_iter();
-            connections.map(move |connection| MemberRef {
-                key: key.clone(),
-                connection,
-            })
-        };
-        self.by_key.iter().flat_map(of_channel).collect()
+        let all = self.by_key.iter();
+        all.flat_map(|(key, roster)| selected(key, roster, &is_selected))
+            .collect()
+    }
+
+    /// The first channel after this one, with its selected members.
+    pub(super) fn select_after(
+        &self,
+        after: Option<&ChannelKey>,
+        is_selected: impl Fn(&GatewayRef, bool) -> bool,
+    ) -> Option<(ChannelKey, Vec<MemberRef>)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (key, roster) = self
+            .by_key
+            .range::<ChannelKey, _>((from, Bound::Unbounded))
+            .next()?;
+        Some((key.clone(), selected(key, roster, &is_selected)))
     }
 
     /// The members of a gateway that it has not stated to this owner: they left while the shard

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::iter;
 use std::sync::Arc;
 
-use proto::channel::ChannelKey;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
@@ -110,11 +109,8 @@ impl Shard {
     pub(super) fn recruit(&mut self, now: Timestamp, wanted: &[NodeRef]) {
         let wanted: Vec<&NodeRef> = wanted.iter().collect();
         for node in self.replication.want(&wanted) {
-            let mut keys = self.channels.keys(|_, channel| !channel.is_unreplicated);
-            // The last one in the list is sent first.
-            keys.reverse();
             let head = head(self, now, |tombstone| !tombstone.is_unreplicated);
-            if let Some(peer) = self.replication.recruit(node.clone(), keys) {
+            if let Some(peer) = self.replication.recruit(node.clone(), self.channels.len()) {
                 peer.add_pieces(head);
                 self.fill(now);
             }
@@ -124,8 +120,11 @@ impl Shard {
     /// Sends the next channels to new standbys, as far as they have confirmed earlier ones.
     pub(super) fn fill(&mut self, now: Timestamp) {
         let (channels, clock) = (&self.channels, self.replication.clock(now));
-        self.replication.fill(|key: &ChannelKey| {
-            let piece = channels.get(key)?.piece(clock, key.clone());
+        self.replication.fill(|index| {
+            let (key, channel) = channels
+                .at(index)
+                .filter(|(_, channel)| !channel.is_unreplicated)?;
+            let piece = channel.piece(clock, key.clone());
             let records = complete(now, piece, channels);
             Some(match self.format.is_one() {
                 true => Vec::from_iter(records),

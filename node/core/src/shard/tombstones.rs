@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::position::{Epoch, Position};
+use proto::quota::Quota;
 use proto::time::Timestamp;
 
 use super::record::TombstonePiece;
@@ -76,12 +77,9 @@ impl Tombstones {
     }
 
     /// Time has passed.
-    pub fn expire(&mut self, now: Timestamp) {
-        while self
-            .order
-            .front()
-            .is_some_and(|(inserted_at, _)| now.since(*inserted_at) >= AGE_MAX)
-        {
+    pub fn expire(&mut self, now: Timestamp, quota: &mut Quota) {
+        let is_due = |(inserted_at, _): &&(Timestamp, u64)| now.since(*inserted_at) >= AGE_MAX;
+        while quota.next(|| self.order.front().filter(is_due)).is_some() {
             self.forget_first();
         }
         self.shrink();
@@ -217,10 +215,10 @@ mod tests {
         assert_eq!(stones.take(&key(1)), Some(at(7)));
         assert_eq!(stones.take(&key(1)), None, "it has state now");
         let day = AGE_MAX.as_millis() as u64;
-        stones.expire(Timestamp(day));
+        stones.expire(Timestamp(day), &mut Quota::default());
         assert!(!stones.is_forgetful(), "the first had been taken");
         assert_eq!(stones.len(), 1);
-        stones.expire(Timestamp(day + 1));
+        stones.expire(Timestamp(day + 1), &mut Quota::default());
         assert!(stones.is_forgetful() && stones.is_empty());
         assert_eq!(stones.take(&key(2)), None);
     }
@@ -231,7 +229,7 @@ mod tests {
         stones.insert(Timestamp(0), &key(1), at(7));
         stones.take(&key(1));
         stones.insert(Timestamp(1_000), &key(1), at(9));
-        stones.expire(Timestamp(AGE_MAX.as_millis() as u64));
+        stones.expire(Timestamp(AGE_MAX.as_millis() as u64), &mut Quota::default());
         assert_eq!(stones.take(&key(1)), Some(at(9)));
     }
 

@@ -262,7 +262,10 @@ impl Host {
                 address: registration.address.clone(),
             },
             Command::Replicas(sets) if sets.iter().all(|set| set.owner.id == from.name) => {
-                return self.decide(&consensus, command).await;
+                return match self.admit(&consensus, sets.clone()) {
+                    Some(command) => self.decide(&consensus, command).await,
+                    None => Reply::Refused("the standbys are about to replace their owner".into()),
+                };
             }
             // For the node itself, or for another one at the request of an operator.
             Command::Drain(_) | Command::Remove(_) | Command::App(_) | Command::Format(_) => {

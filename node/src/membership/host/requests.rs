@@ -9,12 +9,13 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use proto::format::Format;
 use proto::id::{NodeId, NodeRef};
 use proto::inspection::{Answer, Question};
+use proto::time::Timestamp;
 
 use super::{ASK, DECIDE, Host};
 use crate::core::cluster::gateways::Silence;
 use crate::core::cluster::lease::{Grant, NODE_LEASE};
 use crate::core::cluster::placement::exchange::Work;
-use crate::core::cluster::{Cluster, Command, Outcome, RaftId};
+use crate::core::cluster::{Cluster, Command, Outcome, RaftId, ReplicaSet};
 use crate::core::disk::claims::LivingStandbys;
 use crate::peers::Peers;
 use crate::peers::streams::Stream;
@@ -50,6 +51,20 @@ impl Host {
             Ok(_) => Err("the leader sent an unexpected answer".into()),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// The command for those changes of standbys that may be decided now. `None`: none may.
+    pub(crate) fn admit(
+        &self,
+        consensus: &Consensus,
+        mut sets: Vec<ReplicaSet>,
+    ) -> Option<Command> {
+        let cluster = Arc::clone(&consensus.cluster().borrow());
+        self.monitor
+            .lock()
+            .stalls
+            .keep_standbys(Timestamp::now(), &cluster, &mut sets);
+        (!sets.is_empty()).then_some(Command::Replicas(sets))
     }
 
     /// Asks all other nodes for the leader. A node that the leader does not contact does not
@@ -146,12 +161,13 @@ impl Host {
             ..beat
         };
         let bytes = Bytes::from(beat.encode());
-        for voter in voters {
-            if *voter == self.identity.raft_id {
-                self.monitor.receive(beat.clone());
-            } else if let Some(address) = self.addresses.get(*voter) {
-                peers.datagram(&address, bytes.clone());
-            }
+        // Also without a vote, so that the node knows why it is stalled.
+        self.monitor.receive(beat);
+        let others = voters
+            .iter()
+            .filter(|voter| **voter != self.identity.raft_id);
+        for address in others.filter_map(|voter| self.addresses.get(*voter)) {
+            peers.datagram(&address, bytes.clone());
         }
     }
 

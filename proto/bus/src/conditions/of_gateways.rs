@@ -51,7 +51,7 @@ kinds! {
         "foreign_nodes",
         Impact::Risk,
         "A gateway receives messages from nodes that do not belong to its cluster",
-        "Give one of the clusters another name.",
+        "If the nodes were founded again, the gateway starts again within a minute. Otherwise give one of the clusters another name.",
     )
     .alert("DunlinClusterNameTaken");
 

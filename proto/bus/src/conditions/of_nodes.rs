@@ -68,6 +68,43 @@ kinds! {
         "A node gets no shards, because its disk is slow or full",
         "Free space on the disk, or find out what else writes to it.",
     );
+    /// The cluster has agreed that a node is stalled, and its disk is not the cause. The subject is the node.
+    NODE_STALLED = Kind::new(
+        "node_stalled",
+        Impact::Risk,
+        "A node is too slow, so it gets no shards",
+        "Check its CPU, and the network between it and the other nodes.",
+    );
+    /// The subject is the node.
+    NODE_KEEPS_FAILING = Kind::new(
+        "node_keeps_failing",
+        Impact::Risk,
+        "A node fails again and again",
+        "Find the cause in its log or that of its supervisor; if it keeps running, check its network.",
+    );
+    /// A single server has started without a checkpoint, in the last ten minutes.
+    SERVER_CRASHED = Kind::new(
+        "server_crashed",
+        Impact::Risk,
+        "The last run of the server did not stop as planned",
+        "Find the cause in its log, or that of its supervisor.",
+    );
+    /// Echoes arrive, but too late. The subject is the standby.
+    STANDBY_SLOW = Kind::new(
+        "standby_slow",
+        Impact::Risk,
+        "A node answers too late to be a standby",
+        "Check the network between the nodes, and their CPU.",
+    )
+    .depth(Depth::Symptom)
+    .grace_s(3);
+    /// Records wait for so long that owners refuse publishes. The subject is the standby.
+    STANDBY_OVERLOADED = Kind::new(
+        "standby_overloaded",
+        Impact::Outage,
+        "Publishes are refused, because a standby does not keep up",
+        "Publish less, add nodes or CPU, or check the bandwidth between the nodes.",
+    );
     /// A process without a data directory has durable namespaces.
     DURABILITY_IGNORED = Kind::new(
         "durability_ignored",
@@ -158,7 +195,7 @@ kinds! {
         "strangers_at_node",
         Impact::Risk,
         "Two clusters have the same name on one NATS",
-        "Set another `cluster` name for one of them.",
+        "If the nodes were founded again, this ends within a minute. Otherwise set another `cluster` name for one of them.",
     )
     .alert("DunlinClusterNameTaken");
     /// They also differ while a new configuration is rolled out.

@@ -11,4 +11,12 @@ kinds! {
         "Check that the node runs, that it and the gateway reach NATS, and that its disk works.",
     )
     .depth(Depth::Symptom);
+    /// The probes to an owner take much longer than those to another one. The subject is the node.
+    PROBES_SLOW = Kind::new(
+        "probes_slow",
+        Impact::Risk,
+        "A node answers slowly",
+        "Check its way to NATS, its CPU and its disk.",
+    )
+    .grace_s(5);
 }

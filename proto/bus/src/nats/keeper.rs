@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::pace::Pace;
+use proto::payload::PayloadLimit;
 use proto::time::Timestamp;
 
 use super::NatsBus;
@@ -58,7 +59,8 @@ fn report_connection(bus: &NatsBus) {
         bytes_max.is_none().then(|| bus.reporter.absence()),
     );
     let small = bytes_max.filter(|bytes| *bytes < PAYLOAD_BYTES_MAX).map(|bytes| {
-        format!("it accepts {bytes} bytes, so messages of up to {PAYLOAD_BYTES_MAX} bytes are dropped")
+        let content = PayloadLimit::new(bytes).content();
+        format!("it accepts {bytes} bytes, so publications above {content} bytes are refused, and stored apps and figures for operators may not arrive")
     });
     conditions::set(BUS_PAYLOAD_SMALL, "", small);
 }

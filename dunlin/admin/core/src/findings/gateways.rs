@@ -9,11 +9,15 @@ use super::slow::SILENT_MS;
 use super::{Answer, State};
 use crate::journal::GatewayEvent;
 use crate::messages::Clients;
+use crate::messages::GatewayVitals;
+use crate::meter::PERIOD;
 use crate::seen::{ClusterView, Members};
-use crate::words::{ago, names_or_count, omitted_names};
+use crate::words::{ago, counted, names_or_count, omitted_names};
 
 /// For how long a gateway that has fallen silent may still have clients that wait for it.
 const DOUBT: Duration = Duration::from_secs(20);
+/// The same, if its clients have not arrived at other gateways.
+const DOUBT_WITH_CLIENTS: Duration = Duration::from_secs(600);
 
 /// A gateway that has ended, and has not come back with its clients.
 #[derive(Debug, Clone, Copy)]
@@ -98,13 +102,47 @@ pub(super) fn without_room(seen: &ClusterView<'_>, members: &Members) -> Option<
 
 /// Nodes cannot tell a gateway that has crashed from one that has lost NATS and keeps its clients.
 pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
-    let (names, ago) = missing(seen, DOUBT)?;
+    let mut failed = ended(seen, DOUBT_WITH_CLIENTS);
+    failed.retain(|gateway| gateway.has_failed && !gateway.is_replaced);
+    let clients: u64 = failed
+        .iter()
+        .map(|gateway| u64::from(gateway.clients.all))
+        .sum();
+    let since = seen.now.since(failed.last()?.at);
+    // Some clients leave for good.
+    let are_back = 2 * arrived_clients(seen, since) >= clients;
+    failed.retain(|gateway| {
+        seen.now.since(gateway.at) < DOUBT || !are_back && gateway.clients.all > 0
+    });
+    let ago = ago(seen.now, failed.first()?.at);
+    let names: Vec<_> = failed.iter().rev().map(|gateway| gateway.name).collect();
+    let with = if are_back {
+        String::new()
+    } else {
+        format!(", with {}", counted(clients, "client"))
+    };
     let why = format!(
-        "{} fell silent {ago}. A gateway that still runs without NATS serves none of its clients.{}",
+        "{} fell silent {ago}{with}. A gateway that still runs without NATS serves none of its clients.{}",
         names_or_count(&names, "gateway"),
         omitted_names(&names),
     );
     Some(Answer::unknown(why).step("Check whether it has crashed or lost NATS."))
+}
+
+/// By how many clients the running gateways have grown in this time.
+fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
+    // The last point before that time, and before the seconds in which a death is noticed.
+    let points = (time.as_secs() / PERIOD.as_secs()) as usize + 1;
+    let arrived = |vitals: &GatewayVitals| {
+        let before = vitals.clients_trend.iter().rev().nth(points);
+        u64::from(vitals.clients.saturating_sub(before.copied().unwrap_or(0)))
+    };
+    let running = seen
+        .board
+        .gateways
+        .values()
+        .filter_map(|heard| heard.fresh());
+    running.map(arrived).sum()
 }
 
 /// A gateway that sends beats and no vitals gives no evidence. One that has just stopped owes none.

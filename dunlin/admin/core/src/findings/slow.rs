@@ -4,11 +4,15 @@ use super::{Answer, State, alerts};
 use crate::delays::{LASTING, stands_out};
 use crate::messages::Trend;
 use crate::meter::PERIOD;
+use crate::problems::Problem;
 use crate::seen::{ClusterView, Members, is_off_bus};
 use crate::words::{are, channel, counted, duration, list, names_or_count, omitted_names};
 
 /// A gateway that has been silent for longer is reported, in milliseconds.
 pub(crate) const SILENT_MS: u64 = 2_000;
+/// The conditions that name a node which delays all gateways: those of the leader, and that of probes.
+const NODE_TROUBLES: [&str; 2] = ["node_stalled", "node_keeps_failing"];
+const PROBES_SLOW: &str = "probes_slow";
 
 /// The names whose last points all stand out, and the longest of their delays.
 fn outliers<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a str>, u64) {
@@ -44,7 +48,7 @@ pub(crate) fn nodes<'a>(seen: &ClusterView<'a>) -> (Vec<&'a str>, u64) {
     outliers(all.filter_map(|(name, heard)| Some((name.as_str(), &heard.fresh()?.standby_trend))))
 }
 
-pub(super) fn slow(seen: &ClusterView<'_>, members: &Members) -> Answer {
+pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Problem]) -> Answer {
     let bad = |names: &[&str], (one, some), why: String| {
         Answer::new(State::Bad, if names.len() == 1 { one } else { some }, why)
     };
@@ -56,6 +60,19 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members) -> Answer {
     if !off_bus.is_empty() {
         let why = format!("Other nodes take over from {}.", list(&off_bus));
         return bad(&off_bus, of_nodes, why).with_alert(alerts::BUS_DISCONNECTED);
+    }
+    let of_condition = |names: &[&str]| {
+        let problem = problems
+            .iter()
+            .find(|problem| names.contains(&problem.name.as_str()))?;
+        let (one, some) = of_nodes;
+        Some(Answer::of_problem(
+            if problem.count == 1 { one } else { some },
+            problem,
+        ))
+    };
+    if let Some(answer) = of_condition(&NODE_TROUBLES) {
+        return answer;
     }
     let silent = members
         .gateways
@@ -78,6 +95,9 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members) -> Answer {
             duration(delay)
         );
         return bad(&names, of_nodes, why).with_alert(alerts::REPLICATION_SLOW);
+    }
+    if let Some(answer) = of_condition(&[PROBES_SLOW]) {
+        return answer;
     }
     let takes = |names: &[&str], noun, delay| {
         format!(

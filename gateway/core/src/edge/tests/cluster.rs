@@ -69,12 +69,12 @@ fn a_restarted_node_gets_everything_again_under_its_new_fence() {
         [
             ("a", 1, Fence(9)),
             ("a", 2, Fence(9)),
-            ("a", 5, Fence(9)),
-            ("a", 1, Fence(0))
+            ("a", 1, Fence(0)),
+            ("a", 5, Fence(9))
         ],
-        "the publishes with their sequences, the join with its position, and the map is old"
+        "the publishes with their sequences, a request for the map, and the join with its position"
     );
-    let join = match requests(&bench.effects)[2] {
+    let join = match requests(&bench.effects)[3] {
         (_, Request::Join(join)) => join.clone(),
         ref other => panic!("{other:?}"),
     };

@@ -38,7 +38,7 @@ impl Bench {
     }
 }
 
-fn sorted(effects: &[Effect]) -> (Vec<Join>, Vec<RestateEnd>) {
+pub(super) fn sorted(effects: &[Effect]) -> (Vec<Join>, Vec<RestateEnd>) {
     let (mut joins, mut ends) = (Vec::new(), Vec::new());
     for (_, request) in requests(effects) {
         match request {
@@ -65,9 +65,14 @@ fn end(shard: ShardId, since: u64) -> RestateEnd {
 fn eight_beats_tell_of_every_shard_once() {
     let mut bench = Bench::new();
     bench.follow(0, "c");
-    for at in (0..4_000).step_by(20) {
+    for at in (0..4_500).step_by(20) {
         bench.tell(at, Input::Tick);
     }
+    assert_eq!(
+        bench.beats.remove(0).interest.len(),
+        1_024,
+        "the first has all"
+    );
     assert_eq!(bench.beats.len(), 8, "one each 500 ms");
     let mut interest: Vec<ShardInterest> = Vec::new();
     for beat in &bench.beats {
@@ -199,26 +204,6 @@ fn a_channel_without_room_at_the_owner_does_not_hold_the_end_up() {
 }
 
 #[test]
-fn joins_of_a_restatement_are_paced() {
-    let mut bench = Bench::new();
-    let names = bench.neighbours(REFRESH_PER_TICK + 10);
-    for name in &names {
-        bench.attach(name, 1);
-    }
-    bench.restate(0, "a", bench.shard(), 1);
-    let (first, _) = bench.tick(20);
-    assert_eq!(first.len(), REFRESH_PER_TICK);
-    let (rest, _) = bench.tick(40);
-    assert_eq!(rest.len(), 10);
-    let mut ends = Vec::new();
-    for join in first.iter().chain(&rest) {
-        assert_eq!(ends, [], "after the last answer");
-        ends = sorted(bench.reply(50, "a", joined(join.version, FENCE, 1))).1;
-    }
-    assert_eq!(ends, [end(bench.shard(), first[0].version)]);
-}
-
-#[test]
 fn an_owner_under_another_fence_gets_no_restatement() {
     let mut bench = Bench::new();
     bench.attach("c", 4);
@@ -231,32 +216,6 @@ fn an_owner_under_another_fence_gets_no_restatement() {
         fence: FENCE,
     };
     assert_eq!(bench.reply(0, "a", nowhere), [Effect::Malformed]);
-}
-
-/// When the map changes, a new owner receives every join, and also asks for a restatement at once.
-/// The joins count as that restatement.
-#[test]
-fn a_new_owner_is_not_told_twice() {
-    let mut bench = Bench::new();
-    let names = bench.neighbours(2);
-    bench.attach(&names[0], 4);
-    bench.attach(&names[1], 2);
-    let shard = bench.shard();
-    let (joins, _) = sorted(bench.tell(0, Input::Message(Message::Map(map(2, "b", 2).since(0)))));
-    let versions: Vec<u64> = joins.iter().map(|join| join.version).collect();
-    assert_eq!(versions, [3, 4]);
-    bench.reply(10, "b", joined(3, Fence(2), 4));
-    assert_eq!(bench.restate(20, "b", shard, 2), []);
-    assert_eq!(bench.tick(40), (vec![], vec![]), "all is on its way");
-    let since_3 = RestateEnd {
-        fence: Fence(2),
-        ..end(shard, 3)
-    };
-    let effects = bench.reply(50, "b", joined(4, Fence(2), 2));
-    assert_eq!(sorted(effects).1, [since_3]);
-    // If that was not enough, all channels are joined again.
-    bench.restate(60, "b", shard, 2);
-    assert_eq!(bench.tick(80).0.len(), 2);
 }
 
 #[test]
@@ -289,7 +248,8 @@ proptest! {
             bench.tell(now, input);
             for shard in (0..bench.edge.shards()).map(ShardId) {
                 let mut digest = InterestDigest::default();
-                bench.edge.channels.of_shard(shard).iter().for_each(|channel| digest.insert(&channel.key));
+                let channels = &bench.edge.channels;
+                (0..channels.len(shard)).for_each(|index| digest.insert(&channels.at(shard, index).key));
                 prop_assert_eq!(bench.edge.channels.digest(shard), digest);
             }
         }

@@ -2,6 +2,7 @@
 
 use proto::error::ErrorCode;
 use proto::outcome::Outcome;
+use proto::payload::TOO_LARGE;
 
 use super::messages::{Disconnect, Error};
 use crate::protocol::CloseReason;
@@ -118,7 +119,10 @@ impl From<ErrorCode> for Error {
             ErrorCode::RateLimited => error::TOO_MANY_REQUESTS,
             ErrorCode::RosterFull => error::LIMIT_EXCEEDED,
             ErrorCode::AppDisabled => error::NOT_AVAILABLE,
-            ErrorCode::BadRequest | ErrorCode::TooLarge => error::BAD_REQUEST,
+            ErrorCode::BadRequest => error::BAD_REQUEST,
+            ErrorCode::TooLarge => {
+                return error::BAD_REQUEST.because(format_args!("{code}: {TOO_LARGE}"));
+            }
             _ => error::INTERNAL,
         }
         .because(code)

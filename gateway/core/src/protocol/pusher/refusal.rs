@@ -2,6 +2,7 @@
 
 use proto::channel::{ChannelKind, ChannelName};
 use proto::error::ErrorCode;
+use proto::payload::TOO_LARGE;
 
 use super::message::ServerMessage;
 use super::{MESSAGE_REJECTED, close};
@@ -47,6 +48,7 @@ pub(super) fn not_published(event: &str, code: ErrorCode) -> ServerMessage {
         ErrorCode::Unprotected => {
             format!("{event} was published, but is in one process only; do not send it again")
         }
+        ErrorCode::TooLarge => format!("{event} was not published: {TOO_LARGE}"),
         code => {
             let code = code.as_str();
             format!("{event} was not published: {code}; try again later")

@@ -12,12 +12,13 @@ use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::time::Timestamp;
 
 use super::judge::REPORT_LASTS;
+use super::probation::Probation;
 use crate::cluster::Cluster;
 
 /// How long a node must have reported the loss. If the bus fails for all nodes, all of them
 /// report it within less time.
 const LOST: Duration = Duration::from_secs(1);
-/// After this time with the bus, a node gets shards again.
+/// After this time with the bus, a node gets shards again, at first.
 const WELL: Duration = Duration::from_secs(5);
 
 /// Which nodes report that they have lost the bus, and since when.
@@ -26,6 +27,7 @@ pub struct BusOutages {
     lost: BTreeMap<NodeId, BusLoss>,
     /// Since when the nodes that are agreed to be off the bus have reported no loss.
     well_since: BTreeMap<NodeRef, Timestamp>,
+    probations: BTreeMap<NodeRef, Probation>,
 }
 
 #[derive(Debug)]
@@ -84,11 +86,14 @@ impl BusOutages {
         }
         let mut well_since = BTreeMap::new();
         let mut changes = Vec::new();
+        self.probations.retain(|node, _| cluster.is_current(node));
         for (id, member) in members {
             let node = NodeRef {
                 id: id.clone(),
                 incarnation: member.incarnation,
             };
+            let probation = self.probations.entry(node.clone()).or_default();
+            probation.observe(now, member.off_bus);
             let lost = self.lost.get(id);
             let has_lost = lost.is_some_and(|lost| now.since(lost.since) >= LOST);
             if has_lost && !member.off_bus {
@@ -96,7 +101,7 @@ impl BusOutages {
             } else if member.off_bus && lost.is_none() {
                 let since = self.well_since.get(&node).copied().unwrap_or(now);
                 well_since.insert(node.clone(), since);
-                if now.since(since) >= WELL {
+                if now.since(since) >= probation.wait(WELL) {
                     changes.push((node, true));
                 }
             }
@@ -166,6 +171,23 @@ mod tests {
         assert_eq!(buses.changes(Timestamp(8_250), &cluster), [back]);
         cluster.apply(10, bus(node("b", 3), true));
         assert!(!cluster.gives_away(&node("b", 3)));
+    }
+
+    #[test]
+    fn node_that_loses_the_bus_again_and_again_waits_longer() {
+        let (mut cluster, mut buses, mut now) = (cluster(), BusOutages::default(), 0);
+        for (index, wait_s) in (10..).step_by(2).zip([5, 20, 80, 320, 600]) {
+            cluster.apply(index, bus(node("b", 3), false));
+            let is_back = |s: &u64| {
+                !buses
+                    .changes(Timestamp(now + s * 1_000), &cluster)
+                    .is_empty()
+            };
+            assert_eq!((0..1_000).find(is_back), Some(wait_s));
+            cluster.apply(index + 1, bus(node("b", 3), true));
+            now += wait_s * 1_000;
+            buses.changes(Timestamp(now), &cluster);
+        }
     }
 
     #[test]

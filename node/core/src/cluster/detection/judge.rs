@@ -7,18 +7,24 @@ use std::time::Duration;
 use proto::id::{GatewayRef, Incarnation, NodeId, NodeRef};
 use proto::time::Timestamp;
 
-use crate::cluster::Cluster;
 use crate::cluster::gateways::Silence;
+use crate::cluster::{Cluster, Member};
 
 /// Most gateways that one entry declares dead. The next entry follows at once.
 const GONE_PER_ENTRY: usize = 1_024;
 /// How long a report counts. Nodes must report more often.
 pub const REPORT_LASTS: Duration = Duration::from_secs(1);
+/// A node that has started this long before the first report of a gateway may never have heard it.
+const REPORTED_WITHIN: Duration = Duration::from_secs(6);
 
 /// The reports of the nodes about silent gateways, at the leader.
 #[derive(Debug, Default)]
 pub struct GatewayJudge {
     reports: BTreeMap<NodeId, Report>,
+    /// The members, with the time of their start if this node has seen it.
+    started: BTreeMap<Incarnation, Option<Timestamp>>,
+    /// When each silent gateway was first reported.
+    reported: BTreeMap<GatewayRef, Timestamp>,
 }
 
 #[derive(Debug)]
@@ -29,6 +35,16 @@ struct Report {
 }
 
 impl GatewayJudge {
+    /// Takes the current members. Has to be called regularly, also at a node that does not lead.
+    pub fn observe(&mut self, now: Timestamp, cluster: &Cluster) {
+        let new = (!self.started.is_empty()).then_some(now);
+        let started = |member: &Member| {
+            let known = self.started.get(&member.incarnation);
+            (member.incarnation, known.copied().unwrap_or(new))
+        };
+        self.started = cluster.members().values().map(started).collect();
+    }
+
     /// Records a report. It replaces the previous one of that node.
     pub fn report(&mut self, now: Timestamp, from: NodeRef, silence: Silence) {
         let NodeRef { id, incarnation } = from;
@@ -51,7 +67,8 @@ impl GatewayJudge {
 
     /// The gateways to declare dead: a majority of the members, including those without a
     /// report, has reported their silence, and they have not been declared dead before. Nodes that
-    /// are `dead` do not count, because a zone that fails may have most of the members.
+    /// are `dead` do not count, because a zone that fails may have most of the members. Nor do
+    /// nodes that have started too late to know the gateway.
     pub fn gone(
         &mut self,
         now: Timestamp,
@@ -64,24 +81,34 @@ impl GatewayJudge {
             let passed = current.is_none_or(|current| current > heard.incarnation);
             now.since(heard.at) <= REPORT_LASTS && !passed
         });
-        let mut votes: BTreeMap<&GatewayRef, usize> = BTreeMap::new();
+        let mut votes: BTreeMap<&GatewayRef, Vec<Incarnation>> = BTreeMap::new();
         for (id, heard) in &self.reports {
             // Reports of an incarnation that is not registered yet are kept for later.
             if members[id].incarnation == heard.incarnation {
                 for gateway in &heard.silent {
-                    *votes.entry(gateway).or_default() += 1;
+                    votes.entry(gateway).or_default().push(heard.incarnation);
                 }
             }
         }
+        self.reported
+            .retain(|gateway, _| votes.contains_key(gateway));
         if votes.is_empty() {
             return Vec::new();
         }
-        let dead = dead()
-            .iter()
-            .filter(|node| cluster.is_current(node))
-            .count();
-        let majority = (members.len() - dead) / 2 + 1;
-        let silent = votes.into_iter().filter(|(_, votes)| *votes >= majority);
+        let dead = dead();
+        let has_majority = |(gateway, votes): &(&GatewayRef, Vec<Incarnation>)| {
+            let reported = *self.reported.entry((*gateway).clone()).or_insert(now);
+            let could_know = |member: &&Member| {
+                let started = self.started.get(&member.incarnation).copied().flatten();
+                votes.iter().any(|vote| member.incarnation <= *vote)
+                    || started.is_none_or(|at| at + REPORTED_WITHIN < reported)
+            };
+            let living = members
+                .values()
+                .filter(|member| !dead.contains(&member.node()));
+            votes.len() > living.filter(could_know).count() / 2
+        };
+        let silent = votes.into_iter().filter(has_majority);
         let silent = silent.map(|(gateway, _)| gateway);
         let new = silent.filter(|gateway| !cluster.gone().contains(gateway));
         new.take(GONE_PER_ENTRY).cloned().collect()
@@ -150,6 +177,21 @@ mod tests {
         assert_eq!(judge.gone(at(0), &cluster, BTreeSet::new), []);
         let dead = || [node("b", 3), node("c", 5)].into();
         assert_eq!(judge.gone(at(0), &cluster, dead), [gateway(1)]);
+    }
+
+    #[test]
+    fn nodes_that_have_started_after_a_gateway_fell_silent_do_not_count() {
+        for (reported_at, is_gone) in [(6_000, true), (6_001, false)] {
+            let (mut cluster, mut judge) = (cluster(), GatewayJudge::default());
+            judge.observe(at(0), &cluster);
+            for (index, name) in [(5, "b"), (6, "w")] {
+                cluster.apply(index, Command::Register(registration(name, 2)));
+            }
+            judge.observe(at(0), &cluster);
+            judge.report(at(reported_at), node("a", 2), silent());
+            let gone = judge.gone(at(reported_at), &cluster, BTreeSet::new);
+            assert_eq!(gone == [gateway(1)], is_gone);
+        }
     }
 
     #[test]

@@ -1,29 +1,40 @@
-//! Finds nodes whose disks are stalled: a sync takes a second or more, or the log is full.
+//! Finds **stalled** nodes: they are alive, but do more harm than a dead node would.
 //!
-//! Such a node sends beats and answers gossip, but cannot follow decisions. It gives its shards
-//! away and is not chosen as a standby, as if it drained. This applies only while two other nodes
-//! with fast disks can be owner and standby. If all disks are slow, moving shards does not help.
+//! A stalled node gives its shards away and is not chosen as a standby, as if it drained. This
+//! applies only while other nodes are better off: two, which can be owner and standby, or the only
+//! other one. If all are slow, moving shards does not help.
 
-use std::collections::BTreeMap;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use proto::format::Format;
-use proto::id::NodeRef;
+use proto::id::{Incarnation, NodeId, NodeRef};
 use proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Cluster;
+use super::pairs::{self, PairReport};
+use super::probation::Probation;
+use super::{FRESH, Unavailable};
+use crate::cluster::{Cluster, ReplicaSet};
 
 /// A sync of this length or more is slow.
 pub const SLOW_SYNC: Duration = Duration::from_secs(1);
-/// How long a disk must be slow until it counts as stalled.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// How long a stalled disk must be fast until its node gets shards again.
-const RECOVERED_AFTER: Duration = Duration::from_secs(10);
+/// How long a stalled node must be well until it gets shards again, at first.
+const RECOVERY: Duration = Duration::from_secs(10);
 /// How long a report counts.
 const REPORT_LASTS: Duration = Duration::from_secs(2);
 /// An owner and a standby.
-const FAST_NODES_MIN: usize = 2;
+const WELL_NODES_MIN: usize = 2;
+/// A node keeps failing if it has failed this often, each time within the pause after the last time.
+const FAILURES_MIN: usize = 3;
+const FAILURES_PAUSE: Duration = Duration::from_secs(15);
+/// After this time in which a stalled owner has given no shard away, its standbys are promoted.
+const STUCK: Duration = Duration::from_secs(4);
+/// A leader resigns when it has been blamed for this long. It has given its shards away by then.
+const RESIGNS_AFTER: Duration = Duration::from_secs(3);
 
 /// The state of a node's disk, as its beats report it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,72 +45,209 @@ pub struct DiskReport {
     pub is_full: bool,
 }
 
+/// What a beat says about its node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Its disk.
+    pub disk: DiskReport,
+    /// Whether it lacks the lease of the leader.
+    pub lacks_lease: bool,
+    /// Its results with its standbys.
+    pub pairs: PairReport,
+}
+
+/// Why a node is stalled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StallCause {
+    /// A sync takes a second or more, or the log is full.
+    Disk,
+    /// Most other nodes cannot keep a lease with it.
+    Pairs,
+    /// It gets no lease from the leader, or does not apply the decisions that the lease requires.
+    Lease,
+    /// It dies or is cut off again and again.
+    Failures,
+}
+
+impl StallCause {
+    /// How long it must last.
+    fn patience(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Failures => 0,
+            Self::Pairs => 1,
+            Self::Disk => 2,
+            Self::Lease => 3,
+        })
+    }
+}
+
 /// The latest reports of all nodes. Every voter collects them, and the leader decides.
 #[derive(Debug, Default)]
 pub struct Stalls {
-    disks: BTreeMap<NodeRef, DiskRecord>,
+    nodes: BTreeMap<NodeRef, Record>,
+    /// The latest failures of each node. Only the leader counts them.
+    failures: BTreeMap<NodeId, VecDeque<Timestamp>>,
+    out: BTreeSet<NodeRef>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct DiskRecord {
-    is_slow: bool,
-    /// The first and the last of the consecutive reports with this result.
-    first: Timestamp,
-    last: Timestamp,
+#[derive(Debug)]
+struct Record {
+    health: Health,
+    reported_at: Timestamp,
+    /// What is wrong with the node now, and since when that is so.
+    trouble: Option<StallCause>,
+    since: Timestamp,
+    /// The last trouble that has lasted.
+    cause: Option<StallCause>,
+    probation: Probation,
+    /// While it is stalled: the number of its shards, and since when it has had at least as many.
+    shards: Option<(usize, Timestamp)>,
 }
 
-impl DiskRecord {
-    fn has_lasted(&self, is_slow: bool, time: Duration) -> bool {
-        self.is_slow == is_slow && self.last.since(self.first) >= time
+impl Record {
+    fn new(now: Timestamp) -> Self {
+        Self {
+            health: Health::default(),
+            reported_at: now,
+            trouble: None,
+            since: now,
+            cause: None,
+            probation: Probation::default(),
+            shards: None,
+        }
+    }
+
+    fn is_current(&self, now: Timestamp) -> bool {
+        now.since(self.reported_at) < REPORT_LASTS
+    }
+
+    fn has_lasted(&self, time: Duration) -> bool {
+        self.reported_at.since(self.since) >= time
+    }
+
+    fn lasting_trouble(&self) -> Option<StallCause> {
+        self.trouble
+            .filter(|trouble| self.has_lasted(trouble.patience()))
+    }
+
+    fn set_stalled(&mut self, now: Timestamp, is_stalled: bool) {
+        if self.probation.observe(now, is_stalled) {
+            self.shards = None;
+        }
     }
 }
 
 impl Stalls {
     /// Records the report in a beat.
-    pub fn report(&mut self, now: Timestamp, from: &NodeRef, report: DiskReport) {
-        let is_slow = report.is_full || Duration::from_millis(report.sync_ms) >= SLOW_SYNC;
-        if let Some(disk) = self.disks.get_mut(from)
-            && disk.is_slow == is_slow
-            && now.since(disk.last) < REPORT_LASTS
-        {
-            disk.last = now;
-            return;
+    pub fn report(&mut self, now: Timestamp, from: &NodeRef, health: Health) {
+        let record = self
+            .nodes
+            .entry(from.clone())
+            .or_insert_with(|| Record::new(now));
+        if !record.is_current(now) {
+            record.since = now;
         }
-        self.expire(now);
-        let disk = DiskRecord {
-            is_slow,
-            first: now,
-            last: now,
-        };
-        self.disks.insert(from.clone(), disk);
+        (record.health, record.reported_at) = (health, now);
     }
 
-    /// The changes to propose as [`Command::Disk`](crate::cluster::Command::Disk): nodes whose
-    /// disks are stalled (`true`), and nodes that get shards again (`false`).
+    /// Takes the nodes that are out now. A planned stop is no failure.
+    pub fn count_failures(
+        &mut self,
+        now: Timestamp,
+        out: &Unavailable,
+        is_planned: impl Fn(&NodeRef) -> bool,
+    ) {
+        let out = &out.dead | &out.unreachable;
+        self.failures.retain(|_, times| {
+            times
+                .back()
+                .is_some_and(|at| now.since(*at) < FAILURES_PAUSE)
+        });
+        for node in out.difference(&self.out).filter(|node| !is_planned(node)) {
+            let times = self.failures.entry(node.id.clone()).or_default();
+            if times.len() == FAILURES_MIN {
+                times.pop_front();
+            }
+            times.push_back(now);
+        }
+        self.out = out;
+    }
+
+    /// Judges all nodes by their last reports. Has to be called about every 100 ms.
+    pub fn observe(&mut self, now: Timestamp, cluster: &Cluster) {
+        self.nodes
+            .retain(|node, record| record.is_current(now) || cluster.is_current(node));
+        let blamed = self.blamed(now, cluster);
+        for (node, record) in &mut self.nodes {
+            let Health {
+                disk, lacks_lease, ..
+            } = record.health;
+            let failures = self.failures.get(&node.id);
+            let troubles = [
+                (
+                    disk.is_full || Duration::from_millis(disk.sync_ms) >= SLOW_SYNC,
+                    StallCause::Disk,
+                ),
+                (blamed.contains(&node.incarnation), StallCause::Pairs),
+                (
+                    failures.is_some_and(|times| keeps_failing(now, times)),
+                    StallCause::Failures,
+                ),
+                (lacks_lease, StallCause::Lease),
+            ];
+            let trouble = troubles
+                .into_iter()
+                .find_map(|(applies, cause)| applies.then_some(cause));
+            // One trouble may cause another, so the time goes on.
+            if std::mem::replace(&mut record.trouble, trouble).is_some() != trouble.is_some() {
+                record.since = now;
+            }
+            record.cause = record.lasting_trouble().or(record.cause);
+            let member = cluster
+                .members()
+                .get(&node.id)
+                .filter(|_| cluster.is_current(node));
+            record.set_stalled(now, member.is_some_and(|member| member.is_stalled));
+        }
+    }
+
+    /// The changes to propose as [`Command::Disk`](crate::cluster::Command::Disk): nodes that are
+    /// stalled (`true`), and nodes that get shards again (`false`).
     pub fn changes(&mut self, now: Timestamp, cluster: &Cluster) -> Vec<(NodeRef, bool)> {
         if cluster.format() < Format::Two {
             return Vec::new();
         }
-        self.expire(now);
-        let others = |node: &NodeRef, counts: fn(&DiskRecord) -> bool| {
-            let disks = self.disks.iter();
-            let disks = disks.filter(|(other, _)| *other != node && cluster.may_hold(other));
-            disks.filter(|(_, disk)| counts(disk)).count()
-        };
+        self.observe(now, cluster);
         let mut changes = Vec::new();
-        for (id, member) in cluster.members() {
-            let node = NodeRef {
-                id: id.clone(),
-                incarnation: member.incarnation,
+        for member in cluster.members().values() {
+            let node = member.node();
+            let record = self
+                .nodes
+                .get(&node)
+                .filter(|record| record.is_current(now));
+            let trouble = record.and_then(|record| record.trouble);
+            if trouble.is_none() && !member.is_stalled {
+                continue;
+            }
+            let others = self.nodes.iter().filter(|(other, record)| {
+                **other != node && cluster.may_hold(other) && record.is_current(now)
+            });
+            // One copy is better than a node that does not serve, but not than one that may.
+            let needed = match trouble {
+                None | Some(StallCause::Failures) => WELL_NODES_MIN,
+                Some(_) => others.clone().count().clamp(1, WELL_NODES_MIN),
             };
-            let disk = self.disks.get(&node);
             let must_change = if member.is_stalled {
-                // One slow sync of another node changes nothing.
-                disk.is_some_and(|disk| disk.has_lasted(false, RECOVERED_AFTER))
-                    || others(&node, |disk| !disk.has_lasted(true, STALLED_AFTER)) < FAST_NODES_MIN
+                // A short trouble of another node changes nothing.
+                record.is_some_and(|record| {
+                    trouble.is_none() && record.has_lasted(record.probation.wait(RECOVERY))
+                }) || others
+                    .filter(|(_, other)| other.lasting_trouble().is_none())
+                    .count()
+                    < needed
             } else {
-                disk.is_some_and(|disk| disk.has_lasted(true, STALLED_AFTER))
-                    && others(&node, |disk| !disk.is_slow) >= FAST_NODES_MIN
+                record.and_then(Record::lasting_trouble).is_some()
+                    && others.filter(|(_, other)| other.trouble.is_none()).count() >= needed
             };
             if must_change {
                 changes.push((node, !member.is_stalled));
@@ -108,83 +256,81 @@ impl Stalls {
         changes
     }
 
-    fn expire(&mut self, now: Timestamp) {
-        self.disks
-            .retain(|_, disk| now.since(disk.last) < REPORT_LASTS);
+    /// The stalled owners that cannot complete planned moves.
+    pub fn stuck(&mut self, now: Timestamp, cluster: &Cluster) -> BTreeSet<NodeRef> {
+        let is_stuck = |node: &NodeRef| {
+            let Some(record) = self.nodes.get_mut(node) else {
+                return false;
+            };
+            let owned = cluster
+                .rows()
+                .iter()
+                .flatten()
+                .filter(|row| row.owner == *node)
+                .count();
+            let before = record.shards.filter(|(before, _)| *before <= owned);
+            let since = before.map_or(now, |(_, since)| since);
+            record.shards = (owned > 0).then_some((owned, since));
+            record.trouble == Some(StallCause::Pairs) || now.since(since) >= STUCK
+        };
+        cluster.stalled().filter(is_stuck).collect()
+    }
+
+    /// Removes the proposals with which a node would drop a standby, although it is itself to blame.
+    /// The standby is about to replace it, and would otherwise have to be filled again.
+    pub fn keep_standbys(&self, now: Timestamp, cluster: &Cluster, sets: &mut Vec<ReplicaSet>) {
+        let blamed = self.blamed(now, cluster);
+        let is_well = |node: &NodeRef| {
+            let record = self.nodes.get(node).filter(|record| record.is_current(now));
+            record.is_some_and(|record| record.lasting_trouble().is_none())
+                && !blamed.contains(&node.incarnation)
+                && !cluster.gives_away(node)
+        };
+        sets.retain(|set| {
+            let row = cluster
+                .rows()
+                .get(usize::from(set.shard.0))
+                .and_then(Option::as_ref);
+            let drops_all = set.standbys.is_empty() && blamed.contains(&set.owner.incarnation);
+            !drops_all || row.is_none_or(|row| !row.in_sync().any(is_well))
+        });
+    }
+
+    /// Whether the others have been unable to keep leases with a node for so long that it should not lead.
+    pub fn is_far(&self, node: &NodeRef) -> bool {
+        let record = self.nodes.get(node);
+        record.is_some_and(|record| {
+            record.trouble == Some(StallCause::Pairs) && record.has_lasted(RESIGNS_AFTER)
+        })
+    }
+
+    /// The nodes that keep failing.
+    pub fn failing(&self, now: Timestamp) -> impl Iterator<Item = &NodeId> {
+        let all = self.failures.iter();
+        all.filter(move |(_, times)| keeps_failing(now, times))
+            .map(|(node, _)| node)
+    }
+
+    /// Why a node is or was stalled, if this node has seen that.
+    pub fn cause(&self, node: &NodeRef) -> Option<StallCause> {
+        self.nodes.get(node)?.cause
+    }
+
+    fn blamed(&self, now: Timestamp, cluster: &Cluster) -> BTreeSet<Incarnation> {
+        let living = self.nodes.iter().filter(|(node, record)| {
+            now.since(record.reported_at) < FRESH && cluster.may_hold(node)
+        });
+        pairs::blamed(
+            &living
+                .map(|(node, record)| (node.incarnation, &record.health.pairs))
+                .collect(),
+        )
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::Command;
-    use crate::cluster::tests::{node, registration};
-
-    const FAST: DiskReport = DiskReport {
-        sync_ms: 999,
-        is_full: false,
-    };
-    const SLOW: DiskReport = DiskReport {
-        sync_ms: 1_000,
-        ..FAST
-    };
-    const FULL: DiskReport = DiskReport {
-        is_full: true,
-        ..FAST
-    };
-
-    /// The nodes `a`, `b` and `c` report each of these for some seconds. Returns the decisions
-    /// with their times in milliseconds.
-    fn decisions(format: Format, phases: &[(u64, [DiskReport; 3])]) -> Vec<String> {
-        let (mut cluster, mut stalls) = (Cluster::default(), Stalls::default());
-        let nodes = [node("a", 1), node("b", 2), node("c", 3)];
-        for node in &nodes {
-            let register = Command::Register(registration(node.id.as_str(), 1));
-            cluster.apply(node.incarnation.0, register);
-        }
-        cluster.apply(4, Command::Format(format));
-        let beats = phases
-            .iter()
-            .flat_map(|(seconds, reports)| (0..seconds * 10).map(move |_| reports));
-        let mut decisions = Vec::new();
-        for (ms, reports) in (0..).step_by(100).zip(beats) {
-            for (node, report) in nodes.iter().zip(reports) {
-                stalls.report(Timestamp(ms), node, *report);
-            }
-            for (node, is_stalled) in stalls.changes(Timestamp(ms), &cluster) {
-                decisions.push(format!("{ms} {} {is_stalled}", node.id));
-                let command = Command::Disk {
-                    node: node.clone(),
-                    is_stalled,
-                };
-                cluster.apply(ms, command);
-                assert_eq!(cluster.gives_away(&node), is_stalled);
-            }
-        }
-        decisions
-    }
-
-    #[test]
-    fn a_slow_or_full_disk_is_stalled_after_two_seconds_until_it_is_fast_for_ten() {
-        for bad in [SLOW, FULL] {
-            let phases = [(5, [FAST, FAST, bad]), (20, [FAST; 3])];
-            let expected = ["2000 c true", "15000 c false"];
-            assert_eq!(decisions(Format::Two, &phases), expected);
-            assert_eq!(decisions(Format::One, &phases), [""; 0]);
-        }
-    }
-
-    #[test]
-    fn a_short_delay_is_no_stall() {
-        let (slow, fast) = ((2, [FAST, FAST, SLOW]), (1, [FAST; 3]));
-        assert_eq!(decisions(Format::Two, &[slow, fast, slow]), [""; 0]);
-    }
-
-    #[test]
-    fn no_disk_is_stalled_without_two_fast_ones() {
-        assert_eq!(decisions(Format::Two, &[(9, [SLOW; 3])]), [""; 0]);
-        let phases = [(5, [FAST, FAST, SLOW]), (9, [FAST, SLOW, SLOW])];
-        let expected = ["2000 c true", "7000 c false"];
-        assert_eq!(decisions(Format::Two, &phases), expected);
-    }
+fn keeps_failing(now: Timestamp, failures: &VecDeque<Timestamp>) -> bool {
+    failures.len() == FAILURES_MIN
+        && failures
+            .back()
+            .is_some_and(|at| now.since(*at) < FAILURES_PAUSE)
 }

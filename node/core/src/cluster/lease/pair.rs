@@ -1,5 +1,8 @@
 //! The pair lease: each batch or beat of an owner contains the time at which it was sent,
 //! and the standby returns this time with its confirmation (the *echo*).
+//!
+//! An owner goes on without a standby that is **silent**, or **slow**: its echoes arrive, but too
+//! late to keep the lease. So at any delay the lease holds most of the time, or the standby is lost.
 
 use std::time::Duration;
 
@@ -17,13 +20,30 @@ pub const PAIR_BEAT: Duration = Duration::from_millis(50);
 pub const PAIR_BEAT_IDLE: Duration = Duration::from_millis(100);
 /// Time without an echo after which the owner proposes to drop the standby.
 pub const PAIR_LOST: Duration = Duration::from_millis(400);
+/// The longest round trip with which the lease holds all the time.
+pub const ROUND_TRIP_MAX: Duration = PAIR_LEASE.saturating_sub(PAIR_BEAT);
+/// A standby is slow from this much time without a lease on, and until none of it is left.
+const LAPSED_MAX: Duration = Duration::from_secs(1);
+/// From this time on it is reported, so that the leader knows of it before an owner acts.
+const LAPSED_REPORTED: Duration = Duration::from_millis(300);
+/// Time with a lease makes up for this fraction of time without one.
+const MAKES_UP: u32 = 4;
 
 /// The lease of an owner from one standby, from when that standby counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PairLease {
+    /// The beginning of the standby's present silence.
     since: Timestamp,
     echoed: Option<Timestamp>,
     is_idle: bool,
+    /// The recent time without a lease, while echoes have arrived.
+    lapsed: Duration,
+    is_slow: bool,
+    keeps_slow: bool,
+    /// The round trip without records on the way. Zero while it is unknown.
+    pub round_trip: Duration,
+    /// Since when the oldest record has waited that is not sent yet.
+    pub queued_at: Option<Timestamp>,
 }
 
 impl PairLease {
@@ -33,6 +53,11 @@ impl PairLease {
             since: now,
             echoed: None,
             is_idle: false,
+            lapsed: Duration::ZERO,
+            is_slow: false,
+            keeps_slow: false,
+            round_trip: Duration::ZERO,
+            queued_at: None,
         }
     }
 
@@ -43,6 +68,11 @@ impl PairLease {
         self.is_idle = is_idle;
     }
 
+    /// Sets whether a slow standby stays. A stalled owner needs one to give its shards away.
+    pub fn keep_slow(&mut self, keeps_slow: bool) {
+        self.keeps_slow = keeps_slow;
+    }
+
     /// There is a new stream to the standby, so its silence counts from now.
     pub fn reopened(&mut self, now: Timestamp) {
         self.since = self.since.max(now);
@@ -51,9 +81,20 @@ impl PairLease {
     /// Records an echo of something that was sent at this time. Echoes may arrive in any
     /// order. Times in the future are ignored.
     pub fn echo(&mut self, now: Timestamp, sent_at: Timestamp) {
-        if sent_at <= now {
-            self.echoed = self.echoed.max(Some(sent_at));
+        if sent_at > now || Some(sent_at) < self.echoed {
+            return;
         }
+        if let Some(until) = self.until() {
+            // A pause of either node counts as one late beat.
+            let passed = now.since(self.since).min(PAIR_BEAT_IDLE);
+            let without = now.since(until).min(passed);
+            let made_up = passed.saturating_sub(without) / MAKES_UP;
+            self.lapsed = (self.lapsed + without)
+                .saturating_sub(made_up)
+                .min(LAPSED_MAX);
+            self.is_slow = self.lapsed == LAPSED_MAX || self.is_slow && !self.lapsed.is_zero();
+        }
+        (self.echoed, self.since) = (Some(sent_at), self.since.max(now));
     }
 
     /// Voids echoes of everything sent until then. The standby's silence counts from then.
@@ -81,13 +122,32 @@ impl PairLease {
     /// Whether it is time to propose that the standby is dropped. It counts until the owner
     /// has applied that entry.
     pub fn is_lost(&self, now: Timestamp) -> bool {
-        let last = self.echoed.map_or(self.since, |at| at.max(self.since));
+        self.is_silent(now) || self.is_slow && !self.keeps_slow
+    }
+
+    /// Whether echoes arrive, but too late.
+    pub fn is_slow(&self, now: Timestamp) -> bool {
+        self.is_slow && !self.is_silent(now)
+    }
+
+    /// Whether the lease is kept, for the leader. `None`: a new standby has not answered yet.
+    pub fn is_kept(&self, now: Timestamp) -> Option<bool> {
+        let is_kept = self.holds(now) && self.lapsed < LAPSED_REPORTED && !self.is_slow;
+        (self.echoed.is_some() || self.is_silent(now)).then_some(is_kept)
+    }
+
+    /// For how long the oldest record has waited that is not sent yet.
+    pub fn queue_time(&self, now: Timestamp) -> Duration {
+        self.queued_at.map_or(Duration::ZERO, |at| now.since(at))
+    }
+
+    fn is_silent(&self, now: Timestamp) -> bool {
         let period = if self.is_idle {
             PAIR_BEAT_IDLE
         } else {
             PAIR_BEAT
         };
-        now.since(last) + PAIR_BEAT >= PAIR_LOST + period
+        now.since(self.since) + PAIR_BEAT >= PAIR_LOST + period
     }
 }
 

@@ -106,7 +106,7 @@ fn available_node(
     } else if member.off_bus {
         "does not receive its own beats from NATS, so gateways cannot reach it"
     } else if member.is_stalled {
-        "has a disk that is slow or full"
+        "is stalled; `dunlin status` has the cause"
     } else {
         ""
     };

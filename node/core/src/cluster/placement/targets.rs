@@ -15,7 +15,7 @@
 //!   over [`SPREAD`] if there are that many. Among equal nodes, the one with the fewest
 //!   shards is chosen.
 //!
-//! A shard **moves** when its owner drains or has lost the bus, and when another node owns
+//! A shard **moves** when its owner drains, has lost the bus or is stalled, and when another node owns
 //! at least two shards fewer. The owner then gets two standbys: the next owner, and the one
 //! that stays. When both are `InSync`, the leader makes the first one the owner
 //! ([`moves`]). A moving shard is therefore always in at least two processes. Shards move
@@ -89,16 +89,13 @@ pub fn targets(cluster: &Cluster, given_up: &BTreeSet<RaftId>) -> Targets {
         let Some(target) = targets.get_mut(&shard) else {
             continue;
         };
-        if cluster.gives_away(&row.owner) {
-            if room > 0 {
-                drain(row, target, &mut choice);
-                room -= usize::from(target.owner.is_some());
-            }
-        } else if target
-            .standby
-            .as_ref()
-            .is_none_or(|node| cluster.distance(node, &row.owner) < Distance::OtherZone)
-        {
+        let gives_away = cluster.gives_away(&row.owner);
+        if gives_away && room > 0 {
+            drain(row, target, &mut choice);
+            room -= usize::from(target.owner.is_some());
+        } else if target.standby.as_ref().is_none_or(|node| {
+            !gives_away && cluster.distance(node, &row.owner) < Distance::OtherZone
+        }) {
             let best = choice.best(&[&row.owner]);
             let distance = |node: &NodeRef| cluster.distance(node, &row.owner);
             let present = target.standby.as_ref().map(distance);

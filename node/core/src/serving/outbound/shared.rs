@@ -14,6 +14,7 @@ use proto::format::Format;
 use proto::id::{ClusterUuid, GatewayId, NodeRef};
 use proto::link::{RepairQueue, Sender};
 use proto::message::{Batch, Message, SharedBatch, Span};
+use proto::payload::PayloadLimit;
 use proto::subject::Address;
 use proto::time::Timestamp;
 
@@ -57,6 +58,10 @@ impl SharedLink {
             due: None,
             turns: VecDeque::new(),
         }
+    }
+
+    pub(super) fn set_payload_limit(&mut self, limit: PayloadLimit) {
+        self.link.limit = limit;
     }
 
     /// The number of the next entry. All entries below it are sent before the next reply.

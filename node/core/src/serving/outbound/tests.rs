@@ -3,6 +3,7 @@ use crate::cluster::lease::PairLease;
 use crate::shard::effect::Leased;
 use crate::shard::interest::Interest;
 use proto::channel::ChannelKey;
+use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::content::Content;
 use proto::id::ClusterUuid;
 use proto::message::{Batch, Entry, Joined, LinkKind, MissedPublications, Span};

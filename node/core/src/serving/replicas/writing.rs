@@ -109,7 +109,7 @@ impl Replica {
 impl Succession {
     /// A node without a cluster continues with a saved shard.
     pub fn alone(now: Timestamp, tenure: Tenure, mut shard: Shard, is_on_disk: bool) -> Self {
-        shard.succeed(now, tenure.clone(), None);
+        shard.succeed(tenure.clone(), None);
         shard.handle(now, Input::Agreed(Standbys::default()), &mut Vec::new());
         Self {
             tenure,

@@ -93,7 +93,8 @@ impl Shards {
             // without delay.
             effects.extend(shard.converge(now).map(Effect::Count));
             if shard.has_leaving(now) {
-                shard.handle(now, Input::Tick, &mut self.decisions);
+                shard.handle_within(now, Input::Tick, &mut self.quota, &mut self.decisions);
+                self.unfinished.extend(shard.has_more().then_some(*id));
                 shard.gate(now, &self.leases, &mut self.decisions, effects);
             }
             !is_settled(shard)

@@ -103,7 +103,7 @@ impl Shards {
         }
         let mut shard = shard.unwrap_or_else(|| {
             let mut shard = Shard::new(tenure.clone(), Arc::clone(&self.namespaces));
-            shard.succeed(now, tenure, None);
+            shard.succeed(tenure, None);
             shard
         });
         shard.set_released(is_released);
@@ -144,6 +144,7 @@ impl Shards {
         };
         shard.share_from(self.followers_min);
         shard.mint_from(self.epoch_seed);
+        shard.answer_within(self.payload_limit);
         shard.write_in(self.agreed.format);
         let refusals = Input::Refusals(Arc::clone(&self.refusals));
         shard.handle(now, refusals, &mut self.decisions);

@@ -1,9 +1,11 @@
 //! The pace at which the shards of a worker get new standbys.
 //!
-//! A new standby receives the whole shard, on the stream that also carries beats. If too much is
-//! queued there, echoes come late, and the owner drops that node as the standby of all its shards.
-//! It would then begin again, and never finish. So a shard waits while the unconfirmed state of
-//! others fills the window of its new standby. The window follows the delay of echoes.
+//! A new standby receives the whole shard, on the stream that also carries the records of other
+//! shards, for which publishers wait. So a shard waits while the unconfirmed state of others fills
+//! the window of its new standby. The window follows the delay that the stream adds to a record.
+//!
+//! The targets do not know which nodes this one reaches. A shard whose planned standby stays silent
+//! gets another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,15 +15,17 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use super::{Input, Shards};
-use crate::cluster::placement::Targets;
+use crate::cluster::placement::{Target, Targets};
 
 /// Most shards whose standbys change in one round.
 const SHARDS_MAX: usize = 64;
 /// The limits of a window, in bytes. The workers of a node take equal parts of it.
 const WINDOW_MIN: usize = 256 * 1_024;
 const WINDOW_MAX: usize = 8 * 1_024 * 1_024;
-/// A window doubles below this delay, and is halved from twice as much on: half of a pair lease.
+/// A window doubles below this delay, and is halved from twice as much on.
 const DELAY_LOW: Duration = Duration::from_millis(75);
+/// After this silence of its planned standby, a shard takes another node. A restart takes less.
+const SUBSTITUTE_AFTER: Duration = Duration::from_secs(2);
 
 /// Decides which shard gets its wanted standbys next.
 #[derive(Debug, Default)]
@@ -33,6 +37,8 @@ pub struct Recruiter {
     /// The shards that may have a standby that is being filled.
     filling: BTreeSet<ShardId>,
     windows: BTreeMap<NodeRef, Window>,
+    /// The standbys that are silent or slow, and since when.
+    silent: BTreeMap<NodeRef, Timestamp>,
 }
 
 #[derive(Debug)]
@@ -49,7 +55,7 @@ struct Window {
     is_full: bool,
     /// Whether it has been full in this round.
     was_full: bool,
-    /// The longest delay of echoes in this round.
+    /// The longest delay in this round.
     delay: Duration,
 }
 
@@ -79,8 +85,22 @@ impl Recruiter {
         let before = std::mem::take(&mut self.windows);
         self.allowed = SHARDS_MAX;
         self.waiting.clear();
-        for (shard, standbys) in shards.wanted_standbys(targets) {
+        let substitutes = self.substitutes(now, shards, targets);
+        for (shard, mut standbys) in shards.wanted_standbys(targets) {
             let known = || shards.served[&shard].replication().standbys();
+            let is_given_up = |node| {
+                self.silent
+                    .get(node)
+                    .is_some_and(|since| now.since(*since) >= SUBSTITUTE_AFTER)
+            };
+            if known().next().is_none()
+                && !substitutes.is_empty()
+                && standbys.iter().all(is_given_up)
+            {
+                standbys = vec![
+                    substitutes[usize::from(shard.0) / shards.part.of % substitutes.len()].clone(),
+                ];
+            }
             let is_new = |node: &&NodeRef| known().all(|(known, _)| known != *node);
             let new = standbys.iter().filter(is_new).cloned();
             let (silent, new): (Vec<_>, Vec<_>) =
@@ -123,12 +143,35 @@ impl Recruiter {
         Some(Input::Want { shard, standbys })
     }
 
+    /// The nodes that could replace a silent standby.
+    fn substitutes<'a>(
+        &mut self,
+        now: Timestamp,
+        shards: &Shards,
+        targets: &'a Targets,
+    ) -> Vec<&'a NodeRef> {
+        let silent = shards
+            .leases
+            .pairs
+            .iter()
+            .filter(|(_, pair)| pair.is_lost(now));
+        let since = |node: &NodeRef| (node.clone(), self.silent.get(node).copied().unwrap_or(now));
+        self.silent = silent.map(|(node, _)| since(node)).collect();
+        if self.silent.is_empty() {
+            return Vec::new();
+        }
+        let planned: BTreeSet<&NodeRef> = targets.values().flat_map(Target::standbys).collect();
+        let is_other = |node: &&NodeRef| node.id != shards.me.id && !self.silent.contains_key(node);
+        planned.into_iter().filter(is_other).collect()
+    }
+
     fn measure_delays(&mut self, now: Timestamp, shards: &Shards) {
         for (node, window) in &mut self.windows {
-            let echoed = shards.leases.pairs.get(node).and_then(|pair| pair.echoed());
-            window.delay = window
-                .delay
-                .max(echoed.map_or(DELAY_LOW, |at| now.since(at)));
+            let delay = shards.leases.pairs.get(node).and_then(|pair| {
+                let echo_time = now.since(pair.echoed()?);
+                Some(echo_time.saturating_sub(pair.round_trip) + pair.queue_time(now))
+            });
+            window.delay = window.delay.max(delay.unwrap_or(DELAY_LOW));
         }
     }
 

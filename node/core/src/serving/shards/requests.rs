@@ -93,8 +93,9 @@ impl Shards {
         } else if let Request::Inspect { id, question } = request {
             let answer = self.inspect(now, question);
             effects.extend(answer.map(|answer| to_sender(Reply::Inspected { id: *id, answer })));
-        } else if let Some(shard) = self.served.get(&id) {
+        } else if let Some(shard) = self.served.get_mut(&id) {
             if has_room(shard) {
+                shard.check_congestion(now, &self.leases);
                 let GatewayRequest { from, request, .. } = received;
                 self.one(now, id, Input::Request { from, request }, effects);
             }

@@ -1,4 +1,5 @@
 mod recruiting;
+mod slices;
 
 use super::*;
 use crate::cluster::agreed::Replicas;

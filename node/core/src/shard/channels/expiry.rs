@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::quota::Quota;
 use proto::time::{Timers, Timestamp};
 
 use super::Channels;
@@ -16,14 +17,31 @@ use crate::shard::tombstones::LastPosition;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 impl Channels {
-    /// Drops old state at the owner.
-    pub(crate) fn expire(&mut self, now: Timestamp, replication: &mut Replication) {
-        self.tombstones.expire(now);
-        self.release_repaired(now, replication);
-        while let Some(key) = self.timers.pop_due(now) {
+    /// Drops old state at the owner. `knows_interest`: all gateways have joined their channels.
+    pub(crate) fn expire(
+        &mut self,
+        now: Timestamp,
+        knows_interest: bool,
+        replication: &mut Replication,
+        quota: &mut Quota,
+    ) {
+        if self.awaits_gateways && knows_interest {
+            (self.awaits_gateways, self.unscheduled) = (false, self.len());
+        }
+        self.tombstones.expire(now, quota);
+        self.release_within(now, replication, quota);
+        while let Some(key) = quota.next(|| self.timers.pop_due(now)) {
             self.expire_channel(now, &key, replication);
-            if !self.remove_if_unused(now, &key, replication) {
+            if self.awaits_gateways {
+                self.schedule_at_standby(now, &key);
+            } else if !self.remove_if_unused(now, &key, replication) {
                 self.schedule(now, &key);
+            }
+        }
+        while let Some(index) = quota.next_index(&mut self.unscheduled, self.by_key.len()) {
+            let (key, channel) = self.at(index).expect("the index is below the length");
+            if channel.interest.is_empty() {
+                self.schedule(now, &key.clone());
             }
         }
         // Not at a standby, which may not have all channels yet.
@@ -35,9 +53,16 @@ impl Channels {
     }
 
     /// Drops old state at a standby. Channels stay until the owner removes them.
-    pub(crate) fn age(&mut self, now: Timestamp, replication: &Replication) {
-        self.release_repaired(now, replication);
-        while let Some(key) = self.timers.pop_due(now) {
+    pub(crate) fn age(
+        &mut self,
+        now: Timestamp,
+        is_served: bool,
+        replication: &Replication,
+        quota: &mut Quota,
+    ) {
+        self.awaits_gateways = !is_served;
+        self.release_within(now, replication, quota);
+        while let Some(key) = quota.next(|| self.timers.pop_due(now)) {
             self.expire_channel(now, &key, replication);
             self.schedule_at_standby(now, &key);
         }
@@ -101,9 +126,17 @@ impl Channels {
     /// Drops publications that are too old, or too many, for the repair log. Those that wait for
     /// the gate stay: no gateway has them yet, and they still take memory.
     pub(crate) fn release_repaired(&mut self, now: Timestamp, replication: &Replication) {
-        let clock = replication.clock(now);
+        self.release_within(now, replication, &mut Quota::default());
+    }
+
+    fn release_within(&mut self, now: Timestamp, replication: &Replication, quota: &mut Quota) {
+        let clock = if self.awaits_gateways {
+            Timestamp(0)
+        } else {
+            replication.clock(now)
+        };
         while self.repair.count() > replication.held()
-            && let Some((key, _)) = self.repair.pop_due(clock)
+            && let Some((key, _)) = quota.next(|| self.repair.pop_due(clock))
         {
             if let Some(channel) = self.by_key.get_mut(&key) {
                 channel.change(&key, &mut self.usage, Channel::release);

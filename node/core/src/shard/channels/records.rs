@@ -129,9 +129,13 @@ impl Channels {
     /// The standby becomes the owner. Drops channels whose namespace has changed between
     /// replicated and not replicated. They get new epochs, so that neither clients nor standbys
     /// mistake new publications for old ones.
-    pub(crate) fn succeed(&mut self, now: Timestamp, replication: &mut Replication) {
+    pub(crate) fn succeed(&mut self, replication: &mut Replication) {
         self.epochs.count_from(0);
         self.rosters.unconfirm();
+        self.awaits_gateways = true;
+        if !std::mem::take(&mut self.has_foreign) {
+            return;
+        }
         let changed = self.keys(|key, channel| {
             channel.is_unreplicated != (self.namespaces.rules(key).standby == Standby::None)
         });
@@ -139,6 +143,5 @@ impl Channels {
             replication.log(|| Record::Forget { key: key.clone() });
         }
         self.discard(&changed);
-        self.reset_timers(now, Self::schedule);
     }
 }

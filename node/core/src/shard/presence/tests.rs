@@ -195,7 +195,7 @@ impl World {
         for record in self.shard.checkpoint(self.now) {
             next.replay(self.now, record);
         }
-        next.succeed(self.now, tenure(fence), None);
+        next.succeed(tenure(fence), None);
         next.listen(self.now, Arc::default());
         self.shard = next;
     }

@@ -118,6 +118,22 @@ fn a_page_ends_at_its_bytes_and_at_its_work() {
 }
 
 #[test]
+fn a_message_that_the_bus_cannot_take_is_a_gap() {
+    let channel = channel(9, [message(1), message(90_000), message(1)]);
+    let key = ChannelKey {
+        app: "a".parse().unwrap(),
+        channel: "c".parse().unwrap(),
+    };
+    let (from, limit) = (ReadFrom::Oldest, 9);
+    let reader = channel.reader().within(PayloadLimit::new(65_536));
+    let page = reader.page(Timestamp(3_000), Fence(1), &Read { key, from, limit });
+    assert_eq!(
+        (offsets(&page), page.gap),
+        (vec![1, 3], Some(GapReason::Expired))
+    );
+}
+
+#[test]
 fn nothing_before_a_clear_is_read() {
     let channel = channel(9, [message(1), message(1), Body::Clear, message(1)]);
     assert_eq!(offsets(&page(&channel, ReadFrom::Oldest, 9)), [4]);

@@ -238,7 +238,7 @@ impl Two {
         let mut effects = Vec::new();
         self.pairs.tick(self.now, &mut effects);
         self.obey(effects);
-        self.standby.tick(self.now);
+        self.standby.tick(self.now, true);
         self.gate(Vec::new());
     }
 
@@ -717,10 +717,13 @@ fn is_same(next: &Shard, owner: &Shard, alone_too: bool) -> Result<(), TestCaseE
         let position = |shard: &Shard| shard.channels.get(&key).map(Channel::position);
         prop_assert_eq!(position(next), position(owner));
         let past = |shard: &Shard| {
-            let since = shard.channels.get(&key)?.since(Since::Delivered(Position {
-                offset: Offset(shard.describe(&key)?.earliest.0 - 1),
-                ..position(owner)?
-            }));
+            let since = shard.channels.get(&key)?.since(
+                Since::Delivered(Position {
+                    offset: Offset(shard.describe(&key)?.earliest.0 - 1),
+                    ..position(owner)?
+                }),
+                usize::MAX,
+            );
             match since.1 {
                 MissedPublications::Publications(all) => Some(all),
                 MissedPublications::Gap(_) => None,

@@ -19,6 +19,10 @@ impl Backlog {
         self.records.len()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Record>> {
+        self.records.iter()
+    }
+
     pub(super) fn add_pieces(&mut self, pieces: impl IntoIterator<Item = Record>) {
         self.records.extend(pieces.into_iter().map(Arc::new));
     }

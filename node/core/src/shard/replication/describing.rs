@@ -84,7 +84,7 @@ impl Peer {
         let stage = match &self.stage {
             Stage::Filling { channels, whole } => {
                 let end = whole.map_or_else(String::new, |whole| format!(", end at {whole}"));
-                format!("being filled, {} channels left{end}", channels.len())
+                format!("being filled, {channels} channels left{end}")
             }
             Stage::Counting => "has everything".into(),
             Stage::Retiring { .. } => "retires".into(),

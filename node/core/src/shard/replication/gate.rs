@@ -45,6 +45,11 @@ impl Replication {
             return;
         }
         self.leave_out_silent(now, leases);
+        for peer in self.peers.iter_mut().filter(|peer| !peer.counts()) {
+            if let Some(pair) = leases.pairs.get(&peer.node) {
+                peer.observe_path(now, pair);
+            }
+        }
         if let Some(disk) = &mut self.disk {
             disk.write((shard, fence), effects);
         }

@@ -2,16 +2,21 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
-use proto::channel::ChannelKey;
 use proto::id::NodeRef;
+use proto::time::Timestamp;
 
 use super::backlog::Backlog;
+use crate::cluster::lease::PairLease;
 use crate::shard::record::Record;
 
 /// Bytes of one shard's state that a standby may have unconfirmed. Dozens of shards
 /// are filled at a time, and the records of other shards wait behind all of them.
 const FILL_BYTES: usize = 16 * 1_024;
+/// On a long path they grow up to this, while no records wait for room.
+const FILL_BYTES_MAX: usize = 512 * 1_024;
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// A standby. Its records have their own numbers, because they include the pieces
 /// of the shard that it was sent at first.
@@ -37,6 +42,9 @@ pub struct Peer {
     /// The number of the last record that [`Self::fill`] has sent. Later changes do not hold it up,
     /// because a busy shard always has some unconfirmed.
     filled: u64,
+    /// The limit for the unconfirmed pieces, and whether it may grow.
+    fill_bytes: usize,
+    has_room: bool,
 }
 
 /// See the drawing in the [parent module](super).
@@ -44,8 +52,8 @@ pub struct Peer {
 pub(super) enum Stage {
     /// The standby is being sent the shard.
     Filling {
-        /// The channels that are still to be sent, the next one last.
-        channels: Vec<ChannelKey>,
+        /// The channels below this index are still to be sent.
+        channels: usize,
         /// The number of the record that ends the shard's state.
         whole: Option<u64>,
     },
@@ -85,6 +93,8 @@ impl Peer {
             stage,
             backlog: Backlog::default(),
             filled: 0,
+            fill_bytes: FILL_BYTES,
+            has_room: false,
         }
     }
 
@@ -103,26 +113,37 @@ impl Peer {
         }
     }
 
+    /// Takes the state of the path to the standby.
+    pub(super) fn observe_path(&mut self, now: Timestamp, pair: &PairLease) {
+        self.has_room = pair.round_trip >= LONG_ROUND_TRIP && pair.queue_time(now).is_zero();
+    }
+
     /// Sends more of the shard, as far as the standby has confirmed earlier pieces.
     pub(super) fn fill<P: IntoIterator<Item = Record>>(
         &mut self,
-        pieces: impl Fn(&ChannelKey) -> Option<P>,
+        pieces: impl Fn(usize) -> Option<P>,
     ) {
         let awaited = self.filled.saturating_sub(self.confirmed) as usize;
+        if !self.has_room {
+            self.fill_bytes = FILL_BYTES.max(self.fill_bytes / 2);
+        } else if awaited == 0 {
+            self.fill_bytes = FILL_BYTES_MAX.min(self.fill_bytes * 2);
+        }
         let awaited = self.unconfirmed.iter().take(awaited);
         let mut bytes: usize = awaited.map(|record| record.bytes()).sum();
         while let Stage::Filling {
             channels,
             whole: whole @ None,
         } = &mut self.stage
-            && bytes < FILL_BYTES
+            && bytes < self.fill_bytes
         {
             if let Some(record) = self.backlog.pop() {
                 bytes += record.bytes();
                 self.send(record);
                 self.filled = self.sent;
-            } else if let Some(key) = channels.pop() {
-                self.backlog.add_pieces(pieces(&key).into_iter().flatten());
+            } else if let Some(index) = channels.checked_sub(1) {
+                *channels = index;
+                self.backlog.add_pieces(pieces(index).into_iter().flatten());
             } else {
                 *whole = Some(self.sent + 1);
                 self.send(Arc::new(Record::Whole));

@@ -26,7 +26,7 @@ impl Owner {
         let nodes: Vec<NodeRef> = wanted.iter().copied().map(node).collect();
         let wanted: Vec<&NodeRef> = nodes.iter().collect();
         for new in self.replication.want(&wanted) {
-            self.replication.recruit(new.clone(), Vec::new());
+            self.replication.recruit(new.clone(), 0);
         }
         self.replication.fill(|_| None::<Option<Record>>);
     }

@@ -117,7 +117,7 @@ fn next_owner(previous: &Shard, is_released: bool) -> Shard {
     }
     let mut tenure = previous.tenure.clone();
     tenure.fence.0 += 1;
-    next.succeed(Timestamp(0), tenure, None);
+    next.succeed(tenure, None);
     next.set_released(is_released);
     next.listen(Timestamp(0), Arc::default());
     next

@@ -136,6 +136,19 @@ fn certain_and_possible_losses_are_told_apart() {
 }
 
 #[test]
+fn silent_gateway_is_named_until_its_clients_are_at_other_gateways() {
+    let mut world = World::new(3, 2);
+    world.happened(GatewayEvent::Failed, 1, 30);
+    for name in ["g1", "g2"] {
+        let gateway = world.gateway(name);
+        gateway.clients_trend = vec![gateway.clients; 20];
+    }
+    assert_eq!(world.states()[0], Unknown);
+    world.gateway("g1").clients += 5;
+    assert_eq!(world.states()[0], Good);
+}
+
+#[test]
 fn silent_gateway_is_a_possible_loss_until_it_is_replaced() {
     let after = |events: &[(GatewayEvent, u64, u64)]| {
         let mut world = World::new(3, 2);
@@ -147,8 +160,8 @@ fn silent_gateway_is_a_possible_loss_until_it_is_replaced() {
     };
     let failed = |secs| (GatewayEvent::Failed, 1, secs);
     let possibly = || "Possibly".to_owned();
-    assert_eq!(after(&[failed(19)]), (Unknown, Bad, possibly()));
-    assert_eq!(after(&[failed(20)]), (Good, Bad, possibly()));
+    assert_eq!(after(&[failed(599)]), (Unknown, Bad, possibly()));
+    assert_eq!(after(&[failed(600)]), (Good, Bad, possibly()));
     assert_eq!(
         after(&[failed(9), (GatewayEvent::Started, 2, 5)]),
         (Good, Bad, possibly())

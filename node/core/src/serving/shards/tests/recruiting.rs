@@ -46,7 +46,7 @@ impl Bench {
     /// A round in which the echoes of node `b` are this late. Returns the shards that recruit.
     fn round(&mut self, delay_ms: u64) -> Vec<u16> {
         let mut pair = PairLease::new(Timestamp(0));
-        pair.echo(NOW, Timestamp(NOW.0 - delay_ms));
+        pair.echo(Timestamp(NOW.0 - delay_ms), Timestamp(NOW.0 - delay_ms));
         let mut leases = Leases::unlimited();
         leases.pairs.insert(node("b", 1), pair);
         told(&mut self.shards, Input::Leases(Arc::new(leases)));
@@ -101,4 +101,30 @@ fn a_silent_node_is_not_recruited() {
     let mut bench = Bench::wanting(["b", "b", "b", "c"]);
     assert_eq!(bench.round(500), [3]);
     assert_eq!(bench.round(10), [0]);
+}
+
+#[test]
+fn a_standby_that_stays_silent_is_replaced_by_another_node() {
+    let mut bench = Bench::wanting(["b", "b", "b", "c"]);
+    bench.round(500);
+    let all = pairs::Confirmation {
+        shard: ShardId(3),
+        fence: Fence(1),
+        fill: 1,
+        number: u64::MAX,
+    };
+    told(
+        &mut bench.shards,
+        Input::Pair(pairs::Effect::Confirmed(node("c", 1), all)),
+    );
+    let mut wanted = |ms| {
+        let now = Timestamp(NOW.0 + ms);
+        bench.recruiter.plan(now, &bench.shards, &bench.targets);
+        match bench.recruiter.next(now, &bench.shards) {
+            Some(Input::Want { shard, standbys }) => Some((shard.0, standbys)),
+            _ => None,
+        }
+    };
+    assert_eq!(wanted(1_999), None);
+    assert_eq!(wanted(2_000), Some((0, vec![node("c", 1)])));
 }

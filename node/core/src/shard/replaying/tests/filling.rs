@@ -113,3 +113,20 @@ fn a_log_gets_no_idempotency_key_of_a_channel_that_it_lacks() {
     let written = Vec::from_iter(two.standby.take_unwritten().iter().flat_map(keys_in));
     assert_eq!(written, [DURABLE.into()]);
 }
+
+#[test]
+fn what_only_a_new_standby_still_needs_counts_as_memory_of_the_owner() {
+    let mut two = Two::with_large_channel(Format::Two);
+    let beyond_stores = |two: &Two| {
+        let mut usage = crate::budget::Usage::default();
+        two.owner.measure(&mut usage);
+        usage.total() - two.owner.memory()
+    };
+    assert!(beyond_stores(&two) < 100_000, "{}", beyond_stores(&two));
+    // They push the first ones out of the repair log.
+    two.publish_large(200);
+    two.performed.clear();
+    assert!(beyond_stores(&two) > 2_000_000, "{}", beyond_stores(&two));
+    (0..3).for_each(|_| two.settle());
+    assert_eq!(beyond_stores(&two), 0);
+}

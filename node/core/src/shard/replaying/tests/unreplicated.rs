@@ -168,7 +168,7 @@ fn a_channel_gets_a_new_epoch_when_its_replication_setting_changes() {
             fill: 1,
             number: 1,
         };
-        next.succeed(two.now, tenure, Some(stays));
+        next.succeed(tenure, Some(stays));
         for (sequence, channel, known) in [(3, 1, 0), (4, ALONE, 1)] {
             publish_at(&mut next, &two, (sequence, channel), None);
             let now = next.channels.get(&key(channel)).unwrap().position();

@@ -1,0 +1,27 @@
+//! What a gap means for an operator.
+
+use proto::channel::ChannelKey;
+use proto::namespace::{Namespaces, Standby};
+use proto::position::GapReason;
+
+/// How status counts a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GapKind {
+    /// A client has come back later than the history reaches.
+    Late,
+    /// A channel without a standby was reset, which a failover explains.
+    Reset,
+    /// No setting explains it.
+    Loss,
+}
+
+impl GapKind {
+    /// `namespaces` are those of the nodes. `resumes`: the gap answers the cursor of a client.
+    pub fn of(namespaces: &Namespaces, key: &ChannelKey, reason: GapReason, resumes: bool) -> Self {
+        match reason {
+            GapReason::NewEpoch if namespaces.rules(key).standby == Standby::None => Self::Reset,
+            GapReason::Expired | GapReason::Ahead | GapReason::Forgotten if resumes => Self::Late,
+            _ => Self::Loss,
+        }
+    }
+}

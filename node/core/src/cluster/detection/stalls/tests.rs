@@ -1,0 +1,158 @@
+use super::*;
+use crate::cluster::Command;
+use crate::cluster::tests::{node, registration};
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum State {
+    Well,
+    SlowDisk,
+    FullDisk,
+    /// No lease with it holds.
+    Far,
+    Leaseless,
+    Dead,
+}
+use State::*;
+
+/// The nodes `a`, `b` and `c` are in each of these states for some seconds. Returns the decisions
+/// with their times in milliseconds.
+fn decisions(format: Format, phases: &[(u64, [State; 3])]) -> Vec<String> {
+    let (mut cluster, mut stalls) = (Cluster::default(), Stalls::default());
+    let nodes = [node("a", 1), node("b", 2), node("c", 3)];
+    for node in &nodes {
+        let register = Command::Register(registration(node.id.as_str(), 1));
+        cluster.apply(node.incarnation.0, register);
+    }
+    cluster.apply(4, Command::Format(format));
+    let beats = phases
+        .iter()
+        .flat_map(|(seconds, states)| (0..seconds * 10).map(move |_| states));
+    let mut decisions = Vec::new();
+    for (now, states) in (0..).step_by(100).map(Timestamp).zip(beats) {
+        let all = || nodes.iter().zip(states.iter().copied());
+        for (node, state) in all().filter(|(_, state)| *state != Dead) {
+            let mut pairs = PairReport::default();
+            for (other, of_other) in all().filter(|(other, _)| *other != node) {
+                let has_lapsed = state == Far || matches!(of_other, Far | Dead);
+                if has_lapsed {
+                    &mut pairs.lapsed
+                } else {
+                    &mut pairs.kept
+                }
+                .push(other.incarnation);
+            }
+            let disk = DiskReport {
+                sync_ms: 999 + u64::from(state == SlowDisk),
+                is_full: state == FullDisk,
+            };
+            stalls.report(
+                now,
+                node,
+                Health {
+                    disk,
+                    lacks_lease: state == Leaseless,
+                    pairs,
+                },
+            );
+        }
+        let dead = all().filter(|(_, state)| *state == Dead);
+        let out = Unavailable {
+            dead: dead.map(|(node, _)| node.clone()).collect(),
+            ..Unavailable::default()
+        };
+        stalls.count_failures(now, &out, |_| false);
+        for (node, is_stalled) in stalls.changes(now, &cluster) {
+            let cause = stalls.cause(&node).filter(|_| is_stalled);
+            decisions.push(format!(
+                "{} {} {}",
+                now.0,
+                node.id,
+                cause.map_or("well".into(), |cause| format!("{cause:?}"))
+            ));
+            cluster.apply(
+                now.0,
+                Command::Disk {
+                    node: node.clone(),
+                    is_stalled,
+                },
+            );
+            assert_eq!(cluster.gives_away(&node), is_stalled);
+        }
+    }
+    decisions
+}
+
+#[test]
+fn a_node_is_stalled_when_its_trouble_has_lasted_until_it_is_well_for_ten_seconds() {
+    let all = [
+        (SlowDisk, "2000 c Disk"),
+        (FullDisk, "2000 c Disk"),
+        (Far, "1000 c Pairs"),
+        (Leaseless, "3000 c Lease"),
+    ];
+    for (state, stall) in all {
+        let phases = [(5, [Well, Well, state]), (20, [Well; 3])];
+        assert_eq!(decisions(Format::Two, &phases), [stall, "15000 c well"]);
+        assert_eq!(decisions(Format::One, &phases), [""; 0]);
+    }
+}
+
+#[test]
+fn a_short_delay_is_no_stall() {
+    for (seconds, state) in [(2, SlowDisk), (1, Far)] {
+        let (slow, fast) = ((seconds, [Well, Well, state]), (1, [Well; 3]));
+        assert_eq!(decisions(Format::Two, &[slow, fast, slow]), [""; 0]);
+    }
+}
+
+#[test]
+fn no_node_is_stalled_unless_the_others_are_better_off() {
+    for state in [SlowDisk, Far, Leaseless] {
+        assert_eq!(decisions(Format::Two, &[(9, [state; 3])]), [""; 0]);
+    }
+    let phases = [(5, [Well, Well, SlowDisk]), (9, [Well, SlowDisk, SlowDisk])];
+    assert_eq!(
+        decisions(Format::Two, &phases),
+        ["2000 c Disk", "7000 c well"]
+    );
+}
+
+#[test]
+fn one_of_two_nodes_is_stalled_only_while_its_trouble_lasts() {
+    let phases = [(5, [Dead, Well, SlowDisk]), (9, [Dead, Well, Well])];
+    assert_eq!(
+        decisions(Format::Two, &phases),
+        ["2000 c Disk", "5000 c well"]
+    );
+}
+
+#[test]
+fn a_node_that_stalls_again_waits_longer() {
+    let (far, well) = ((2, [Well, Well, Far]), |seconds| (seconds, [Well; 3]));
+    let expected = [
+        "1000 c Pairs",
+        "12000 c well",
+        "14000 c Pairs",
+        "55000 c well",
+        "136000 c Pairs",
+        "147000 c well",
+    ];
+    assert_eq!(
+        decisions(Format::Two, &[far, well(11), far, well(120), far, well(20)]),
+        expected
+    );
+}
+
+#[test]
+fn a_node_that_keeps_failing_is_stalled() {
+    let (dead, well) = ((1, [Well, Well, Dead]), |seconds| (seconds, [Well; 3]));
+    assert_eq!(
+        decisions(Format::Two, &[dead, well(8), dead, well(20), dead, well(8)]),
+        [""; 0]
+    );
+    let phases = [dead, well(8), dead, well(8), dead, well(30)];
+    assert_eq!(
+        decisions(Format::Two, &phases),
+        ["18200 c Failures", "43000 c well"]
+    );
+}
