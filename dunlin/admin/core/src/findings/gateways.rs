@@ -1,6 +1,7 @@
 //! Whether clients can be served by a gateway, and what the end of a gateway has cost them.
 
 use std::collections::BTreeSet;
+use std::iter::repeat;
 use std::time::Duration;
 
 use proto::time::UnixTime;
@@ -8,8 +9,7 @@ use proto::time::UnixTime;
 use super::slow::SILENT_MS;
 use super::{Answer, State};
 use crate::journal::GatewayEvent;
-use crate::messages::Clients;
-use crate::messages::GatewayVitals;
+use crate::messages::{Clients, GatewayVitals};
 use crate::meter::PERIOD;
 use crate::seen::{ClusterView, Members};
 use crate::words::{ago, counted, names_or_count, omitted_names};
@@ -18,6 +18,8 @@ use crate::words::{ago, counted, names_or_count, omitted_names};
 const DOUBT: Duration = Duration::from_secs(20);
 /// The same, if its clients have not arrived at other gateways.
 const DOUBT_WITH_CLIENTS: Duration = Duration::from_secs(600);
+/// The time before its end with which the clients of the other gateways are compared.
+const BEFORE: Duration = Duration::from_secs(60);
 
 /// A gateway that has ended, and has not come back with its clients.
 #[derive(Debug, Clone, Copy)]
@@ -129,12 +131,14 @@ pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
     Some(Answer::unknown(why).step("Check whether it has crashed or lost NATS."))
 }
 
-/// By how many clients the running gateways have grown in this time.
+/// By how many clients the running gateways have grown in this time. Clients also come and go, so this
+/// compares with the fewest in the minute before.
 fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
-    // The last point before that time, and before the seconds in which a death is noticed.
-    let points = (time.as_secs() / PERIOD.as_secs()) as usize + 1;
+    let points = |time: Duration| (time.as_secs() / PERIOD.as_secs()) as usize;
     let arrived = |vitals: &GatewayVitals| {
-        let before = vitals.clients_trend.iter().rev().nth(points);
+        // Before its start, a gateway had no clients.
+        let trend = vitals.clients_trend.iter().rev().chain(repeat(&0));
+        let before = trend.skip(points(time) + 1).take(points(BEFORE)).min();
         u64::from(vitals.clients.saturating_sub(before.copied().unwrap_or(0)))
     };
     let running = seen
