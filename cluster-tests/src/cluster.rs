@@ -470,7 +470,8 @@ impl Cluster {
         if turn.is_multiple_of(3) {
             return Ok(leader);
         }
-        let mut most = (0.0, String::new());
+        // A node that was stalled has no shards for some seconds.
+        let mut most = (-1.0, String::new());
         for (name, node) in &self.nodes {
             let owned = metric_at(&node.admin, "dunlin_shards_owned", &[]).await?;
             if owned > most.0 && *name != leader {
