@@ -127,6 +127,7 @@ fn what_only_a_new_standby_still_needs_counts_as_memory_of_the_owner() {
     two.publish_large(200);
     two.performed.clear();
     assert!(beyond_stores(&two) > 2_000_000, "{}", beyond_stores(&two));
-    (0..3).for_each(|_| two.settle());
+    (0..15).for_each(|_| two.settle());
+    assert!(two.owner.replication().is_protected());
     assert_eq!(beyond_stores(&two), 0);
 }
