@@ -80,6 +80,8 @@ async fn verify_finds_nothing_lost_when_a_gateway_a_node_and_nats_are_killed() -
     cluster.nats.restart().await?;
     cluster.ready().await;
     recovers(cluster.gateway("g1")).await?;
+    // Status counts clients every ten seconds, so it may not have seen those of g2 return.
+    cluster.add_gateways_of(PROTECTED, &["g2"]).await?;
     let verdict = verify.judge().await?;
     verdict.is_kept();
     verdict.has_no_gaps();

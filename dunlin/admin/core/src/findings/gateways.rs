@@ -132,14 +132,16 @@ pub(super) fn silent(seen: &ClusterView<'_>) -> Option<Answer> {
 }
 
 /// By how many clients the running gateways have grown in this time. Clients also come and go, so this
-/// compares with the fewest in the minute before.
+/// compares the most since then with the fewest in the minute before.
 fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
     let points = |time: Duration| (time.as_secs() / PERIOD.as_secs()) as usize;
     let arrived = |vitals: &GatewayVitals| {
         // Before its start, a gateway had no clients.
         let trend = vitals.clients_trend.iter().rev().chain(repeat(&0));
+        let since = trend.clone().take(points(time));
+        let most = since.copied().fold(vitals.clients, u32::max);
         let before = trend.skip(points(time) + 1).take(points(BEFORE)).min();
-        u64::from(vitals.clients.saturating_sub(before.copied().unwrap_or(0)))
+        u64::from(most.saturating_sub(before.copied().unwrap_or(0)))
     };
     let running = seen
         .board

@@ -146,6 +146,11 @@ fn silent_gateway_is_named_until_its_clients_are_at_other_gateways() {
     assert_eq!(world.states()[0], Unknown);
     world.gateway("g1").clients += 5;
     assert_eq!(world.states()[0], Good);
+    // They have left again.
+    let gateway = world.gateway("g1");
+    gateway.clients_trend.push(gateway.clients);
+    gateway.clients -= 5;
+    assert_eq!(world.states()[0], Good);
 }
 
 #[test]
