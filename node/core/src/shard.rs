@@ -234,7 +234,7 @@ impl Shard {
 
     /// Whether work is left for [`Input::Continue`].
     pub fn has_more(&self) -> bool {
-        self.is_ticking || !self.ended_interest.is_empty()
+        self.is_ticking || !self.ended_interest.is_empty() || self.hooks.has_more()
     }
 
     /// Like [`Self::handle`], with a quota that several shards share.
@@ -253,8 +253,7 @@ impl Shard {
             Input::Met(gateway) => Following::new(self, now).meet_if_known(&gateway),
             Input::Forget(gateway) => {
                 Following::new(self, now).forget(&gateway);
-                let members = self.channels.rosters.select(|of, _| *of == gateway);
-                self.remove_members(now, members, decisions);
+                self.is_ticking |= self.presence.has_leaving(now);
             }
             Input::Gone(gone) => Following::new(self, now).remove_dead(&gone),
             Input::LiveGateways(live) => self.set_live(now, live),
@@ -289,6 +288,7 @@ impl Shard {
         if self.has_more() && !quota.is_spent() {
             Following::new(self, now).remove_ended(quota, decisions);
             self.emit_webhooks(now, decisions);
+            Webhooks::new(self, now, decisions).report_occupied(quota);
             if self.is_ticking {
                 self.tick(now, quota, decisions);
                 self.is_ticking = quota.is_spent();
@@ -369,10 +369,8 @@ impl Shard {
         self.channels
             .expire(now, knows_interest, &mut self.replication, quota);
         self.keys.expire(now, quota);
-        let orphans = self
-            .presence
-            .orphans(now, &self.gateways.census, &self.channels.rosters);
-        self.remove_members(now, orphans, decisions);
+        self.presence
+            .remove_orphans(now, &self.gateways.census, &self.channels.rosters);
         while let Some(members) =
             quota.next(|| self.presence.pop_leaving(now, &self.channels.rosters))
         {

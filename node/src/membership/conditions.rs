@@ -49,26 +49,32 @@ fn of_disk(host: &Host, sight: &Observation, hang: Option<Duration>) {
 fn of_stalls(host: &Host, sight: &Observation) {
     let (mut stalled, mut failing) = (BTreeMap::new(), BTreeMap::new());
     if sight.status.leads {
-        let stalls = &host.monitor.lock().stalls;
-        stalled.extend(sight.cluster.stalled().filter_map(|node| {
-            let cause = match stalls.cause(&node)? {
-                StallCause::Disk | StallCause::Failures => return None,
-                StallCause::Pairs => format!(
-                    "most other nodes cannot keep a lease with it, which needs a round trip of at most {} ms",
-                    ROUND_TRIP_MAX.as_millis()
+        let named = host
+            .monitor
+            .lock()
+            .stalls
+            .named(Timestamp::now(), &sight.cluster);
+        for (node, cause) in named {
+            let (nodes, text) = match cause {
+                StallCause::Disk => continue,
+                StallCause::Pairs => (
+                    &mut stalled,
+                    format!(
+                        "most other nodes cannot keep a lease with it, which needs a round trip of at most {} ms",
+                        ROUND_TRIP_MAX.as_millis()
+                    ),
                 ),
-                StallCause::Lease => "it gets no lease from the leader, or does not apply its decisions".into(),
+                StallCause::Lease => (
+                    &mut stalled,
+                    "it gets no lease from the leader, or does not apply its decisions".into(),
+                ),
+                StallCause::Failures => (
+                    &mut failing,
+                    "it has died or been cut off at least three times, less than 15 s apart".into(),
+                ),
             };
-            Some((node.id.to_string(), cause))
-        }));
-        let cause = "it has died or been cut off at least three times, less than 15 s apart";
-        let waiting = sight.cluster.stalled();
-        let waiting = waiting.filter(|node| stalls.cause(node) == Some(StallCause::Failures));
-        let all = stalls.failing(Timestamp::now()).cloned();
-        let all = all.chain(waiting.map(|node| node.id));
-        failing.extend(all.map(|node| (node.to_string(), cause.to_owned())));
-        // A node that is far away also seems to be cut off again and again.
-        failing.retain(|node, _| !stalled.contains_key(node));
+            nodes.insert(node.to_string(), text);
+        }
     }
     conditions::replace(of_nodes::NODE_STALLED, &stalled);
     conditions::replace(of_nodes::NODE_KEEPS_FAILING, &failing);

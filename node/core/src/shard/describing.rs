@@ -49,12 +49,9 @@ impl Shard {
         self.keys.len()
     }
 
-    /// The number of members of each presence channel that has any, with its app.
+    /// The number of members in the presence channels of each app that has any.
     pub fn members(&self) -> impl Iterator<Item = (&AppId, usize)> {
-        let rosters = self.channels.rosters.iter();
-        let rooms =
-            rosters.filter(|(key, _)| self.channels.namespaces.rules(key).presence.is_some());
-        rooms.map(|(key, roster)| (&key.app, roster.members()))
+        self.channels.rosters.members_by_app()
     }
 
     /// Whether every gateway has stated its members to this owner.

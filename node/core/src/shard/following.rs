@@ -82,6 +82,7 @@ impl<'a> Following<'a> {
             let has_ended = |other: &GatewayRef| other.id == from.id && other != from;
             self.presence
                 .end_gateways(self.now, &self.channels.rosters, has_ended);
+            self.presence.keep(from);
         }
         if meeting == Meeting::Restart {
             self.end_interest(from, Ending::Restarted);
@@ -110,6 +111,8 @@ impl<'a> Following<'a> {
         if self.gateways.forget(gateway) {
             self.end_interest(gateway, Ending::Gone);
         }
+        self.presence
+            .forget(self.now, &self.channels.rosters, gateway);
     }
 
     /// Removes the gateways that the cluster has declared dead.

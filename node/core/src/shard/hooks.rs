@@ -57,6 +57,8 @@ pub(super) struct Hooks {
     pub(super) outbox: Outbox,
     /// `None` until this owner has offered the jobs that it found.
     endpoints: Option<Arc<Endpoints>>,
+    /// The number of channels that were not visited since the endpoints have changed.
+    unvisited: usize,
     /// The channels in doubt, and since when.
     doubted: BTreeMap<ChannelKey, Timestamp>,
     /// The users whose removal is deferred, by channel.
@@ -68,6 +70,10 @@ pub(super) struct Hooks {
 }
 
 impl Hooks {
+    pub(super) fn has_more(&self) -> bool {
+        self.unvisited > 0
+    }
+
     /// Receivers may have been told more than the outbox says.
     pub(super) fn distrust_reported(&mut self) {
         self.maybe_reported.extend(self.outbox.reported.drain());
@@ -151,12 +157,15 @@ impl<'a> Webhooks<'a> {
             self.hooks.doubted = reported.map(|key| (key.clone(), self.now)).collect();
             self.offer_jobs(0, true);
         }
-        if is_empty {
-            return;
-        }
+        self.hooks.unvisited = if is_empty { 0 } else { self.channels.len() };
+    }
+
+    /// Reports the channels and users that new endpoints do not know, as far as the quota allows.
+    pub(super) fn report_occupied(&mut self, quota: &mut Quota) {
         let channels = self.channels;
-        for key in channels.occupied().collect::<BTreeSet<_>>() {
-            if self.occupy(key) {
+        while let Some(index) = quota.next_index(&mut self.hooks.unvisited, channels.len()) {
+            let (key, _) = channels.at(index).expect("the index is below the length");
+            if channels.is_occupied(key) && self.occupy(key) {
                 let roster = channels.rosters.get(key).into_iter();
                 for user in roster.flat_map(Roster::user_ids) {
                     self.add_user(key, Arc::clone(user));

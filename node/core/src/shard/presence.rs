@@ -7,7 +7,7 @@
 
 mod members;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
@@ -30,14 +30,38 @@ const NEVER_HEARD: Duration = Duration::from_secs(60);
 /// How far an owner can trust its rosters, and whose members it is going to remove.
 #[derive(Debug, Default)]
 pub(super) struct Presence {
-    /// Ended incarnations of gateways, and when their members are removed. In order of time.
-    leaving: VecDeque<(Timestamp, GatewayRef)>,
-    /// The last channel from which the members of the first of them were removed.
-    left_through: Option<ChannelKey>,
+    /// In order of time.
+    leaving: VecDeque<Removal>,
     /// This owner has received every member from its gateway.
     is_confirmed: bool,
     /// This owner knows all members.
     has_converged: bool,
+}
+
+/// The removal of a gateway's members, one channel after the other.
+#[derive(Debug)]
+struct Removal {
+    due: Timestamp,
+    gateway: GatewayRef,
+    reason: Absence,
+    /// The last channel that was visited.
+    after: Option<ChannelKey>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    /// The incarnation has ended.
+    Ended,
+    /// The gateway is silent. If it returns, its remaining members stay.
+    Silent,
+    /// This owner has never received a beat. Members that the gateway states meanwhile stay.
+    NeverHeard,
+}
+
+impl Absence {
+    fn removes(self, is_confirmed: bool) -> bool {
+        self != Self::NeverHeard || !is_confirmed
+    }
 }
 
 impl Presence {
@@ -79,48 +103,86 @@ impl Presence {
         rosters: &Rosters,
         has_ended: impl Fn(&GatewayRef) -> bool,
     ) {
-        let ended = rosters.gateways().filter(|gateway| has_ended(gateway));
-        for gateway in ended.collect::<BTreeSet<_>>() {
-            if self.leaving.iter().all(|(_, leaving)| leaving != gateway) {
-                self.leaving.push_back((now + GRACE, gateway.clone()));
+        self.remove_at(now + GRACE, Absence::Ended, rosters, has_ended);
+    }
+
+    /// Begins to remove the members of a gateway that has been silent for too long.
+    pub(super) fn forget(&mut self, now: Timestamp, rosters: &Rosters, silent: &GatewayRef) {
+        self.remove_at(now, Absence::Silent, rosters, |gateway| gateway == silent);
+    }
+
+    /// A gateway that was silent has returned.
+    pub(super) fn keep(&mut self, gateway: &GatewayRef) {
+        self.leaving
+            .retain(|removal| removal.reason != Absence::Silent || removal.gateway != *gateway);
+    }
+
+    /// Begins to remove the members that an earlier owner knew, and whose gateway has never sent a beat
+    /// to this owner. Such a gateway is not even reported as silent.
+    pub(super) fn remove_orphans(&mut self, now: Timestamp, census: &Census, rosters: &Rosters) {
+        if !self.is_confirmed && census.has_listened(now, NEVER_HEARD) {
+            self.is_confirmed = rosters.are_confirmed();
+            self.remove_at(now, Absence::NeverHeard, rosters, |gateway| {
+                !census.is_alive(gateway)
+            });
+        }
+    }
+
+    fn remove_at(
+        &mut self,
+        due: Timestamp,
+        reason: Absence,
+        rosters: &Rosters,
+        is_absent: impl Fn(&GatewayRef) -> bool,
+    ) {
+        for gateway in rosters
+            .gateways_of(|gateway, is_confirmed| reason.removes(is_confirmed) && is_absent(gateway))
+        {
+            let is_same =
+                |removal: &Removal| removal.reason == reason && removal.gateway == *gateway;
+            if !self.leaving.iter().any(is_same) {
+                let at = self.leaving.partition_point(|removal| removal.due <= due);
+                self.leaving.insert(
+                    at,
+                    Removal {
+                        due,
+                        gateway: gateway.clone(),
+                        reason,
+                        after: None,
+                    },
+                );
             }
         }
     }
 
-    /// Whether the grace period of any gateway is over.
+    /// Whether any members are to be removed now.
     pub(super) fn has_leaving(&self, now: Timestamp) -> bool {
-        self.leaving.front().is_some_and(|(due, _)| *due <= now)
+        self.leaving
+            .front()
+            .is_some_and(|removal| removal.due <= now)
     }
 
-    /// The members in the next channel, of the first gateway whose grace period is over.
+    /// The members in the next channel, of the first removal that is due.
     pub(super) fn pop_leaving(
         &mut self,
         now: Timestamp,
         rosters: &Rosters,
     ) -> Option<Vec<MemberRef>> {
-        let (_, ended) = self.leaving.front().filter(|(due, _)| *due <= now)?;
-        let next = rosters.select_after(self.left_through.as_ref(), |gateway, _| gateway == ended);
-        let (key, members) = next.unzip();
-        if key.is_none() {
-            self.leaving.pop_front();
+        let removal = self
+            .leaving
+            .front_mut()
+            .filter(|removal| removal.due <= now)?;
+        let is_removed = |gateway: &GatewayRef, is_confirmed| {
+            *gateway == removal.gateway && removal.reason.removes(is_confirmed)
+        };
+        let (key, members) = rosters
+            .select_after(removal.after.as_ref(), is_removed)
+            .unzip();
+        match key {
+            Some(key) => removal.after = Some(key),
+            None => drop(self.leaving.pop_front()),
         }
-        self.left_through = key;
         Some(members.unwrap_or_default())
-    }
-
-    /// The members that an earlier owner knew, and whose gateway has never sent a beat to this
-    /// owner. Such a gateway is not even reported as silent.
-    pub(super) fn orphans(
-        &mut self,
-        now: Timestamp,
-        census: &Census,
-        rosters: &Rosters,
-    ) -> Vec<MemberRef> {
-        if self.is_confirmed || !census.has_listened(now, NEVER_HEARD) {
-            return Vec::new();
-        }
-        self.is_confirmed = rosters.are_confirmed();
-        rosters.select(|gateway, is_confirmed| !is_confirmed && !census.is_alive(gateway))
     }
 }
 

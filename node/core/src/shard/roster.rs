@@ -234,6 +234,16 @@ impl Roster {
         self.members.values().map(|entry| &entry.gateway)
     }
 
+    /// The gateway of one member or of all members, and whether it has stated the member to this owner.
+    pub(super) fn sources(
+        &self,
+        member: Option<ConnectionId>,
+    ) -> impl Iterator<Item = (&GatewayRef, bool)> {
+        let bound = member.map_or(Bound::Unbounded, Bound::Included);
+        let entries = self.members.range((bound, bound));
+        entries.map(|(_, entry)| (&entry.gateway, entry.is_confirmed))
+    }
+
     /// The memory of the roster, in bytes.
     pub fn memory(&self) -> usize {
         // The first nodes of both trees have room for eleven entries.

@@ -4,9 +4,11 @@ use std::collections::HashSet;
 use std::iter;
 use std::sync::Arc;
 
+use proto::channel::ChannelKey;
 use proto::id::NodeRef;
 use proto::time::Timestamp;
 
+use super::channel::Channel;
 use super::channels::Channels;
 use super::record::{Begin, ChannelPiece, PresencePiece, Record, TombstonePiece};
 use super::replication::Replication;
@@ -20,8 +22,16 @@ const PIECES: usize = 1_024;
 impl Shard {
     /// The whole state, as the records that a standby would receive.
     pub fn checkpoint(&self, now: Timestamp) -> Vec<Record> {
+        self.state_with(now, self.channels.iter())
+    }
+
+    fn state_with<'a>(
+        &self,
+        now: Timestamp,
+        channels: impl Iterator<Item = (&'a ChannelKey, &'a Channel)>,
+    ) -> Vec<Record> {
         let mut records = head(self, now, |_| true);
-        let mut channels: Vec<_> = self.channels.iter().collect();
+        let mut channels = Vec::from_iter(channels);
         channels.sort_unstable_by_key(|(key, _)| *key);
         let clock = self.replication.clock(now);
         for (key, channel) in channels {
@@ -37,7 +47,14 @@ impl Shard {
 
     /// An entry for the disk that replaces all earlier ones of this shard.
     pub fn durable_state(&self, now: Timestamp) -> Entry {
-        let all = self.checkpoint(now).into_iter().map(Arc::new);
+        // A log that only webhooks need begins in all shards at once, and must visit no channel.
+        let has_durable = self.channels.namespaces.has_durable();
+        let channels = self
+            .channels
+            .iter()
+            .take_while(|_| has_durable)
+            .filter(|(_, channel)| channel.is_durable);
+        let all = self.state_with(now, channels).into_iter().map(Arc::new);
         let durable = all.flat_map(|record| self.for_log(now, &record));
         Entry {
             shard: self.tenure.shard,

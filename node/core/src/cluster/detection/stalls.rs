@@ -304,16 +304,27 @@ impl Stalls {
         })
     }
 
-    /// The nodes that keep failing.
-    pub fn failing(&self, now: Timestamp) -> impl Iterator<Item = &NodeId> {
-        let all = self.failures.iter();
-        all.filter(move |(_, times)| keeps_failing(now, times))
-            .map(|(node, _)| node)
-    }
-
     /// Why a node is or was stalled, if this node has seen that.
     pub fn cause(&self, node: &NodeRef) -> Option<StallCause> {
         self.nodes.get(node)?.cause
+    }
+
+    /// The nodes that the leader names, each with one cause. A node reports its own disk. Failures are
+    /// named even if too few nodes are well to exclude the node, and for as long as it is excluded.
+    pub fn named(&self, now: Timestamp, cluster: &Cluster) -> BTreeMap<NodeId, StallCause> {
+        let failing = self
+            .failures
+            .iter()
+            .filter(|(_, at)| keeps_failing(now, at));
+        let failing = failing.map(|(node, _)| (node.clone(), StallCause::Failures));
+        let stalled = cluster.stalled().filter_map(|node| {
+            let cause = self
+                .cause(&node)
+                .filter(|cause| *cause != StallCause::Disk)?;
+            Some((node.id, cause))
+        });
+        // A node that is far away also seems to be cut off again and again, so the later entry counts.
+        failing.chain(stalled).collect()
     }
 
     fn blamed(&self, now: Timestamp, cluster: &Cluster) -> BTreeSet<Incarnation> {

@@ -78,6 +78,17 @@ fn decisions(format: Format, phases: &[(u64, [State; 3])]) -> Vec<String> {
             );
             assert_eq!(cluster.gives_away(&node), is_stalled);
         }
+        let named = stalls.named(now, &cluster);
+        for node in cluster.stalled() {
+            let cause = stalls
+                .cause(&node)
+                .filter(|cause| *cause != StallCause::Disk);
+            assert_eq!(
+                named.get(&node.id),
+                cause.as_ref(),
+                "an excluded node is named at {now:?}"
+            );
+        }
     }
     decisions
 }
