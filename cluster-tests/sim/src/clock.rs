@@ -107,6 +107,17 @@ impl Clock {
         }
     }
 
+    /// These clocks in a world that begins this much earlier.
+    pub fn split_off_past(&mut self, by: Duration) -> Self {
+        let micros = self.local(by.as_micros() as u64);
+        let past = Self {
+            behind: self.behind + micros,
+            ..self.clone()
+        };
+        self.booted_ms += micros / 1_000 + 1;
+        past
+    }
+
     /// Sets the wall clock back.
     pub fn set_back(&mut self, by: Duration) {
         self.behind += by.as_micros() as u64;

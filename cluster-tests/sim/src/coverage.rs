@@ -18,6 +18,12 @@ use strum::VariantArray;
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, VariantArray,
 )]
 pub enum Case {
+    /// A gateway has started again, because the nodes have founded a new cluster.
+    FoundingNoticed,
+    /// A gateway has started again, because the nodes were restored.
+    RestoreNoticed,
+    /// A gateway has continued with restored nodes, which have overtaken their earlier state.
+    RestoreOvertaken,
     PusherDelivery,
     EventStreamDelivery,
     /// A delivery to an event stream that began with a cursor.

@@ -55,6 +55,8 @@ pub struct Gateway {
     holds: bool,
     /// A fault: the leaves of this gateway are lost.
     pub leaves_lost: bool,
+    /// Whether it has run with an earlier cluster.
+    pub is_inherited: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,8 @@ pub struct Outgoing {
     pub reborn: bool,
     /// Whether it ends because there is a later incarnation.
     pub superseded: bool,
+    /// Whether it starts again, because the nodes were founded again or restored.
+    pub is_cluster_replaced: bool,
     /// Connections that the gateway has ended.
     pub ended: Vec<Connection>,
     /// Facts for the trace.
@@ -137,6 +141,7 @@ impl Gateway {
             held: Vec::new(),
             holds: false,
             leaves_lost: false,
+            is_inherited: false,
         }
     }
 
@@ -186,6 +191,11 @@ impl Gateway {
             (vitals.conditions, vitals.probes) = (Vec::new(), None);
         }
         Some(Report::Gateway(serving.me.id.clone(), vitals))
+    }
+
+    /// Whether its latest probes have all succeeded.
+    pub fn passes_probes(&self, now: Timestamp) -> bool {
+        matches!(self.vitals(now), Some(Report::Gateway(_, vitals)) if vitals.probes.is_some() && vitals.conditions.is_empty())
     }
 
     /// Whether it follows a channel.
@@ -494,6 +504,7 @@ impl Gateway {
                 | Effect::Silence { .. }
                 | Effect::Probed(_)
                 | Effect::InspectReply { .. } => {}
+                Effect::Stranger { .. } if self.is_inherited => {}
                 // There is only one cluster on this bus, with one version.
                 Effect::Stranger { .. } | Effect::Malformed => {
                     panic!("g{} was sent what makes no sense", self.number)
@@ -507,8 +518,9 @@ impl Gateway {
                         requests.entry(node).or_default().push(request);
                     }
                 }
-                Effect::ClusterReplaced(change) => {
-                    panic!("no world replaces its cluster, but {change}")
+                Effect::ClusterReplaced(_) => {
+                    out.is_cluster_replaced = true;
+                    return;
                 }
                 Effect::Superseded { .. } => {
                     out.superseded = true;

@@ -71,6 +71,8 @@ pub struct Setup {
     pub features: Features,
     pub namespaces: Arc<Namespaces>,
     pub mistake: Option<Mistake>,
+    /// Whether gateways of an earlier cluster use the bus.
+    pub has_strangers: bool,
 }
 
 /// The result of a run.

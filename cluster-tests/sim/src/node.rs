@@ -98,6 +98,7 @@ pub struct Node {
     /// The states of the other nodes, from gossip.
     pub gossip_states: GossipStates,
     mistake: NodeMistake,
+    has_strangers: bool,
     webhooks: Option<webhooks::Webhooks>,
     memory: Option<memory::Memory>,
     /// `None`: the cluster serves no Mastodon instance.
@@ -180,6 +181,7 @@ impl Node {
                     features,
                     namespaces,
                     mistake,
+                    has_strangers,
                 },
             seed,
             now,
@@ -264,6 +266,7 @@ impl Node {
             gossip_effects: Vec::new(),
             gossip_states: GossipStates::new(),
             mistake: NodeMistake::new(mistake),
+            has_strangers,
             webhooks,
             buffer: Vec::new(),
             memory: budget.map(memory::Memory::new),

@@ -36,6 +36,9 @@ pub struct Scenario {
     pub seed: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mistake: Option<Mistake>,
+    /// The gateways still run from an earlier cluster, which the nodes have replaced in this way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<Replacement>,
     /// The number of nodes, with the witnesses.
     pub nodes: u8,
     /// How many of the last nodes are witnesses.
@@ -59,6 +62,15 @@ pub struct Scenario {
     /// When clients and faults stop, and the cluster has to heal.
     pub faults_end: Moment,
     pub faults: Vec<Window>,
+}
+
+/// How nodes replace a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Replacement {
+    /// They found a new one.
+    Founded,
+    /// They return to its first state.
+    Restored,
 }
 
 /// The network between two nodes, in each direction.

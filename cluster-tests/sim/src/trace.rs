@@ -182,6 +182,7 @@ impl Trace {
     pub fn inherit(&mut self, fact: Fact) {
         if let Fact::Published { position, .. } = &fact {
             self.inherited.insert(*position);
+            self.lineage.detach_if_abandoned(*position);
         }
         self.add(fact);
     }
@@ -294,6 +295,9 @@ impl Trace {
     pub fn add(&mut self, fact: Fact) {
         let fact = self.without_members(fact);
         self.remember(&fact);
+        if let Fact::Published { position, .. } = fact {
+            self.lineage.publish(position);
+        }
         self.entries.push(Entry {
             at: self.now,
             step: self.step,

@@ -80,6 +80,7 @@ impl Worker {
             features,
             namespaces,
             mistake,
+            ..
         } = setup;
         let (counts, mistake) = (features.has(Feature::Counts), *mistake);
         let id = WorkerId(number);

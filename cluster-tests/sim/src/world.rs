@@ -15,6 +15,7 @@ mod messages;
 mod operating;
 mod processes;
 mod registering;
+mod replacing;
 mod samples;
 mod service;
 mod split;
@@ -95,6 +96,8 @@ enum Event {
         bytes: Bytes,
     },
     Start(usize),
+    /// Time passes for a gateway of the earlier cluster.
+    TickInherited(usize),
     /// A process ends, if it still has this incarnation, and is restarted.
     Die(usize, u32),
     /// A process ends, if it still has this incarnation, and is back at once.
@@ -318,6 +321,8 @@ pub struct World {
     ways: Ways,
     /// Nodes, then gateways.
     slots: Vec<Slot>,
+    /// By slot: the gateways of an earlier cluster. `None`: it has ended.
+    inherited: BTreeMap<usize, Option<Box<Gateway>>>,
     service: service::Service,
     records: status::Records,
     /// The version of the rows when the flood began.
@@ -382,6 +387,7 @@ impl World {
                 features: scenario.features,
                 namespaces: Arc::new(mistakes::rules(scenario).namespaces()),
                 mistake: scenario.mistake,
+                has_strangers: scenario.replaces.is_some(),
             },
             now: Moment(0),
             step: 0,
@@ -390,6 +396,7 @@ impl World {
             network: Network::new(scenario),
             agreement: Agreement::new(founders),
             kept: None,
+            inherited: BTreeMap::new(),
             ways: Ways::default(),
             service: service::Service::default(),
             records: status::Records::default(),
@@ -422,6 +429,9 @@ impl World {
         };
         world.trace.shards = world.shards.iter().map(|shard| shard.0).collect();
         (world.trace.rules, world.trace.faults_end) = (scenario.rules, scenario.faults_end);
+        if let Some(replacement) = scenario.replaces {
+            world.inherit_gateways(replacement);
+        }
         world.begin();
         world
     }
@@ -581,6 +591,7 @@ impl World {
             Event::WayBroke(from, to, generation) => self.way_broke(from, to, generation),
             Event::Datagram { to, life, bytes } => self.datagram(to, life, bytes),
             Event::Start(slot) => self.start(slot),
+            Event::TickInherited(slot) => self.tick_inherited(slot),
             Event::Die(slot, life) => {
                 if self.slots[slot].life == life {
                     self.end_by_itself(slot);

@@ -79,6 +79,7 @@ impl Node {
                 Effect::Egress(answers) => self.effects.push_back(answers),
                 Effect::Superseded(_) => return Err(Superseded),
                 Effect::Forgotten(_) => {}
+                Effect::Stranger { .. } if self.has_strangers => {}
                 other => panic!("no process of this world causes {other:?}"),
             }
         }

@@ -194,6 +194,12 @@ impl Node {
         if self.workers.iter().any(|worker| worker.is_paused) {
             return None;
         }
+        // A new standby has its copy before the rows change.
+        let is_disturbed = is_disturbed
+            || self
+                .replicas
+                .shards()
+                .any(|(shard, _)| !self.agreed.stands_by(shard, &self.me));
         let (mut counted, mut found) = (Usage::default(), Usage::default());
         for (_, shard) in self
             .workers

@@ -121,6 +121,7 @@ impl Scenario {
                     .map(|(_, name)| name.to_owned()),
             );
         }
+        choices.extend(self.replaces.map(|_| "a replaced cluster".into()));
         for window in &self.faults {
             choices.insert(<&str>::from(window.fault).into());
             choices.extend(detail(window).map(str::to_owned));

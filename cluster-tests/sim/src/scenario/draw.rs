@@ -5,7 +5,7 @@ use proto::format::Format;
 use strum::VariantArray;
 
 use super::kinds::{self, Kind};
-use super::{CLIENTS_MAX, Path, SHARDS_MAX, Scenario};
+use super::{CLIENTS_MAX, Path, Replacement, SHARDS_MAX, Scenario};
 use crate::clock::Moment;
 use crate::features::Feature;
 use crate::mistakes::Mistake;
@@ -40,6 +40,7 @@ impl Scenario {
             reaches: None,
             seed,
             mistake: constraints.mistake,
+            replaces: None,
             nodes,
             witnesses: u8::from(random.chance(200) && nodes > 2),
             gateways: constraints.gateways.unwrap_or(gateways),
@@ -61,6 +62,10 @@ impl Scenario {
         };
         scenario.rules = draw_rules(&mut random.fork(), &scenario);
         scenario.faults = kinds::draw(random, &scenario, &constraints.kinds);
+        let replacement = *random.pick(&[Replacement::Founded, Replacement::Restored]);
+        // Planted mistakes are found sooner if clients can connect from the beginning.
+        scenario.replaces =
+            Some(replacement).filter(|_| random.chance(80) && constraints.mistake.is_none());
         scenario
     }
 }

@@ -14,6 +14,8 @@ pub(super) struct Lineage {
     branches: HashMap<Epoch, (Option<Epoch>, Offset)>,
     /// The offsets of the other entries, in ascending order.
     skipped: HashMap<Epoch, Vec<Offset>>,
+    /// The last offset of each epoch that begins a lineage, counted in messages.
+    heads: HashMap<Epoch, Offset>,
 }
 
 impl Lineage {
@@ -25,6 +27,25 @@ impl Lineage {
     /// Records the latest entry of an epoch, which is neither a message nor a branch.
     pub(super) fn skip(&mut self, at: Position) {
         self.skipped.entry(at.epoch).or_default().push(at.offset);
+    }
+
+    /// Records a message.
+    pub(super) fn publish(&mut self, at: Position) {
+        let Position { epoch, offset } = self.plain(at);
+        let head = self.heads.entry(epoch).or_insert(offset);
+        *head = offset.max(*head);
+    }
+
+    /// A log that has lost its end can bring back a branch whose messages no owner has announced. If
+    /// another branch has continued in its place, it continues nothing: every client needs a gap.
+    pub(super) fn detach_if_abandoned(&mut self, at: Position) {
+        let plain = self.plain(at);
+        if self.heads.get(&plain.epoch) >= Some(&plain.offset)
+            && let Some((from, branch)) = self.branches.get_mut(&at.epoch)
+            && branch.next() == at.offset
+        {
+            *from = None;
+        }
     }
 
     pub(super) fn plain(&self, mut position: Position) -> Position {

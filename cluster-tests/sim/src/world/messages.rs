@@ -12,6 +12,9 @@ use crate::trace::Fact;
 
 impl World {
     pub(super) fn arrive(&mut self, at: usize, subject: Subject, bytes: Bytes) {
+        if self.runs_inherited(at) {
+            return self.arrive_at_inherited(at, subject, bytes);
+        }
         let now = self.timestamp(at);
         let slot = &mut self.slots[at];
         if let Some(pause) = &mut slot.pause {
@@ -79,6 +82,10 @@ impl World {
     }
 
     pub(super) fn perform_gateway(&mut self, at: usize) {
+        assert!(
+            !self.gateway_out.is_cluster_replaced,
+            "a gateway takes its own cluster for another one"
+        );
         for fact in self.gateway_out.facts.drain(..) {
             self.trace.add(fact);
         }

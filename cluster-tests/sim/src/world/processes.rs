@@ -17,7 +17,10 @@ use crate::workload::CHANNELS;
 
 impl World {
     pub(super) fn start(&mut self, at: usize) {
-        if !matches!(self.slots[at].program, Program::Down) || self.is_crashed(at) {
+        if !matches!(self.slots[at].program, Program::Down)
+            || self.is_crashed(at)
+            || self.runs_inherited(at)
+        {
             return;
         }
         let start = self.random.draw();
@@ -53,6 +56,7 @@ impl World {
 
     /// Ends a process. Its supervisor may restart it.
     pub(super) fn end(&mut self, at: usize) {
+        self.end_inherited(at);
         let process = self.slots[at].process;
         let open = self
             .scenario

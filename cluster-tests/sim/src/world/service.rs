@@ -112,13 +112,15 @@ impl World {
             .owners()
             .filter(|node| self.is_healthy(Process::Node(*node)))
             .count();
-        // A durable channel keeps the only standby that it can have, and waits for its disk.
+        // A shard keeps the only standby that it can have. Its decisions are in one order, so all wait
+        // for the disk behind a durable one.
         let rules = self.scenario.rules.of(channel);
         let has_slow_disk = || {
             self.open_faults()
                 .any(|it| matches!(it, Fault::SlowDisk(..)))
         };
-        let needs_standby = rules.requires_standby || rules.ack == Ack::Disk && has_slow_disk();
+        let needs_standby =
+            rules.requires_standby || self.scenario.rules.has(Ack::Disk) && has_slow_disk();
         if !row.is_some_and(|row| self.has_healthy_copy(row)) {
             self.trace.count(Case::ExcusedOnlyCopyHarmed);
         } else if healthy < 2 && needs_standby {
@@ -252,6 +254,15 @@ impl World {
                 _ => None,
             }));
         }
+        let is_new = |at: &&usize| {
+            self.runs_inherited(**at) || self.lives_since[**at - self.nodes()] > since
+        };
+        harmed.extend(
+            self.inherited
+                .keys()
+                .filter(is_new)
+                .map(|at| self.slots[*at].process),
+        );
         let voters = self
             .agreement
             .voters
