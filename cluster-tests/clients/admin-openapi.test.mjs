@@ -151,6 +151,7 @@ test("channels and clients are described, with and without their contents", asyn
     ["inspectUser", { app: app.id, id: user }, "connections", true],
     ["inspectConnection", { id: connection }, "events"],
     ["inspectLagging", { app: app.id }],
+    ["inspectLargest", { app: app.id }],
     ["inspectErrors", { app: app.id }, "groups"],
     ["explain", { ...about, user, position }, undefined, true],
     ["explain", { ...about, connection, at: Date.now(), within_s: 600 }],

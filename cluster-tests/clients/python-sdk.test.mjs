@@ -95,8 +95,8 @@ test("[P38 P39] users can sign in and receive events", async (t) => {
   await raw.frame("pusher:signin_success");
   assert.deepEqual(await call("send_to_user", id, "hello", { n: 1 }), {});
   assert.equal((await raw.frame("hello", `#server-to-user-${id}`)).data, '{"n": 1}');
-  // terminate_user_connections of the SDK (3.3.4) is not tested: its path lacks the app,
-  // so no server supports it.
+  await call("terminate_user_connections", id);
+  assert.equal((await raw.closed()).code, 4009);
 });
 
 test("a batch returns the positions of its events", async (t) => {

@@ -12,13 +12,14 @@ use proto::time::UnixTime;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use crate::PATIENCE;
 use crate::process::Dev;
+use crate::referee::Requests;
 
 /// The app of `dunlin dev` with default settings.
 pub const KEY: &str = "app-key";
@@ -124,7 +125,7 @@ pub async fn post_event_with(address: &str, headers: &str, body: &Value) -> Resu
     let body = body.to_string();
     let query = signed_query("POST", EVENTS, &body, SECRET, UnixTime::now());
     let target = format!("{EVENTS}?{query}");
-    let began = tokio::time::Instant::now();
+    let began = Instant::now();
     let answer = request(address, "POST", &target, headers, &body).await;
     crate::referee::published(address, began, &answer);
     answer
@@ -191,6 +192,7 @@ pub fn metric_in(page: &str, name: &str, labels: &[&str]) -> Result<f64> {
 pub struct Pusher {
     socket: WebSocketStream<TcpStream>,
     pub socket_id: String,
+    address: String,
 }
 
 impl Pusher {
@@ -203,10 +205,9 @@ impl Pusher {
     pub async fn connect_to(address: &str) -> Result<Self> {
         let mut client =
             Self::open_at(address, &format!("/app/{KEY}?protocol=7&client=test")).await?;
-        let frame = client.frame().await?;
-        if frame["event"] != "pusher:connection_established" {
-            bail!("not established: {frame}");
-        }
+        let frame = client
+            .expect(Requests::Connects, "pusher:connection_established")
+            .await?;
         let data: Value =
             serde_json::from_str(frame["data"].as_str().context("data is a string")?)?;
         client.socket_id = data["socket_id"]
@@ -246,6 +247,7 @@ impl Pusher {
         Ok(Self {
             socket,
             socket_id: String::new(),
+            address: address.into(),
         })
     }
 
@@ -266,12 +268,28 @@ impl Pusher {
     pub async fn subscribe(&mut self, channel: &str) -> Result<()> {
         self.send(&json!({ "event": "pusher:subscribe", "data": { "channel": channel } }))
             .await?;
-        let frame = self.frame().await?;
-        if frame["event"] != "pusher_internal:subscription_succeeded" || frame["channel"] != channel
-        {
-            bail!("not subscribed to {channel}: {frame}");
-        }
+        let frame = self
+            .expect(
+                Requests::Subscriptions,
+                "pusher_internal:subscription_succeeded",
+            )
+            .await;
+        let frame = frame.with_context(|| format!("not subscribed to {channel}"))?;
+        ensure!(
+            frame["channel"] == channel,
+            "not subscribed to {channel}: {frame}"
+        );
         Ok(())
+    }
+
+    /// The next frame, if it is this event. The referee learns the result.
+    async fn expect(&mut self, requests: Requests, event: &str) -> Result<Value> {
+        let (began, frame) = (Instant::now(), self.frame().await);
+        let is_served = frame.as_ref().is_ok_and(|frame| frame["event"] == event);
+        crate::referee::attempted(&self.address, requests, began, is_served);
+        let frame = frame?;
+        ensure!(is_served, "expected {event}: {frame}");
+        Ok(frame)
     }
 
     /// The next frame as JSON.

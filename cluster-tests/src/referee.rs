@@ -1,9 +1,10 @@
 //! Holds `dunlin status` to the truth in every test of real processes:
 //!
-//! 1. While the test's own publishers have been failing for five seconds, it exits with an error.
+//! 1. While the test's own publishers have been failing for five seconds, it exits with an error. So it
+//!    does while all of its subscribers have been refused or kept waiting for 15 s.
 //! 2. At most 30 s after a fault has ended, everything is served again.
 //!
-//! Servers and publishers of this crate report here by themselves. A breach of the first rule fails
+//! Servers, publishers and subscribers of this crate report here by themselves. A breach of the first rule fails
 //! the test when its next server is dropped. Each test is a process, so the state is global.
 
 use std::collections::BTreeMap;
@@ -19,10 +20,27 @@ use crate::client::{Answer, get};
 use crate::pace;
 use crate::process::run;
 
-const FAILING: Duration = Duration::from_secs(5);
 const HEALS: Duration = Duration::from_secs(30);
-/// A request that begins later than this after a failure does not continue it.
-const PAUSE: Duration = Duration::from_millis(1_500);
+
+/// A kind of request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Requests {
+    Publishes,
+    Connects,
+    Subscriptions,
+}
+
+impl Requests {
+    /// How long they may fail before status has to say so.
+    fn patience(self) -> Duration {
+        Duration::from_secs(if self == Self::Publishes { 5 } else { 15 })
+    }
+
+    /// A request that begins later than this after a failure does not continue it. A few refused clients can be strangers.
+    fn pause(self) -> Duration {
+        Duration::from_millis(if self == Self::Publishes { 1_500 } else { 400 })
+    }
+}
 
 static STATE: Mutex<State> = Mutex::new(State {
     nodes: Vec::new(),
@@ -37,7 +55,7 @@ struct State {
     /// The admin address for each address of clients.
     gateways: BTreeMap<String, String>,
     /// By address of clients.
-    spells: BTreeMap<String, FailureRun>,
+    spells: BTreeMap<(String, Requests), FailureRun>,
     breach: Option<String>,
 }
 
@@ -67,16 +85,25 @@ pub(crate) fn published(address: &str, began: Instant, answer: &Result<Answer>) 
     if answer.as_ref().is_ok_and(|answer| answer.status < 500) {
         return;
     }
-    failed(address, began, Instant::now());
+    failed(address, Requests::Publishes, began, Instant::now());
+}
+
+/// Takes the end of an attempt to connect or to subscribe, at a gateway that has accepted the connection.
+pub(crate) fn attempted(address: &str, requests: Requests, began: Instant, is_served: bool) {
+    if is_served {
+        state().spells.remove(&(address.into(), requests));
+    } else {
+        failed(address, requests, began, began);
+    }
 }
 
 /// `dunlin verify` reports a publication that has been failing for five seconds.
 pub(crate) fn verify_fails() {
-    let since = Instant::now() - FAILING;
-    failed("", since, since);
+    let since = Instant::now() - Requests::Publishes.patience();
+    failed("", Requests::Publishes, since, since);
 }
 
-fn failed(address: &str, began: Instant, first: Instant) {
+fn failed(address: &str, requests: Requests, began: Instant, first: Instant) {
     let (now, state) = (Instant::now(), &mut *state());
     let new = || FailureRun {
         first,
@@ -84,20 +111,23 @@ fn failed(address: &str, began: Instant, first: Instant) {
         is_asking: false,
         yes: None,
     };
-    let spell = state.spells.entry(address.into()).or_insert_with(new);
-    if began > spell.last + PAUSE {
+    let spell = state
+        .spells
+        .entry((address.into(), requests))
+        .or_insert_with(new);
+    if began > spell.last + requests.pause() {
         *spell = new();
     }
     spell.last = now;
     if let Some((at, text)) = spell.yes.take_if(|(at, _)| *at <= began) {
         let lasted = at - spell.first;
         state.breach = Some(format!(
-            "publishes had been failing for {lasted:?}, but {text}"
+            "{requests:?} had been failing for {lasted:?}, but {text}"
         ));
     }
-    if now >= spell.first + FAILING && spell.yes.is_none() && !spell.is_asking {
+    if now >= spell.first + requests.patience() && spell.yes.is_none() && !spell.is_asking {
         spell.is_asking = true;
-        tokio::spawn(ask(address.into()));
+        tokio::spawn(ask(address.into(), requests));
     }
 }
 
@@ -152,7 +182,7 @@ async fn status(admins: &[String]) -> Result<String, String> {
     Err(said)
 }
 
-async fn ask(address: String) {
+async fn ask(address: String, requests: Requests) {
     let yes = if has_substitute(&address).await {
         None
     } else {
@@ -162,7 +192,7 @@ async fn ask(address: String) {
     pace(Duration::from_millis(500)).await;
     if let Some(spell) = state()
         .spells
-        .get_mut(&address)
+        .get_mut(&(address, requests))
         .filter(|spell| spell.is_asking)
     {
         (spell.is_asking, spell.yes) = (false, yes);

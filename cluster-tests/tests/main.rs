@@ -93,6 +93,7 @@ mod observation {
 
 /// The protocols of clients, with real libraries and with invalid input.
 mod protocols {
+    mod access;
     mod bad_input;
     mod centrifuge;
     pub(crate) mod clients;

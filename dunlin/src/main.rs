@@ -98,6 +98,8 @@ enum Command {
     Explain(cli::console::explain::Options),
     /// Publish one event without the secret of its app. Needs cluster:admin.
     TestEvent(cli::console::test_event::Options),
+    /// Close all connections of a user, in all protocols. Needs the admin address of a node or a server.
+    Disconnect(cli::console::disconnect::Options),
     /// Store the state and the settings of all processes in an archive, without secrets and content.
     SupportBundle(cli::console::bundle::Options),
     /// List, drain, remove or recover the nodes of a cluster, or check a change of them.
@@ -213,6 +215,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Trace(options) => cli::console::trace::run(&options),
         Command::Explain(options) => cli::console::explain::run(&options),
         Command::TestEvent(options) => cli::console::test_event::run(&options),
+        Command::Disconnect(options) => cli::console::disconnect::run(&options),
         Command::SupportBundle(options) => cli::console::bundle::run(&options),
         Command::Nodes(options) => cli::nodes::run(&options),
         Command::Shards(options) => cli::shards::run(&options),

@@ -14,6 +14,7 @@ use proto::time::Timestamp;
 use crate::core::address::Origin;
 use crate::core::admission::{Admission, Limits, Refusal};
 use crate::core::rebalance::Rebalancer;
+use crate::core::work::Party;
 pub(crate) use rebalancing::Denial;
 
 /// The admission of a gateway. Clones share it.
@@ -64,19 +65,24 @@ impl SharedAdmission {
     }
 
     /// Counts an API request.
-    pub(crate) fn check_request(&self, app: &App) -> Result<(), Refusal> {
+    pub(crate) fn check_request(&self, app: &App, party: Party) -> Result<(), Refusal> {
         match app.limits.requests {
             None => Ok(()),
-            Some(_) => self.lock().request(app, Timestamp::now()),
+            Some(_) => self.lock().request(app, party, Timestamp::now()),
         }
     }
 
     /// Counts an event that is published to this many channels.
-    pub(crate) fn check_publish(&self, app: &App, channels: usize) -> Result<(), Refusal> {
+    pub(crate) fn check_publish(
+        &self,
+        app: &App,
+        party: Party,
+        channels: usize,
+    ) -> Result<(), Refusal> {
         let channels = u32::try_from(channels).unwrap_or(u32::MAX);
         match app.limits.publishes {
             None => Ok(()),
-            Some(_) => self.lock().publish(app, channels, Timestamp::now()),
+            Some(_) => self.lock().publish(app, party, channels, Timestamp::now()),
         }
     }
 

@@ -12,8 +12,8 @@ use hyper::body::Body as _;
 use proto::error::ErrorCode;
 
 use self::inflate::InflateError;
-use crate::in_flight::Permit;
 use crate::problem::Problem;
+use crate::work::Reservation;
 
 /// How long a client can take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -29,10 +29,15 @@ pub(crate) struct RequestBody {
     pub(crate) sent: Bytes,
     /// The decompressed body. Equal to `sent` if it was not compressed.
     pub(crate) unpacked: Bytes,
-    _permit: Permit,
+    reservation: Reservation,
 }
 
 impl RequestBody {
+    /// Frees the bytes. They go on counting, for what was read from them.
+    pub(crate) fn into_reservation(self) -> Reservation {
+        self.reservation
+    }
+
     /// The decompressed text.
     pub(crate) fn text(&self) -> &[u8] {
         let text = &self.unpacked;
@@ -41,19 +46,19 @@ impl RequestBody {
 }
 
 /// Reads a body. `bytes_max` limits both the sent and the decompressed size. The body counts
-/// in `permit`; without room for it, the request is refused.
+/// in `reservation`; it waits for room there.
 pub(crate) async fn read_body(
     headers: &HeaderMap,
     body: Body,
     bytes_max: usize,
-    mut permit: Permit,
+    mut reservation: Reservation,
 ) -> Result<RequestBody, Problem> {
     let encoding = Encoding::of(headers).map_err(Problem::closing)?;
-    let sent = read(body, bytes_max, &mut permit).await?;
+    let sent = read(body, bytes_max, &mut reservation).await?;
     let unpacked = encoding.unpack(&sent, bytes_max)?;
-    if !permit.grow(unpacked.len().saturating_sub(sent.len())) {
-        return Err(overloaded());
-    }
+    reservation
+        .grow(unpacked.len().saturating_sub(sent.len()))
+        .await?;
     if [&b"\xff\xfe"[..], b"\xfe\xff"]
         .iter()
         .any(|mark| unpacked.starts_with(mark))
@@ -64,7 +69,7 @@ pub(crate) async fn read_body(
     Ok(RequestBody {
         sent,
         unpacked,
-        _permit: permit,
+        reservation,
     })
 }
 
@@ -119,7 +124,11 @@ impl Encoding {
     }
 }
 
-async fn read(body: Body, bytes_max: usize, permit: &mut Permit) -> Result<Bytes, Problem> {
+async fn read(
+    body: Body,
+    bytes_max: usize,
+    reservation: &mut Reservation,
+) -> Result<Bytes, Problem> {
     let late = |_| {
         let message = format!(
             "the body did not arrive within {} s",
@@ -133,12 +142,12 @@ async fn read(body: Body, bytes_max: usize, permit: &mut Permit) -> Result<Bytes
     }
     let refusal = if announced > bytes_max as u64 {
         too_large(bytes_max)
-    } else if permit.grow(announced as usize) {
-        let collecting = collect(body, announced as usize, bytes_max, permit);
+    } else if let Err(no_room) = reservation.grow(announced as usize).await {
+        no_room.into()
+    } else {
+        let collecting = collect(body, announced as usize, bytes_max, reservation);
         let collected = tokio::time::timeout(BODY_TIMEOUT, collecting).await;
         return collected.map_err(late)?.map_err(Problem::closing);
-    } else {
-        overloaded()
     };
     // Read to its end, so that the connection can be used for the next request.
     tokio::time::timeout(BODY_TIMEOUT, drain(body))
@@ -147,12 +156,12 @@ async fn read(body: Body, bytes_max: usize, permit: &mut Permit) -> Result<Bytes
     Err(refusal)
 }
 
-/// `announced`: the bytes that `permit` has already.
+/// `announced`: the bytes that `reservation` has already.
 async fn collect(
     mut body: Body,
     announced: usize,
     bytes_max: usize,
-    permit: &mut Permit,
+    reservation: &mut Reservation,
 ) -> Result<Bytes, Problem> {
     let mut all = Vec::with_capacity(announced);
     while let Some(frame) = body.frame().await {
@@ -165,9 +174,9 @@ async fn collect(
         if length > bytes_max {
             return Err(too_large(bytes_max));
         }
-        if !permit.grow(length.saturating_sub(announced.max(all.len()))) {
-            return Err(overloaded());
-        }
+        reservation
+            .grow(length.saturating_sub(announced.max(all.len())))
+            .await?;
         all.extend_from_slice(&data);
     }
     Ok(all.into())
@@ -175,11 +184,6 @@ async fn collect(
 
 async fn drain(mut body: Body) {
     while let Some(Ok(_)) = body.frame().await {}
-}
-
-fn overloaded() -> Problem {
-    let message = "too many requests are in flight at this gateway; nothing was published";
-    Problem::new(ErrorCode::Overloaded, message)
 }
 
 fn too_large(bytes_max: usize) -> Problem {
@@ -194,7 +198,8 @@ mod tests {
     use std::io::Read;
 
     use super::*;
-    use crate::in_flight::SharedInFlight;
+    use crate::core::work::{Party, Resource};
+    use crate::work::SharedLedger;
     use axum::http::HeaderValue;
     use flate2::Compression;
     use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
@@ -249,12 +254,13 @@ mod tests {
     fn a_byte_order_mark_is_no_part_of_the_text() {
         let sent = Bytes::from_static(b"\xef\xbb\xbf{}");
         let unpacked = sent.clone();
-        let _permit = SharedInFlight::new(100).permit(&"a".parse().unwrap());
+        let reservation = SharedLedger::new(Resource::Bodies, 100)
+            .reservation(&"a".parse().unwrap(), Party::Backend);
         assert_eq!(
             RequestBody {
                 sent,
                 unpacked,
-                _permit
+                reservation
             }
             .text(),
             b"{}"
@@ -262,15 +268,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_refused_while_others_fill_the_limit() {
-        let (bodies, app) = (SharedInFlight::new(100), "a".parse().unwrap());
+    async fn a_body_waits_while_others_fill_the_limit() {
+        let (bodies, app) = (
+            SharedLedger::new(Resource::Bodies, 100),
+            "a".parse().unwrap(),
+        );
         let read = async || {
             let body = Body::from("x".repeat(50));
-            read_body(&HeaderMap::new(), body, 50, bodies.permit(&app)).await
+            read_body(
+                &HeaderMap::new(),
+                body,
+                50,
+                bodies.reservation(&app, Party::Backend),
+            )
+            .await
         };
         let held = [read().await.unwrap(), read().await.unwrap()];
-        assert_eq!(read().await.unwrap_err().code, ErrorCode::Overloaded);
+        let mut third = std::pin::pin!(read());
+        assert!(futures_util::FutureExt::now_or_never(&mut third).is_none());
         drop(held);
-        assert_eq!(read().await.unwrap().text().len(), 50);
+        assert_eq!(third.await.unwrap().text().len(), 50);
     }
 }

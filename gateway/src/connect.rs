@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   check_rate ─▶ the protocol authenticates ─▶ admit ─▶ hand_over
-//!        └────────────────┴───────────────────────┴────▶ count_refusal, and the protocol's answer
+//!        └────────────────┴───────────────────────┴────▶ refuse, and the protocol's answer
 //! ```
 //!
 //! A WebSocket protocol whose refusals are close codes calls only [`websocket`].
@@ -213,8 +213,15 @@ impl Attempt {
         farewell
     }
 
-    /// Counts the refusal that the client receives.
-    pub(crate) fn count_refusal(&self, app: Option<&App>, cause: RefusalCause) {
+    /// Records the refusal that the client receives, for the console, metrics and status.
+    pub(crate) fn refuse(
+        &self,
+        app: Option<&App>,
+        cause: RefusalCause,
+        reason: &'static str,
+        message: &str,
+    ) {
+        self.record_refusal(app, reason, message);
         // For limits, `check_rate` and `admit` have counted the outcome.
         let result = match cause {
             RefusalCause::Rate => "rate_limited",

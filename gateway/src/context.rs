@@ -16,12 +16,16 @@ use proto::format::Format;
 use tokio::sync::watch;
 
 use crate::admission::SharedAdmission;
+use crate::backends::Backends;
 use crate::config::{Config, Mode};
+use crate::core::access::{Caller, Principal};
 use crate::core::address::client_address;
 use crate::core::admission::Refusal;
 use crate::core::token::{Grant, Purpose};
+use crate::core::work::Party;
 use crate::history::Histories;
-use crate::in_flight::SharedInFlight;
+use crate::work::SharedLedger;
+
 use crate::mesh;
 use crate::metrics::Metrics;
 use crate::problem::Problem;
@@ -39,7 +43,10 @@ pub(crate) struct Context {
     pub(crate) format: watch::Receiver<Format>,
     pub(crate) admission: SharedAdmission,
     /// Limits the bodies of all requests together.
-    pub(crate) bodies: SharedInFlight,
+    pub(crate) bodies: SharedLedger,
+    /// Limits the answers that are being built or written.
+    pub(crate) answers: SharedLedger,
+    pub(crate) backends: Arc<Backends>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) started: Instant,
     /// Whether load balancers should send clients to other gateways.
@@ -88,8 +95,13 @@ impl Context {
         Problem::new(ErrorCode::RateLimited, message).after(refusal.wait)
     }
 
-    /// Admits a request of a backend: the app is enabled and within its rate, and the server runs.
-    pub(crate) fn admit_request(&self, app: &App) -> Result<(), Problem> {
+    /// A caller for a decision about access, before its credentials are added.
+    pub(crate) fn caller<'a>(&'a self, app: &'a App, principal: Principal<'a>) -> Caller<'a> {
+        Caller::new(app, &self.config.namespaces, principal)
+    }
+
+    /// Admits a request to an API: the app is enabled and within its rate, and the server runs.
+    pub(crate) fn admit_request(&self, app: &App, party: Party) -> Result<(), Problem> {
         if !app.enabled {
             return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
         }
@@ -99,8 +111,13 @@ impl Context {
                 "the server is restarting",
             ));
         }
-        let checked = self.admission.check_request(app);
-        checked.map_err(|refusal| self.too_often(refusal, "API rate limit of this app exceeded"))
+        let checked = self.admission.check_request(app, party);
+        checked.map_err(|refusal| {
+            self.too_often(
+                refusal,
+                "API rate limit of this app exceeded (api_requests_per_s)",
+            )
+        })
     }
 }
 

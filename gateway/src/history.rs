@@ -11,16 +11,19 @@ use std::time::Duration;
 use prometheus::IntCounter;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
-use proto::message::{CommandKind, HistoryPage, QueryAnswer, QueryKind, Read};
+use proto::message::{CommandKind, HistoryPage, QueryAnswer, QueryKind, Read, ReadFrom};
 use proto::namespace::Namespaces;
 use proto::position::Position;
 use proto::time::UnixTime;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::core::access::{Authorization, Manage, ReadHistory};
 use crate::core::history::Rewound;
 use crate::core::uplink::Order;
-use crate::mesh;
+use crate::core::work::Party;
+use crate::work::SharedLedger;
+use crate::{answers, mesh};
 
 /// The pause between equal rewinds. A crowd that arrives costs the owner 20 reads per second and
 /// gateway.
@@ -37,6 +40,7 @@ pub(crate) struct Histories {
     reads: IntCounter,
     pages: Arc<Callers<HistoryPage>>,
     rewinds: Arc<Callers<Rewound>>,
+    answers: SharedLedger,
 }
 
 type Caller<T> = oneshot::Sender<Result<Arc<T>, ErrorCode>>;
@@ -46,8 +50,14 @@ type Caller<T> = oneshot::Sender<Result<Arc<T>, ErrorCode>>;
 struct Callers<T>(Mutex<HashMap<Read, Vec<Caller<T>>>>);
 
 impl Histories {
-    pub(crate) fn new(mesh: mesh::Handle, namespaces: &Namespaces, reads: IntCounter) -> Self {
+    pub(crate) fn new(
+        mesh: mesh::Handle,
+        namespaces: &Namespaces,
+        reads: IntCounter,
+        answers: SharedLedger,
+    ) -> Self {
         Self {
+            answers,
             mesh,
             namespaces: Arc::new(namespaces.clone()),
             reads,
@@ -56,10 +66,39 @@ impl Histories {
         }
     }
 
-    /// Reads a page.
-    pub(crate) async fn read(&self, read: Read) -> Result<Arc<HistoryPage>, ErrorCode> {
-        self.ask(&self.pages, read, Duration::ZERO, |_, _, page| page)
-            .await
+    /// Reads a page. The caller has reserved its room.
+    pub(crate) async fn read(
+        &self,
+        authorization: &Authorization<ReadHistory>,
+        from: ReadFrom,
+        limit: u16,
+    ) -> Result<Arc<HistoryPage>, ErrorCode> {
+        self.page(authorization.key(), from, limit).await
+    }
+
+    /// The position of a channel, which each right to that channel includes.
+    pub(crate) async fn position<A>(
+        &self,
+        authorization: &Authorization<A>,
+    ) -> Result<Position, ErrorCode> {
+        Ok(self
+            .page(authorization.key(), ReadFrom::Newest, 0)
+            .await?
+            .position)
+    }
+
+    async fn page(
+        &self,
+        key: &ChannelKey,
+        from: ReadFrom,
+        limit: u16,
+    ) -> Result<Arc<HistoryPage>, ErrorCode> {
+        let read = Read {
+            key: key.clone(),
+            from,
+            limit,
+        };
+        self.ask(&self.pages, read, false, |_, _, page| page).await
     }
 
     /// Reads the page of a rewind.
@@ -67,7 +106,7 @@ impl Histories {
         let prepare = |namespaces: &Namespaces, key: &ChannelKey, page: HistoryPage| {
             Rewound::new(key, &page, &namespaces.rules(key))
         };
-        let rewound = self.ask(&self.rewinds, read, REWIND_PAUSE, prepare).await;
+        let rewound = self.ask(&self.rewinds, read, true, prepare).await;
         if matches!(rewound, Err(code) if code != ErrorCode::UpgradePending) {
             sleep(RETRY_PAUSE).await;
         }
@@ -75,10 +114,13 @@ impl Histories {
     }
 
     /// Clears a history. Returns the position of the channel.
-    pub(crate) async fn clear(&self, key: ChannelKey) -> Result<Position, ErrorCode> {
+    pub(crate) async fn clear(
+        &self,
+        authorization: Authorization<Manage>,
+    ) -> Result<Position, ErrorCode> {
         let order = Order {
             accepted_at: UnixTime::now(),
-            ..Order::command(key, CommandKind::ClearHistory)
+            ..Order::command(authorization.key().clone(), CommandKind::ClearHistory)
         };
         Ok(self.mesh.publish(order).await?.position)
     }
@@ -87,7 +129,7 @@ impl Histories {
         &self,
         callers: &Arc<Callers<T>>,
         read: Read,
-        pause: Duration,
+        is_rewind: bool,
         prepare: fn(&Namespaces, &ChannelKey, HistoryPage) -> T,
     ) -> Result<Arc<T>, ErrorCode> {
         let (caller, answer) = oneshot::channel();
@@ -96,9 +138,18 @@ impl Histories {
             // A task, because the first caller may leave.
             tokio::spawn(async move {
                 while let Some(waiting) = callers.take(&read) {
-                    histories.reads.inc();
-                    let page = histories.mesh.query(None, QueryKind::Read(read.clone()));
-                    let result = page.await.and_then(|answer| match answer {
+                    // A crowd shares the page of a rewind, and its room. Other callers have reserved theirs.
+                    let mut room = histories.answers.reservation(&read.key.app, Party::Clients);
+                    let page = if is_rewind && answers::reserve_page(&mut room).await.is_err() {
+                        Err(ErrorCode::Overloaded)
+                    } else {
+                        histories.reads.inc();
+                        histories
+                            .mesh
+                            .query(None, QueryKind::Read(read.clone()))
+                            .await
+                    };
+                    let result = page.and_then(|answer| match answer {
                         QueryAnswer::History(page) => {
                             Ok(Arc::new(prepare(&histories.namespaces, &read.key, page)))
                         }
@@ -107,8 +158,11 @@ impl Histories {
                     for caller in waiting {
                         let _ = caller.send(result.clone());
                     }
-                    if !pause.is_zero() {
-                        sleep(pause).await;
+                    if is_rewind {
+                        // The callers take the page before its room is free.
+                        tokio::task::yield_now().await;
+                        drop(room);
+                        sleep(REWIND_PAUSE).await;
                     }
                 }
             });

@@ -13,6 +13,12 @@ mod metrics;
     reason = "shell: passes the clock to the admission counters"
 )]
 mod admission;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: starts the tasks that write long answers"
+)]
+mod answers;
+mod backends;
 mod body;
 mod bridge;
 mod config;
@@ -34,7 +40,7 @@ mod error;
     reason = "shell: starts a task for each shared read"
 )]
 mod history;
-mod in_flight;
+
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: starts a thread that reads the clock"
@@ -45,6 +51,7 @@ mod lag;
     reason = "shell: starts the tasks of the gateway"
 )]
 mod lifecycle;
+mod listing;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: measures idle connections by the clock"
@@ -84,6 +91,7 @@ pub mod tls;
     reason = "shell: checks tokens by the wall clock, fetches keys"
 )]
 pub mod tokens;
+mod work;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: owns sockets, their tasks and their clock"

@@ -13,12 +13,15 @@ use proto_bus::outgoing::http::Client;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use crate::backends::Backends;
+use crate::core::work::Resource;
 use crate::history::Histories;
 use crate::protocol::Frontends;
 use crate::tokens::Tokens;
+use crate::work::SharedLedger;
 use crate::{
-    Config, Error, Gateway, Inspector, Metrics, Mode, context, core, in_flight, lag, mesh, restart,
-    server, tls, worker,
+    Config, Error, Gateway, Inspector, Metrics, Mode, context, core, lag, mesh, restart, server,
+    tls, worker,
 };
 
 /// Starts a gateway: binds its address and subscribes on the bus. The gateway then searches
@@ -165,13 +168,18 @@ async fn serve(
     let mut tasks = JoinSet::new();
     let mut workers = Vec::new();
     let mut probed = Vec::new();
+    let answers = SharedLedger::new(
+        Resource::Answers,
+        config.outbox.total_bytes_max / core::work::OUTBOX_SHARE,
+    );
     let (histories, tokens) = (
         Histories::new(
             mesh.handle(),
             &config.namespaces,
             metrics.history_reads.clone(),
+            answers.clone(),
         ),
-        Tokens::new(metrics.token_checks.clone()),
+        Tokens::new(Arc::clone(&metrics)),
     );
     let environment = worker::Environment {
         config: Arc::clone(&config),
@@ -217,7 +225,9 @@ async fn serve(
         histories,
         tokens: tokens.clone(),
         format,
-        bodies: in_flight::SharedInFlight::new(config.limits.shares.in_flight_bytes),
+        bodies: SharedLedger::new(Resource::Bodies, config.limits.shares.in_flight_bytes),
+        answers,
+        backends: Arc::new(Backends::new(config.proxies.clone())),
         metrics: Arc::clone(&metrics),
         draining: shutdown.clone(),
     };

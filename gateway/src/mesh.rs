@@ -236,11 +236,11 @@ impl Mesh {
         for Mail {
             input,
             caller,
-            permit,
+            reservation,
         } in mail
         {
             if let Some((ticket, caller)) = caller {
-                self.callers.insert(ticket, caller, permit);
+                self.callers.insert(ticket, caller, reservation);
             }
             if let Input::Publish { ticket, order } = &input
                 && let Some(event) = self.output.metrics.recorder.publication(order)

@@ -7,9 +7,11 @@ use axum::Json;
 use axum::http::header::{ALLOW, CONNECTION, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use serde_json::{Map, Value};
 
+use crate::core::access::Rule;
 use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
 
@@ -47,6 +49,11 @@ impl Problem {
             _ => "the owner of the channel did not answer",
         };
         Self::new(code, message)
+    }
+
+    /// The error for a caller that may not do something in a channel.
+    pub(crate) fn of_rule(channel: &ChannelName, rule: Rule) -> Self {
+        Self::new(rule.code(), format!("{channel}: {rule}"))
     }
 
     /// Adds `Retry-After`.

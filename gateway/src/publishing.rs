@@ -7,12 +7,16 @@ use proto::error::ErrorCode;
 
 use crate::context::Context;
 use crate::core::uplink::{Accepted, Order};
+use crate::core::work::Party;
 use crate::problem::Problem;
+use crate::work::NoRoom;
 
 /// The result of each order of a request, in the request's order.
 #[derive(Debug)]
 pub(crate) struct Receipt {
     pub(crate) results: Vec<(ChannelName, Result<Accepted, ErrorCode>)>,
+    /// Set if all have failed for this reason.
+    pub(crate) no_room: Option<NoRoom>,
 }
 
 impl Receipt {
@@ -36,6 +40,7 @@ impl Receipt {
 pub(crate) async fn publish(
     context: &Context,
     app: &App,
+    party: Party,
     orders: Vec<Order>,
     source: &str,
 ) -> Result<Receipt, Problem> {
@@ -43,20 +48,27 @@ pub(crate) async fn publish(
         orders.iter().all(|order| order.key.app == app.id),
         "the orders belong to the app whose rate they use"
     );
-    check_rate(context, app, orders.len())?;
-    Ok(publish_unlimited(context, orders, source).await)
+    check_rate(context, app, party, orders.len())?;
+    Ok(publish_unlimited(context, party, orders, source).await)
 }
 
 /// Counts this many publications against the rate of the app.
-pub(crate) fn check_rate(context: &Context, app: &App, publications: usize) -> Result<(), Problem> {
-    let message = "publish rate limit of this app exceeded; nothing was published";
-    let checked = context.admission.check_publish(app, publications);
+pub(crate) fn check_rate(
+    context: &Context,
+    app: &App,
+    party: Party,
+    publications: usize,
+) -> Result<(), Problem> {
+    let message =
+        "publish rate limit of this app exceeded (publishes_per_s); nothing was published";
+    let checked = context.admission.check_publish(app, party, publications);
     checked.map_err(|refusal| context.too_often(refusal, message))
 }
 
 /// Publishes like [`publish`], but ignores the rate of the app.
 pub(crate) async fn publish_unlimited(
     context: &Context,
+    party: Party,
     orders: Vec<Order>,
     source: &str,
 ) -> Receipt {
@@ -64,12 +76,19 @@ pub(crate) async fn publish_unlimited(
         .iter()
         .map(|order| order.key.channel.clone())
         .collect();
-    let results = context.mesh.publish_all(orders).await;
+    let (results, no_room) = match context.mesh.publish_all(party, orders).await {
+        Ok(results) => (results, None),
+        Err(no_room) => (
+            vec![Err(ErrorCode::Overloaded); channels.len()],
+            Some(no_room),
+        ),
+    };
     assert_eq!(results.len(), channels.len(), "each order has one result");
     let is_ok = results.iter().all(Result::is_ok);
     context.metrics.requests.count_publish(source, is_ok);
     Receipt {
         results: channels.into_iter().zip(results).collect(),
+        no_room,
     }
 }
 

@@ -9,12 +9,14 @@ use axum::http::request::Parts;
 use proto::app::App;
 use proto::console::record::Record;
 use proto::console::traces::{Batch, Poll};
-use proto::console::{Connection, Event, Kind, Operation};
+use proto::console::{Connection, Event, Kind, Operation, Subject};
+use proto::outcome::Outcome;
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::traces::SharedTraces;
 
 use crate::context::Context;
 use crate::core::broadcast::ORDER;
+use crate::core::protocol::RefusedRequest;
 use crate::core::uplink::{Action, Order};
 use crate::core::worker::Selection;
 use crate::problem::Problem;
@@ -43,7 +45,17 @@ impl Recorder {
         self.workers.get().map_or_else(UnixTime::now, |(at, _)| *at)
     }
 
-    /// The `most` selected connections with the longest queues, and the number of further ones.
+    /// Closes the connections that an operator sees for a subject. Returns their number. `None`: a worker has
+    /// ended.
+    pub async fn disconnect(&self, subject: &Subject) -> Option<usize> {
+        let mut closed = 0;
+        for worker in self.workers() {
+            closed += worker.disconnect(subject.clone()).await?;
+        }
+        Some(closed)
+    }
+
+    /// The `most` selected connections with the longest queues or the most subscriptions, and the number of further ones.
     /// `None`: a worker has ended.
     pub async fn connections(
         &self,
@@ -60,7 +72,12 @@ impl Recorder {
                     break;
                 };
                 all.extend(found);
-                all.sort_by_key(|connection| Reverse(connection.queued_bytes));
+                all.sort_by_key(|connection| {
+                    Reverse(match selection {
+                        Selection::Largest(_) => connection.subscriptions(),
+                        _ => connection.queued_bytes,
+                    })
+                });
                 left_out += all.len().saturating_sub(most);
                 all.truncate(most);
             }
@@ -126,37 +143,56 @@ impl Recorder {
 }
 
 impl Context {
-    /// Records the error for a client without an app.
-    pub(crate) fn record_connect(&self, request: &Parts, problem: &Problem) {
-        self.record_problem(Operation::Connect, None, Some(request), problem);
-    }
-
-    /// Records the error for a publish.
-    pub(crate) fn record_publish(
+    /// Records a refusal for the console, metrics and status. No route leaves one of them out.
+    pub(crate) fn record_refusal(
         &self,
         app: Option<&App>,
         request: Option<&Parts>,
-        problem: &Problem,
+        refused: RefusedRequest,
     ) {
-        self.record_problem(Operation::Publish, app, request, problem);
+        let RefusedRequest {
+            operation,
+            outcome,
+            message,
+            channel,
+            bad_credential,
+            limiter,
+        } = refused;
+        let (metrics, app) = (&self.metrics, app.map(|app| &app.id));
+        bad_credential
+            .into_iter()
+            .for_each(|reason| metrics.count_auth_failure(reason));
+        limiter
+            .into_iter()
+            .for_each(|limiter| metrics.count_limited(limiter, 1));
+        metrics.outcomes.count(app, operation, outcome);
+        metrics.recorder.observe(Box::new(Event {
+            app: app.cloned(),
+            address: request.and_then(|request| self.address(request)),
+            channel: channel.map(Into::into),
+            ..Event::refusal(operation, outcome.reason, &message)
+        }));
     }
 
-    /// Records the error for any other request of a backend.
-    pub(crate) fn record_request(&self, app: &App, request: Option<&Parts>, problem: &Problem) {
-        self.record_problem(Operation::Request, Some(app), request, problem);
-    }
-
-    fn record_problem(
+    /// Records the error that a request gets.
+    pub(crate) fn refuse(
         &self,
         operation: Operation,
         app: Option<&App>,
         request: Option<&Parts>,
         problem: &Problem,
     ) {
-        self.metrics.recorder.observe(Box::new(Event {
-            app: app.map(|app| app.id.clone()),
-            address: request.and_then(|request| self.address(request)),
-            ..Event::refusal(operation, problem.code.as_str(), &problem.message)
-        }));
+        self.record_refusal(
+            app,
+            request,
+            RefusedRequest::new(operation, problem.code.into(), &problem.message),
+        );
+    }
+
+    /// Counts a request that has succeeded.
+    pub(crate) fn accept(&self, operation: Operation, app: &App) {
+        self.metrics
+            .outcomes
+            .count(Some(&app.id), operation, Outcome::ACCEPTED);
     }
 }

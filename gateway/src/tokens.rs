@@ -8,43 +8,54 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use prometheus::IntCounter;
 use proto::app::App;
+use proto::console::Event;
+use proto::outcome::Operation;
 use proto::time::UnixTime;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::core::token::key_set::{KeySet, PATIENCE};
 use crate::core::token::{self, Error, Grant, MissingKey, Purpose, Verified, Verify};
+use crate::metrics::Metrics;
 use crate::protocol::Opaque;
 pub use fetching::fetch;
 
-/// Most tokens that wait for a key set. Anyone can send tokens with invented keys.
+/// Most tokens that wait for each key set. Anyone can send tokens with invented keys.
 const WAITING_MAX: usize = 1_024;
 
 /// The key sets of all apps. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Tokens {
     sources: watch::Sender<HashMap<Arc<str>, Arc<Source>>>,
-    waiting: Arc<Semaphore>,
-    checks: IntCounter,
+    metrics: Arc<Metrics>,
 }
 
 /// The key set at one URL.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Source {
     /// `None`: no fetch has succeeded lately.
     set: watch::Sender<Option<Arc<KeySet>>>,
     /// A token has named a key that the set lacks.
     wanted: Notify,
+    waiting: Semaphore,
+}
+
+impl Default for Source {
+    fn default() -> Self {
+        Self {
+            set: watch::Sender::default(),
+            wanted: Notify::new(),
+            waiting: Semaphore::new(WAITING_MAX),
+        }
+    }
 }
 
 impl Tokens {
-    pub(crate) fn new(checks: IntCounter) -> Self {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             sources: watch::Sender::default(),
-            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
-            checks,
+            metrics,
         }
     }
 
@@ -57,16 +68,22 @@ impl Tokens {
     ) -> Result<Grant, Error> {
         let sets = |url: &str| self.sources.borrow().get(url)?.set.borrow().clone();
         let verify = || {
-            self.checks.inc();
-            token::verify_for(purpose, app, &sets, token, UnixTime::now())
+            self.metrics.token_checks.inc();
+            let grant = token::verify_for(purpose, app, &sets, token, UnixTime::now())?;
+            if grant.has_invalid_user {
+                let event = Event::refusal(Operation::SignIn, "invalid_user", Grant::INVALID_USER);
+                self.metrics.recorder.observe(Box::new(Event {
+                    app: Some(app.id.clone()),
+                    ..event
+                }));
+            }
+            Ok(grant)
         };
         let missing = match verify() {
             Err(Error::UnknownKey(missing)) => missing,
             verified => return verified,
         };
-        let Ok(_permit) = self.waiting.try_acquire() else {
-            return Err(Error::KeysUnavailable);
-        };
+
         let verified = timeout(PATIENCE, self.await_key(&missing, verify)).await;
         verified
             .ok()
@@ -98,6 +115,10 @@ impl Tokens {
         let mut sources = self.sources.subscribe();
         let has_source = |sources: &HashMap<_, _>| sources.contains_key(&missing.url);
         let source = Arc::clone(&sources.wait_for(has_source).await.ok()?[&missing.url]);
+        let Ok(_permit) = source.waiting.try_acquire() else {
+            source.wanted.notify_one();
+            return None;
+        };
         let mut sets = source.set.subscribe();
         loop {
             let set = sets.borrow_and_update().clone();

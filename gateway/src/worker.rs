@@ -110,6 +110,14 @@ impl Client {
         }
     }
 
+    /// Its app, if it is admitted.
+    pub(crate) fn app(&self) -> Option<&App> {
+        match &self.opening {
+            NewClient::Admitted(app, _) => Some(app),
+            NewClient::Refused(_) => None,
+        }
+    }
+
     /// A client that would give up after a refusal is accepted, and ends soon.
     fn refuse_for_restart(&mut self) {
         if let NewClient::Admitted(_, session) = &self.opening

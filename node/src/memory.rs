@@ -101,7 +101,7 @@ impl Reporter {
         let shared = &*self.shared;
         let state = &mut *shared.state.lock().unwrap_or_else(PoisonError::into_inner);
         let pressure = state.budget.report(self.task, usage);
-        self.was_short = state.budget.is_evicting() || !pressure.refused.is_none();
+        self.was_short = state.budget.is_evicting() || !pressure.of_clients.is_none();
         shared.is_short.store(self.was_short, Ordering::Relaxed);
         if state.show.allows(now) {
             shared.metrics.show(&state.shown, state.budget.usage());
@@ -129,7 +129,7 @@ impl State {
             );
             conditions::raise_for(EVICTIONS_LAST, of_nodes::MEMORY_EVICTING, "", cause);
         }
-        if !self.budget.refused().is_none() && self.raise_refusals.allows(now) {
+        if !self.budget.refused_clients().is_none() && self.raise_refusals.allows(now) {
             let largest = Summary::of(usage).most_pinned.map(|(app, kind)| {
                 format!(
                     "; the largest user is the app {app}, with the kind \"{}\"",
@@ -142,7 +142,12 @@ impl State {
                 mebibytes(budget_bytes),
                 largest.unwrap_or_default(),
             );
-            conditions::raise_for(REFUSALS_LAST, of_nodes::MEMORY_FULL, "", cause);
+            let kind = if self.budget.refused().is_none() {
+                of_nodes::MEMORY_FULL_FOR_CLIENTS
+            } else {
+                of_nodes::MEMORY_FULL
+            };
+            conditions::raise_for(REFUSALS_LAST, kind, "", cause);
         }
     }
 }

@@ -84,6 +84,8 @@ pub struct App {
     pub client_events: bool,
     /// Whether clients receive the number of subscribers of their channels.
     pub subscription_count: bool,
+    /// Whether the ids of presence members are those of users, so that a disconnect ends their connections.
+    pub members_are_users: bool,
     /// Client events of one connection. `None`: unlimited.
     pub client_event_rate: Option<Rate>,
     /// Time in which a client has to sign in or subscribe to a channel that needs a
@@ -194,6 +196,7 @@ impl App {
             bounds: Bounds::default(),
             client_events: false,
             subscription_count: false,
+            members_are_users: false,
             client_event_rate: None,
             authentication_timeout: None,
             issuers: Vec::new(),
@@ -205,24 +208,6 @@ impl App {
     pub fn channel(&self, channel: ChannelName) -> ChannelKey {
         let app = self.id.clone();
         ChannelKey { app, channel }
-    }
-
-    /// Whether a client may subscribe to a channel without a signature or a token, in any protocol.
-    pub fn is_open(&self, channel: &ChannelName) -> bool {
-        match &self.centrifuge {
-            Some(settings) => settings.options_if_open(channel).is_some(),
-            None => channel.kind() == ChannelKind::Public,
-        }
-    }
-
-    /// Whether such a client may also get what was published before it subscribed.
-    pub fn is_past_open(&self, channel: &ChannelName) -> bool {
-        match &self.centrifuge {
-            Some(settings) => settings
-                .options_if_open(channel)
-                .is_some_and(|options| options.allows_past(true) && !options.is_cache),
-            None => self.is_open(channel),
-        }
     }
 
     /// The secrets that are valid.

@@ -327,6 +327,11 @@ impl Event {
 }
 
 impl Connection {
+    /// The number of its subscriptions.
+    pub fn subscriptions(&self) -> u64 {
+        self.channels.len() as u64 + self.channels_left_out
+    }
+
     /// Removes what needs the scope `content:read`.
     pub fn redact(&mut self) {
         self.users.clear();

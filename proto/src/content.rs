@@ -214,6 +214,21 @@ impl Details {
     }
 }
 
+/// In the channel of a user: the event of a message for sessions, which no client receives. Backends
+/// cannot publish this name.
+pub const ORDER: &str = "dunlin:order";
+/// The tag of such a message with the method of the server API that it has come from.
+pub const ORDER_METHOD: &str = "method";
+
+impl Content {
+    /// Whether it is an order that ends connections or subscriptions. These need no room, because they
+    /// make some.
+    pub fn is_ending_order(&self) -> bool {
+        let method = || self.tags().get(ORDER_METHOD).map(|method| &**method);
+        &*self.event == ORDER && matches!(method(), Some("disconnect" | "unsubscribe"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,23 +5,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::console::Operation;
 use crate::error::ErrorCode;
 use crate::id::AppId;
 
 /// Most keys of a [`Tally`] that name an app. Further apps are counted together.
 const KEYS_MAX: usize = 4_096;
-
-/// What a client or a backend asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Operation {
-    /// Open a WebSocket or an event stream.
-    Connect,
-    /// Subscribe to a channel.
-    Subscribe,
-    /// Publish, by the API or as a client.
-    Publish,
-}
 
 /// How a request has ended, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

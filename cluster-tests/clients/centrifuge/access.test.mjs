@@ -45,7 +45,7 @@ async function get(path, token) {
   return response.ok;
 }
 
-const OF_CONNECTIONS = { none: [OPEN, LIVE], issuer: [OPEN, LIVE, OF_USERS, NAMED, PRIVATE, LISTED], connection: [OPEN, LIVE, OF_USERS, LISTED] };
+const OF_CONNECTIONS = { none: [OPEN, LIVE], issuer: [OPEN, LIVE, OF_USERS, NAMED, PRIVATE, LISTED, OF_USER], connection: [OPEN, LIVE, OF_USERS, LISTED] };
 const sse = (channel) => `${app.path}/sse?${new URLSearchParams({ channel })}`;
 
 /** How to try a channel, and the channels that each credential opens. `other`: for those not named. */
@@ -65,7 +65,7 @@ const WAYS = {
     { none: [OPEN, LIVE], app: [OPEN, LIVE, NAMED, PRIVATE, PRESENCE], issuer: [OPEN, LIVE, NAMED, PRIVATE], other: [OPEN, LIVE] },
   ],
   "Pusher's rewind": [(t, channel, auth) => pusher(t, channel, () => ({ auth, rewind: 1 })), { app: [OPEN, NAMED, PRIVATE, PRESENCE], issuer: [OPEN, NAMED, PRIVATE], other: [OPEN] }],
-  "an event stream": [(_, channel, token) => get(sse(channel), token), { none: [OPEN, LIVE], app: [OPEN, LIVE, NAMED, PRIVATE], issuer: [OPEN, LIVE, NAMED, PRIVATE] }],
+  "an event stream": [(_, channel, token) => get(sse(channel), token), { none: [OPEN, LIVE], app: [OPEN, LIVE, NAMED, PRIVATE, OF_USER], issuer: [OPEN, LIVE, NAMED, PRIVATE, OF_USER] }],
   "an event stream that rewinds": [(_, channel, token) => get(`${sse(channel)}&rewind=1`, token), { none: [OPEN], app: [OPEN, NAMED, PRIVATE], issuer: [OPEN, NAMED, PRIVATE] }],
   "the history route": [(_, channel, token) => get(`/apps/shared/channels/${encodeURIComponent(channel)}/history`, token), { app: [OPEN, NAMED, PRIVATE, PRESENCE], issuer: [OPEN, NAMED, PRIVATE] }],
 };

@@ -143,12 +143,12 @@ ofDunlin("a backend that hangs gets few requests, delays no other client, and sh
   const [stuck, other] = [new Client(t, { app: shared, timeout: 30_000 }), new Client(t)];
   await Promise.all([stuck, other].map((client) => client.nth("connected")));
   const calls = range(1, 20).map(() => code(stuck.sdk.rpc("hang", {})));
-  await requests.when("two requests", (items) => items[1]);
+  await requests.when("a request", (items) => items[0]);
   assert.equal((await other.sdk.rpc("quick", {})).data, 1);
   await stuck.subscribe(unique());
-  assert.deepEqual(new Set(await Promise.all(calls)), new Set([100]));
-  // Two were under way, and two waited.
-  assert.ok(requests.items.filter(({ body }) => body.method === "hang").length <= 4);
+  assert.deepEqual(new Set(await Promise.all(calls)), new Set([100, 111]));
+  // One was under way, and the others waited for it in vain.
+  assert.ok(requests.items.filter(({ body }) => body.method === "hang").length <= 2);
   await eventually("the condition", async () => /shared\/narrow/.test(await status()), { intervalMs: 500 });
 });
 

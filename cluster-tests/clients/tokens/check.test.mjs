@@ -104,3 +104,11 @@ test("unsafe or ambiguous settings are refused with their key", async (t) => {
     await refuses(text, "a.b.c", 78, reason);
   }
 });
+
+test("`token check` warns of an exp in milliseconds, and of a user that is too long", async () => {
+  for (const [claims, warning] of [[{ exp: Date.now() }, /not in milliseconds/], [{ sub: "u".repeat(129) }, /without its user/], [{ sub: "u".repeat(128) }, /^$/]]) {
+    const { code, stderr } = await check(config(), await appToken(claims));
+    assert.equal(code, 0);
+    assert.match(stderr, warning);
+  }
+});

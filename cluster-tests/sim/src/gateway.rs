@@ -329,6 +329,11 @@ impl Gateway {
         }
     }
 
+    /// Whether the account of work of any worker is not empty.
+    pub fn has_open_work(&self) -> bool {
+        matches!(&self.stage, Stage::Serving(serving) if serving.workers.iter().any(Worker::has_open_work))
+    }
+
     /// The longest mailbox of a worker.
     pub fn waiting(&self) -> usize {
         match &self.stage {

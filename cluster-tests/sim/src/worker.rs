@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gateway_core::access::{Caller, Principal, Proof};
 use gateway_core::connection::Limits;
 use gateway_core::edge;
 use gateway_core::protocol::centrifuge::{self, Form, questions};
@@ -66,6 +67,7 @@ pub struct Worker {
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
+    namespaces: Arc<Namespaces>,
     mistake: Option<Mistake>,
     clients: Vec<Client>,
     inputs: VecDeque<Input>,
@@ -98,6 +100,7 @@ impl Worker {
             core: worker::Worker::new(id, config, now),
             app: Arc::new(client::app(counts)),
             protected_app: Arc::new(client::protected_app(counts)),
+            namespaces: Arc::clone(namespaces),
             mistake,
             queries: Vec::new(),
             resume_gaps: Vec::new(),
@@ -154,16 +157,26 @@ impl Worker {
                     offset: Offset(cursor.offset.0.saturating_sub(error)),
                     ..cursor
                 };
+                // The token of a stream names all its channels.
+                let caller = Caller {
+                    proof: Proof::Approval,
+                    ..Caller::new(&app, &self.namespaces, Principal::Client)
+                };
+                let authorize = |key: &ChannelKey| {
+                    caller
+                        .require(&key.channel)
+                        .expect("the backend has agreed")
+                };
                 let (channels, cursor) = subscriptions
                     .iter()
-                    .map(|(key, cursor)| (key.channel.clone(), cursor.map(read)))
+                    .map(|(key, cursor)| (authorize(key), cursor.map(read)))
                     .unzip();
                 let request = sse::Request {
                     channels,
                     cursor,
                     envelope: subscriptions.len() > 1,
                     rewind: *rewind,
-                    forbidden: Vec::new(),
+
                     user: None,
                     valid_for: bearer
                         .map(|bearer| Tokens::new(connection, bearer).of_stream(now, trace)),
@@ -335,6 +348,8 @@ impl Worker {
                 Effect::Count(worker::Count::ResumedWithGap(key, reason)) => {
                     self.resume_gaps.push((key, reason))
                 }
+                // The worker holds what arrives meanwhile, as a full socket would.
+                Effect::Pause(_) | Effect::Resume(_) => {}
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
                 Effect::TooSlow(..) | Effect::Observed(_) => {}
@@ -353,6 +368,11 @@ impl Worker {
         has_answered
     }
 
+    /// Whether its account of work is not empty.
+    pub fn has_open_work(&self) -> bool {
+        self.core.has_open_work()
+    }
+
     /// Returns whether the lookup is answered at once.
     fn look_up(&mut self, now: Timestamp, lookup: Lookup) -> bool {
         if let Some(answer) = verifying::answer(now, &lookup.question, self.mistake) {
@@ -361,10 +381,11 @@ impl Worker {
             return true;
         }
         let question = lookup.question.get::<questions::Question>();
-        let Some(questions::Ask::Presence(key)) = question.map(|question| &question.ask) else {
+        let Some(questions::Ask::Presence(authorization)) = question.map(|question| &question.ask)
+        else {
             unreachable!("no client causes {lookup:?}");
         };
-        let key = key.clone();
+        let key = authorization.key().clone();
         self.queries
             .push((now, Query::Presence(self.id, lookup, key)));
         false

@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use cluster_tests::client::{Pusher, get, metric_at, post_event_to, request, signed_query};
+use cluster_tests::client::{
+    Pusher, get, metric_at, post_event_to, publish, request, signed_query,
+};
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::{Dev, run};
 use cluster_tests::traffic::Publisher;
@@ -148,6 +150,7 @@ async fn a_full_server_is_not_served_and_wrong_signatures_are_a_finding_of_their
     let body = json!({ "name": "e", "channel": "news", "data": "x" }).to_string();
     let query = signed_query("POST", EVENTS, &body, "wrong", UnixTime::now());
     for _ in 0..40 {
+        publish(&server, "news", "e", "x").await?;
         let answer = request(
             &server.clients,
             "POST",
@@ -158,7 +161,7 @@ async fn a_full_server_is_not_served_and_wrong_signatures_are_a_finding_of_their
         .await?;
         assert_eq!(answer.status, 401);
     }
-    let cause = "40 of 40 publishes in the last minute (bad_signature)";
+    let cause = "40 of 80 publishes in the last minute (bad_signature)";
     let status = says(admin, 0, cause).await;
     assert!(
         status.starts_with("Many requests are refused as wrong (app-id at dev)."),

@@ -61,6 +61,42 @@ fn shared_code_names_no_protocol() {
     }
 }
 
+/// These make an authorisation without the decision. A further caller needs a reason like theirs.
+#[test]
+fn only_the_server_s_own_channels_bypass_the_decision_about_access() {
+    let mut callers = Vec::new();
+    for path in files("gateway", ".rs") {
+        let text = read(&path);
+        let name = path.to_string_lossy();
+        let name = name
+            .rsplit("/gateway/")
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        let product = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let bypasses = ["by_server", "of_session"]
+            .iter()
+            .any(|call| product.contains(&format!("Authorization::{call}")));
+        callers.extend((bypasses && !name.contains("/tests")).then_some(name));
+    }
+    assert_eq!(
+        callers,
+        [
+            // The channel of an emulated session.
+            "core/src/protocol/centrifuge/connecting.rs",
+            // A timeline that the database has allowed.
+            "core/src/protocol/mastodon/session.rs",
+            // The channel of a user who has proved to be that user.
+            "core/src/worker/users.rs",
+            // The commands of a session whose secret is verified.
+            "src/protocol/centrifuge/clients.rs",
+        ]
+    );
+}
+
 /// Clippy keeps clocks and tasks out of pure code. This test keeps out all other IO.
 #[test]
 fn pure_code_imports_no_io() {

@@ -7,8 +7,11 @@
 //! | `{"plan": true}` | nothing is done; the response is the plan |
 //! | `{"expect": "…"}` | the action is done if that plan still holds; otherwise 409 with the new plan |
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_core::console::{Evidence, Inquiry};
+use admin_core::errand::Errand;
 use admin_core::journal::{Entry, EventDetails};
 use admin_core::messages::Order;
 use admin_core::plans::{Action, Plan, Preview};
@@ -19,6 +22,7 @@ use axum::response::{IntoResponse, Json, Response};
 use bytes::Bytes;
 use dunlin_config::tokens::Holder;
 use node::core::cluster::placement::requests::PlacementRequest;
+use proto::console::Subject;
 use proto::inspection::{Answer, Question};
 use proto::subject::Address;
 use proto::time::UnixTime;
@@ -27,6 +31,7 @@ use serde_json::json;
 
 use super::inspect::answer;
 use super::{Admin, Role, problem};
+use crate::errands;
 
 /// A request for a change.
 pub(super) struct Change {
@@ -216,7 +221,27 @@ async fn preview(admin: &Admin, action: &Action) -> Result<Preview, String> {
                 return Err("The node that knows the user does not answer.".into());
             };
             let followers = info.state.into_iter().flat_map(|state| state.followers);
-            let gateways = followers.map(|(gateway, _)| gateway.id).collect();
+            let mut gateways = BTreeSet::from_iter(followers.map(|(gateway, _)| gateway.id));
+            // Members with this id follow no channel of the user.
+            let user = Subject::User(
+                key.app.clone(),
+                key.channel.user().unwrap_or_default().into(),
+            );
+            let all = errands::peers(admin, Question::Gateways)
+                .await
+                .unwrap_or_default();
+            let (found, _) = errands::ask_all::<Evidence>(
+                admin,
+                all,
+                Errand::Inquiry(Inquiry::Clients(user, None)),
+                errands::QUICK,
+            )
+            .await;
+            let connections = found
+                .into_values()
+                .flat_map(|evidence| evidence.connections);
+            gateways.extend(connections.filter_map(|connection| connection.gateway.parse().ok()));
+            let gateways = Vec::from_iter(gateways);
             return Ok(Preview {
                 gateways,
                 ..Preview::default()

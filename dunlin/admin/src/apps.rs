@@ -161,6 +161,14 @@ fn prepare(
         );
         return Err((code.http_status(), why));
     }
+    if let Some(key) = app.as_ref().and_then(AppConfig::unstorable_key) {
+        return Err((
+            400,
+            format!(
+                "a stored app cannot have {key}, because gateways of 0.2.0 would reject it; define this app in the configuration file"
+            ),
+        ));
+    }
     let store = |entry: &mut Entry| {
         entry.settings = settings.map(|settings| settings.to_string().as_str().into());
         entry.webhooks = app.as_ref().and_then(AppConfig::webhooks);

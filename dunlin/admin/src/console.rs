@@ -19,8 +19,8 @@ use axum::routing::{MethodRouter, get};
 use axum::{Extension, Router};
 use dunlin_config::tokens::{Holder, Scope};
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
-use proto::console::Subject;
 use proto::console::traces::Poll;
+use proto::console::{Connection, Subject};
 use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::inspection::{Answer, Question};
 use proto::mastodon;
@@ -58,6 +58,7 @@ pub(super) fn routes() -> Router<Admin> {
         .route("/admin/inspect/user", route(&["app", "id"], user))
         .route("/admin/inspect/connection", route(&["id"], connection))
         .route("/admin/inspect/lagging", route(&["app"], lagging))
+        .route("/admin/inspect/largest", route(&["app"], largest))
         .route("/admin/inspect/errors", route(&["app"], errors))
         .route("/admin/trace", route(traced, trace))
         .route("/admin/explain", route(explained, explain))
@@ -113,6 +114,15 @@ async fn lagging(call: Call) -> Result<Clients, Refusal> {
     let inquiry = Inquiry::Lagging(call.parameters.optional("app")?);
     let gateways = call.gateways(&Subject::All).await?;
     Ok(call.survey(gateways, inquiry).await.into_clients())
+}
+
+async fn largest(call: Call) -> Result<Clients, Refusal> {
+    let inquiry = Inquiry::Largest(call.parameters.optional("app")?);
+    let gateways = call.gateways(&Subject::All).await?;
+    Ok(call
+        .survey(gateways, inquiry)
+        .await
+        .into_clients_by(Connection::subscriptions))
 }
 
 async fn errors(call: Call) -> Result<Errors, Refusal> {

@@ -12,6 +12,7 @@ use admin_core::messages::Order;
 use admin_core::outcomes::Outcomes;
 use apps_core::edit::Refusal;
 use proto::app::Apps;
+use proto::console::Subject;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
 use proto::subject::Address;
@@ -268,6 +269,15 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
     let reply = async {
         Ok(match errand {
             Errand::Inquiry(inquiry) => evidence::reply(admin, gateway(), inquiry).await?,
+            Errand::Disconnect(app, user) => {
+                let closed = admin
+                    .errands
+                    .sources
+                    .recorder()?
+                    .disconnect(&Subject::User(app, user))
+                    .await;
+                json!(closed.ok_or((503, "the gateway is shutting down".to_owned()))?)
+            }
             Errand::Describe => json!(bundle::describe(admin).await?),
             Errand::Usage(range) => json!(usage::at_gateway(admin, gateway()?, &range)),
             Errand::Serves(app) => owners(&app).map(|_| Value::Null)?,

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use admin_core::api::console::{Disconnected, Unanswered};
+use admin_core::errand::Errand;
 use admin_core::messages::{Order, Report, Task};
 use admin_core::plans::{self, Action};
 use axum::Router;
@@ -12,11 +14,13 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::post;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::GatewayId;
+use proto::inspection::Question;
 use proto::subject::Address;
 use serde_json::json;
 
 use super::actions::{Change, ChangeBody};
 use super::{Admin, NOT_A_NODE, Role, problem};
+use crate::errands;
 
 /// Maximum time for a gateway's answer; longer than a publish can take.
 const PATIENCE: Duration = Duration::from_secs(7);
@@ -67,20 +71,30 @@ async fn disconnect(change: Change) -> Response {
     };
     let task = Task::Disconnect(user.clone());
     let perform = async {
-        match change.admin.with_view(plans::publishing_gateway).await {
-            Some(gateway) => {
-                order(
-                    &change.admin,
-                    gateway,
-                    task,
-                    Json(json!({})).into_response(),
-                )
-                .await
-            }
-            None => problem(StatusCode::SERVICE_UNAVAILABLE, plans::NO_MESSENGER.into()),
-        }
+        let Some(gateway) = change.admin.with_view(plans::publishing_gateway).await else {
+            return problem(StatusCode::SERVICE_UNAVAILABLE, plans::NO_MESSENGER.into());
+        };
+        let errand = Errand::Disconnect(
+            user.app.clone(),
+            user.channel.user().unwrap_or_default().into(),
+        );
+        let gateways = errands::peers(&change.admin, Question::Gateways)
+            .await
+            .unwrap_or_default();
+        let (closed, missing) =
+            errands::ask_all::<u64>(&change.admin, gateways, errand, errands::QUICK).await;
+        let unanswered = missing.into_iter().map(|missing| Unanswered {
+            name: missing.peer.name,
+            why: missing.why,
+        });
+        let done = Disconnected {
+            connections: closed.values().sum(),
+            unanswered: unanswered.collect(),
+        };
+        // The order in the user's channel also reaches a gateway that is away.
+        order(&change.admin, gateway, task, Json(done).into_response()).await
     };
-    change.run(Action::Disconnect(user), perform).await
+    change.run(Action::Disconnect(user.clone()), perform).await
 }
 
 fn user(body: &ChangeBody) -> Result<ChannelKey, String> {

@@ -212,6 +212,7 @@ impl Reporter {
             ] {
                 conditions::replace(kind, &outcomes.causes(verdict));
             }
+            conditions::replace(of_clients::REQUESTS_ALL_REFUSED, &outcomes.all_refused(now));
         }
     }
 

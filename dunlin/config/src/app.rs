@@ -99,6 +99,13 @@ pub struct AppConfig {
     /// Whether to count subscribers. Clients then receive `pusher:subscription_count` events, and backends can request the count with `info`.
     #[serde(deserialize_with = "written::boolean", default)]
     pub(crate) subscription_count: bool,
+    /// Whether the ids of presence members are ids of users. A disconnect of a user then also ends the connections that are members with this id, as in Reverb.
+    #[serde(
+        deserialize_with = "written::boolean",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    members_are_users: bool,
     /// Maximum client events per second of each client, with a burst of twice as many. 0 means no limit. Further events are refused with error 4301.
     #[serde(deserialize_with = "written::count", default = "client_events_default")]
     pub(crate) client_events_per_s: u32,
@@ -160,6 +167,7 @@ impl AppConfig {
             user_info_bytes_max: user_info_default(),
             client_events: false,
             subscription_count: false,
+            members_are_users: false,
             client_events_per_s: CLIENT_EVENTS_PER_S_DEFAULT,
             user_authentication_timeout_s: 0,
         })
@@ -252,6 +260,12 @@ impl AppConfig {
     pub fn key_of_format_2(&self) -> Option<&'static str> {
         let issuers = (!self.issuers.is_empty()).then_some("issuers");
         issuers.or(self.centrifuge.as_ref().map(|_| "centrifuge"))
+    }
+
+    /// A key that a stored app cannot have, because gateways of 0.2.0 would reject the app.
+    pub fn unstorable_key(&self) -> Option<&'static str> {
+        let own = self.members_are_users.then_some("members_are_users");
+        own.or_else(|| self.centrifuge.as_ref()?.unstorable_key())
     }
 
     /// Whether it has the Centrifuge settings of `dunlin dev`, whose secrets everybody knows.
@@ -352,6 +366,7 @@ impl AppConfig {
         };
         app.client_events = self.client_events;
         app.subscription_count = self.subscription_count;
+        app.members_are_users = self.members_are_users;
         app.client_event_rate = rate(self.client_events_per_s);
         let patience = u64::from(self.user_authentication_timeout_s);
         app.authentication_timeout = (patience > 0).then(|| Duration::from_secs(patience));

@@ -51,9 +51,27 @@ pub(crate) struct CentrifugeConfig {
     /// Seconds after the expiry of a token in which a client can refresh it.
     #[serde(deserialize_with = "written::seconds", default = "number::<25>")]
     expiry_grace_s: u32,
-    /// Maximum subscriptions of a connection.
-    #[serde(deserialize_with = "written::count", default = "number::<128>")]
-    channels_max: u32,
+    /// Seconds by which failures of a refresh proxy extend a connection or a subscription in total; by default 3600. The statuses 401 and 403 end it at once.
+    #[serde(
+        deserialize_with = "written::optional_seconds",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    refresh_outage_s: Option<u32>,
+    /// Maximum subscriptions of a connection; by default 128, or `subscriptions_max` if that is lower.
+    #[serde(
+        deserialize_with = "written::optional_count",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    channels_max: Option<u32>,
+    /// Maximum calls of one connection that are at proxies at once; by default an eighth of the proxy's `requests_max`. Further commands wait. With 1, the backend gets the calls in order.
+    #[serde(
+        deserialize_with = "written::optional_count",
+        default,
+        skip_serializing_if = "Option::is_none"
+    )]
+    client_concurrency: Option<u32>,
     /// Maximum publications in the answer to a client's `history`.
     #[serde(deserialize_with = "written::count", default = "number::<300>")]
     history_limit: u32,
@@ -125,6 +143,12 @@ impl CentrifugeConfig {
         serde_json::from_value(settings).expect("these keys exist")
     }
 
+    /// A key that gateways of 0.2.0 reject, if it has one.
+    pub(super) fn unstorable_key(&self) -> Option<&'static str> {
+        let concurrency = self.client_concurrency.map(|_| "client_concurrency");
+        concurrency.or(self.refresh_outage_s.map(|_| "refresh_outage_s"))
+    }
+
     /// Refuses a secret of the app as a secret of these tokens.
     pub(super) fn check_apart_from(&self, secret: &Secret) -> Result<(), Invalid> {
         for (key, tokens) in [
@@ -153,7 +177,19 @@ impl CentrifugeConfig {
             ("pong_timeout_s", self.pong_timeout_s, 0, 3_600),
             ("connect_timeout_s", self.connect_timeout_s, 1, 3_600),
             ("expiry_grace_s", self.expiry_grace_s, 0, 3_600),
-            ("channels_max", self.channels_max, 1, 100_000),
+            (
+                "refresh_outage_s",
+                self.refresh_outage_s.unwrap_or(0),
+                0,
+                30 * 24 * 3_600,
+            ),
+            ("channels_max", self.channels_max.unwrap_or(1), 1, 100_000),
+            (
+                "client_concurrency",
+                self.client_concurrency.unwrap_or(1),
+                1,
+                256,
+            ),
             ("history_limit", self.history_limit, 1, 100_000),
         ] {
             if !(least..=most).contains(&value) {
@@ -201,7 +237,9 @@ impl CentrifugeConfig {
             pong_timeout: seconds(self.pong_timeout_s),
             connect_timeout: seconds(self.connect_timeout_s),
             expiry_grace: seconds(self.expiry_grace_s),
-            channels_max: self.channels_max as usize,
+            refresh_outage: seconds(self.refresh_outage_s.unwrap_or(3_600)),
+            channels_max: self.channels_max.map(|most| most as usize),
+            client_concurrency: self.client_concurrency.map(|most| most as u16),
             history_limit: self.history_limit as usize,
             namespace_boundary: self.namespace_boundary,
             personal_prefix: self.personal_prefix(&namespaces)?,

@@ -41,6 +41,8 @@ use webhook::SecretUrl;
 use crate::exit::{Exit, Failure};
 use crate::metric_names::Names;
 
+#[cfg(test)]
+mod access_table;
 mod acme;
 mod address;
 pub mod app;
@@ -519,11 +521,7 @@ impl Dev {
             }
         }
         if file.sections.apps.is_empty() {
-            // The default app of Soketi and Sockudo.
-            let mut app = AppConfig::new("app-id", "app-key", Secret::new(Self::SECRET))?;
-            app.client_events = true;
-            app.centrifuge = Some(centrifuge::CentrifugeConfig::for_development());
-            file.sections.apps.push(app);
+            file.sections.apps.push(Self::app()?);
         }
         checked(&file, Self::from_file)
     }
@@ -555,6 +553,14 @@ impl Dev {
     /// The default client address of `dunlin dev`.
     pub fn default_listen() -> SocketAddr {
         (Ipv4Addr::LOCALHOST, CLIENT_PORT).into()
+    }
+
+    /// The default app of Soketi and Sockudo.
+    fn app() -> Result<AppConfig, Failure> {
+        let mut app = AppConfig::new("app-id", "app-key", Secret::new(Self::SECRET))?;
+        app.client_events = true;
+        app.centrifuge = Some(centrifuge::CentrifugeConfig::for_development());
+        Ok(app)
     }
 
     pub fn namespaces(&self) -> Namespaces {

@@ -68,15 +68,12 @@ impl Memory {
 
     /// The limits of a gateway in the same process.
     pub(super) fn gateway_shares(&self) -> Shares {
-        let mut shares = Shares::of(self.limit.as_ref().map(|limit| {
+        let shares = Shares::of(self.limit.as_ref().map(|limit| {
             let budget = self.budget();
             let budget = budget.unwrap_or(memory::combined_budget(limit).0);
             memory::left_for_gateway(limit.bytes, budget)
         }));
-        // Windows are a second copy of history, so a small budget applies to them too.
-        let window_bytes_max = self.budget().map_or(usize::MAX, |budget| budget / 4);
-        shares.window_bytes = shares.window_bytes.min(window_bytes_max);
-        shares
+        self.budget().map_or(shares, |budget| shares.beside(budget))
     }
 
     /// Logs the budget with its source.

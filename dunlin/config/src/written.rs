@@ -286,6 +286,20 @@ pub(super) fn seconds<'de, D: Deserializer<'de>, N: Number>(d: D) -> Result<N, D
     number(d, values::seconds)
 }
 
+/// A whole number whose default depends on other settings.
+pub(super) fn optional_count<'de, D: Deserializer<'de>, N: Number>(
+    d: D,
+) -> Result<Option<N>, D::Error> {
+    count(d).map(Some)
+}
+
+/// A time whose default depends on other settings.
+pub(super) fn optional_seconds<'de, D: Deserializer<'de>, N: Number>(
+    d: D,
+) -> Result<Option<N>, D::Error> {
+    seconds(d).map(Some)
+}
+
 /// Bytes, or a size with a unit.
 pub(super) fn bytes<'de, D: Deserializer<'de>, N: Number>(d: D) -> Result<N, D::Error> {
     number(d, values::bytes)

@@ -1,6 +1,8 @@
 //! Admission of clients and requests: counts connections and new connections per second,
 //! for the whole gateway, for each app and for each address.
 
+pub mod emulation;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use proto::time::Timestamp;
 
 use super::address::Origin;
 use super::limits::{Bucket, Limiter};
+use crate::work::Party;
 
 /// The capacity of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,8 +95,9 @@ struct OfApp {
     /// The limits of the app when its first request came.
     limits: AppLimits,
     connects: Bucket,
-    requests: Bucket,
-    publishes: Bucket,
+    /// By [`Party`], like the next.
+    requests: [Bucket; 2],
+    publishes: [Bucket; 2],
 }
 
 #[derive(Debug)]
@@ -112,8 +116,8 @@ impl OfApp {
             connections: 0,
             limits: app.limits.clone(),
             connects: full(app.limits.connects),
-            requests: full(app.limits.requests),
-            publishes: full(app.limits.publishes),
+            requests: [app.limits.requests; 2].map(full),
+            publishes: [app.limits.publishes; 2].map(full),
         }
     }
 
@@ -123,8 +127,14 @@ impl OfApp {
             |bucket: &Bucket, rate: Option<Rate>| rate.is_none_or(|rate| bucket.is_full(rate, now));
         self.connections == 0
             && is_full(&self.connects, self.limits.connects)
-            && is_full(&self.requests, self.limits.requests)
-            && is_full(&self.publishes, self.limits.publishes)
+            && self
+                .requests
+                .iter()
+                .all(|bucket| is_full(bucket, self.limits.requests))
+            && self
+                .publishes
+                .iter()
+                .all(|bucket| is_full(bucket, self.limits.publishes))
     }
 }
 
@@ -309,24 +319,42 @@ impl Admission {
         self.refusals -= 1;
     }
 
-    /// Counts an API request.
+    /// Counts an API request. Tokens and backends each have the whole rate.
     ///
     /// # Errors
     /// The app exceeds its rate.
-    pub fn request(&mut self, app: &App, now: Timestamp) -> Result<(), Refusal> {
+    pub fn request(&mut self, app: &App, party: Party, now: Timestamp) -> Result<(), Refusal> {
         let rate = app.limits.requests;
         let of_app = self.of_app(app, now);
-        take(&mut of_app.requests, 1, rate, now, Limiter::Api)
+        take(
+            &mut of_app.requests[party as usize],
+            1,
+            rate,
+            now,
+            Limiter::Api,
+        )
     }
 
     /// Counts an event that is published to this many channels.
     ///
     /// # Errors
     /// The app exceeds its rate.
-    pub fn publish(&mut self, app: &App, channels: u32, now: Timestamp) -> Result<(), Refusal> {
+    pub fn publish(
+        &mut self,
+        app: &App,
+        party: Party,
+        channels: u32,
+        now: Timestamp,
+    ) -> Result<(), Refusal> {
         let rate = app.limits.publishes;
         let of_app = self.of_app(app, now);
-        take(&mut of_app.publishes, channels, rate, now, Limiter::Publish)
+        take(
+            &mut of_app.publishes[party as usize],
+            channels,
+            rate,
+            now,
+            Limiter::Publish,
+        )
     }
 
     /// Takes the connections that other gateways have of some apps. Returns those of this one.

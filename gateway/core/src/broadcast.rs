@@ -15,12 +15,11 @@ use proto::rules::ChannelRules;
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 
-use crate::protocol::{Encoded, Encoding};
+use crate::protocol;
+use crate::protocol::{CloseReason, Encoded, Encoding};
 use crate::retained::Retained;
 
-/// In the channel of a user: the event of a message for sessions, which no client receives. Backends
-/// cannot publish this name.
-pub const ORDER: &str = "dunlin:order";
+pub use proto::content::ORDER;
 
 /// A step of a channel, and its encodings.
 #[derive(Debug)]
@@ -36,6 +35,7 @@ pub struct Broadcast {
     keeps: Keeps,
     /// Whether the subscribers are the connections of one user, and clients that watch the user.
     is_of_user: bool,
+    ends_user: Option<CloseReason>,
     has_history: bool,
     slow: Slow,
     encodings: [OnceLock<Encoded>; Encoding::COUNT],
@@ -90,6 +90,7 @@ impl Broadcast {
             position,
             keeps: Keeps::AsBefore,
             is_of_user: false,
+            ends_user: None,
             has_history: true,
             slow: Slow::default(),
             encodings: Default::default(),
@@ -119,7 +120,17 @@ impl Broadcast {
     /// Copies the rules that deliveries need, so that they are not derived for each recipient.
     #[must_use]
     pub fn under(self, rules: &ChannelRules<'_>) -> Self {
+        let ends_user = match (&self.content, self.body()) {
+            _ if !rules.is_of_user() => None,
+            (Content::Gap(_), _) => Some(CloseReason::OrdersMissed),
+            (_, Some(Body::Disconnect)) => Some(CloseReason::Terminated),
+            (_, Some(Body::Message(content))) if &*content.event == ORDER => {
+                protocol::ends_user(content)
+            }
+            _ => None,
+        };
         Self {
+            ends_user,
             is_of_user: rules.is_of_user(),
             has_history: rules.history.publications > 0,
             slow: rules.slow,
@@ -220,9 +231,10 @@ impl Broadcast {
         }
     }
 
-    /// Whether it ends the connections that receive it.
-    pub fn is_disconnect(&self) -> bool {
-        self.is_of_user && matches!(self.body(), Some(Body::Disconnect))
+    /// Why it ends the connections of the user whose channel this is. A gap does only if the whole
+    /// gateway has it.
+    pub fn ends_user(&self) -> Option<CloseReason> {
+        self.ends_user
     }
 
     /// Whether this connection does not receive it.

@@ -1,6 +1,7 @@
 //! What each admitted client has, whatever protocol it speaks: an id, an app, and rates.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::app::{App, Rate};
 use proto::channel::{ChannelKey, ChannelName};
@@ -139,6 +140,11 @@ impl Connection {
             IGNORED_MAX.. => Excess::Persistent,
             _ => Excess::Repeated,
         })
+    }
+
+    /// The time until the rate allows the next command. `None`: it does now.
+    pub(crate) fn delay(&mut self, rate: Rate, now: Timestamp) -> Option<Duration> {
+        (!self.messages.take_many(0, rate, now)).then(|| self.messages.wait(rate))
     }
 
     /// Like [`Self::admit_command`], but a command within the rate is not counted yet.

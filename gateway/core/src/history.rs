@@ -5,16 +5,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use proto::channel::ChannelKey;
-use proto::error::ErrorCode;
 use proto::message::{HistoryPage, PAGE_MESSAGES_MAX, Read, ReadFrom};
-use proto::namespace::ClientHistory;
 use proto::position::{Epoch, Offset, Position};
 use proto::rules::ChannelRules;
 
 use crate::broadcast::Broadcast;
-
-/// The message for an unsigned client, in a channel whose past is not open to all.
-pub const NEEDS_TOKEN: &str = "the history of this channel needs a token that names it";
 
 /// The messages from before its subscription that a client wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,32 +104,6 @@ impl Rewound {
             end: page.position,
         }
     }
-}
-
-/// Checks that clients may read the history of a channel.
-///
-/// # Errors
-/// The code and the message for the client.
-pub fn check_read(rules: &ChannelRules<'_>) -> Result<(), (ErrorCode, &'static str)> {
-    match rules.client_history {
-        ClientHistory::All => Ok(()),
-        ClientHistory::None => Err((
-            ErrorCode::ForbiddenHistory,
-            "clients may not read the history of this channel; its namespace has client_history = \"none\"",
-        )),
-    }
-}
-
-/// Checks that clients may rewind a channel.
-///
-/// # Errors
-/// The code and the message for the client.
-pub fn check_rewind(rules: &ChannelRules<'_>) -> Result<(), (ErrorCode, &'static str)> {
-    if rules.is_of_user() {
-        let message = "the channel of a user cannot be rewound";
-        return Err((ErrorCode::BadRequest, message));
-    }
-    check_read(rules)
 }
 
 /// Parses the query of a request for a page: `before`, `after` and `limit`.

@@ -17,6 +17,7 @@
 //! to them. It follows a channel when the first client subscribes, and unfollows it after the
 //! last. Before all this, **discovery** requests the first shard map from a node.
 
+pub mod access;
 pub mod acme;
 pub mod address;
 pub mod admission;
@@ -35,7 +36,7 @@ pub mod gaps;
 pub mod history;
 pub mod hub;
 pub mod idempotency;
-pub mod in_flight;
+
 pub mod leaving;
 pub mod limits;
 pub mod memory;
@@ -53,5 +54,6 @@ pub mod uplink;
 pub mod watchlist;
 pub mod websocket;
 pub mod wheel;
+pub mod work;
 pub mod worker;
 pub mod workers;

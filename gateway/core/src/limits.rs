@@ -28,11 +28,13 @@ pub enum Limiter {
     Api,
     /// Bytes of a message or request.
     MessageSize,
+    /// The room for requests, answers, proxy calls and kept bytes.
+    Work,
 }
 
 impl Limiter {
     /// All of them.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Connections,
         Self::ConnectIp,
         Self::ConnectApp,
@@ -43,6 +45,7 @@ impl Limiter {
         Self::Publish,
         Self::Api,
         Self::MessageSize,
+        Self::Work,
     ];
 
     /// Its name in metrics.
@@ -58,6 +61,7 @@ impl Limiter {
             Self::Publish => "publish",
             Self::Api => "api",
             Self::MessageSize => "message_size",
+            Self::Work => "work",
         }
     }
 }

@@ -48,6 +48,22 @@ impl Shares {
             queue_bytes: (bytes / 8).clamp(2 * MIB, 64 * MIB),
         }
     }
+
+    /// For a gateway in the process of a node with this budget. The budget bounds the memory of that process, so
+    /// a small one makes the buffers small, also on a large machine.
+    #[must_use]
+    pub fn beside(self, budget: usize) -> Self {
+        let most = Self::of(Some(budget.saturating_mul(2).max(96 * MIB)));
+        Self {
+            outbox_bytes: self.outbox_bytes.min(most.outbox_bytes),
+
+            // Windows are a second copy of history.
+            window_bytes: self.window_bytes.min(most.window_bytes).min(budget / 4),
+            in_flight_bytes: self.in_flight_bytes.min(most.in_flight_bytes),
+            queue_bytes: self.queue_bytes.min(most.queue_bytes),
+            ..self
+        }
+    }
 }
 
 #[cfg(test)]
@@ -63,5 +79,22 @@ mod tests {
         assert_eq!(buffers(Some(96 * MIB)), [24, 6, 12]);
         assert_eq!(buffers(Some(2_048 * MIB)), [256, 64, 64]);
         assert_eq!(buffers(None), [256, 64, 64]);
+    }
+
+    #[test]
+    fn a_small_budget_makes_the_buffers_of_its_process_small() {
+        let buffers = |budget| {
+            let shares = Shares::of(None).beside(budget * MIB);
+            [
+                shares.outbox_bytes,
+                shares.window_bytes,
+                shares.in_flight_bytes,
+            ]
+            .map(|bytes| bytes / MIB)
+        };
+        assert_eq!(
+            [32, 64, 1_024].map(buffers),
+            [[24, 6, 6], [32, 8, 8], [256, 64, 128]]
+        );
     }
 }

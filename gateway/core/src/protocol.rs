@@ -27,6 +27,7 @@ mod note;
 mod notice;
 mod opaque;
 pub mod pusher;
+mod refusing;
 mod session;
 mod shared_frame;
 pub mod sse;
@@ -37,6 +38,7 @@ pub use encoding::{Encoded, Encoder, Encoding};
 pub use note::Note;
 pub use notice::{Acknowledgement, Notice, Progress};
 pub use opaque::Opaque;
+pub use refusing::RefusedRequest;
 pub use session::{Frame, Profile, RequestId, Session, Transport};
 pub(crate) use shared_frame::Coding;
 pub use shared_frame::SharedFrame;
@@ -49,6 +51,11 @@ const PROTOCOLS: &[&[Encoder]] = &[
     centrifuge::ENCODERS,
     lines::ENCODERS,
 ];
+
+/// Why an order for the sessions of a user ends all its connections, if it does.
+pub(crate) fn ends_user(order: &proto::content::Content) -> Option<CloseReason> {
+    centrifuge::ends_user(order)
+}
 
 /// Whether a name contains a line break or another control character. No protocol and no terminal
 /// can show these as text.

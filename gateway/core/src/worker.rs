@@ -13,7 +13,7 @@
 //!
 //! | part | state |
 //! |---|---|
-//! | `Clients` | sockets, sessions, outboxes, the budget |
+//! | `Clients` | sockets, sessions, outboxes, the budget, the accounts of work |
 //! | `Timers`, `Moving` | when each client is due; recent traffic |
 //! | `Channels` | subscriptions, waiting broadcasts, `Counting` |
 //! | `Watchlists`, `Presence` | first states of watched users; joins and exits for the edge |
@@ -40,6 +40,7 @@ use std::time::Duration;
 
 use proto::app::Apps;
 use proto::channel::ChannelKey;
+use proto::console::Subject;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::broadcast::Broadcast;
@@ -51,6 +52,7 @@ use crate::step::Step;
 use crate::websocket::Message;
 use crate::workers::{ConnectionIndex, WorkerId};
 
+mod account;
 mod beginnings;
 mod channels;
 mod client;
@@ -58,7 +60,7 @@ mod clients;
 mod counting;
 mod delivery;
 mod guarded_session;
-mod held;
+
 mod inspecting;
 mod interface;
 mod misses;
@@ -70,6 +72,7 @@ mod reports;
 mod resuming;
 mod rewinding;
 mod timers;
+mod users;
 mod watching;
 mod writing;
 
@@ -218,6 +221,9 @@ impl<S: io::Write> Worker<S> {
             Input::Answer(lookup, answer) => {
                 if clients.is_connected(lookup.index, lookup.connection) {
                     let (question, request) = (&lookup.question, lookup.request);
+                    if let Some(account) = clients.account(lookup.index) {
+                        account.end(lookup.work);
+                    }
                     clients.notify(
                         hub,
                         lookup.index,
@@ -364,6 +370,11 @@ impl<S: io::Write> Worker<S> {
     pub fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.clients.close_turns();
         self.writer().flush();
+        // A written answer lets held commands go on, which can write in turn.
+        while self.clients.has_tasks() {
+            self.settle(effects);
+            self.writer().flush();
+        }
         if !self.clients.observer.deliveries.is_empty() {
             self.clients.emit_deliveries(None);
         }
@@ -399,6 +410,33 @@ impl<S: io::Write> Worker<S> {
         self.advance(now);
         self.clients.send_away(usize::MAX, reason);
         self.settle(effects);
+    }
+
+    /// Closes the connections that an operator sees for a subject. Returns their number.
+    pub fn disconnect(
+        &mut self,
+        now: Timestamp,
+        subject: &Subject,
+        effects: &mut Vec<Effect>,
+    ) -> usize {
+        self.advance(now);
+        let closed = users::disconnect(&mut self.clients, subject);
+        self.settle(effects);
+        closed
+    }
+
+    /// Whether the socket of a client is [paused](Effect::Pause).
+    pub fn is_paused(&self, client: ConnectionIndex) -> bool {
+        let account = self
+            .clients
+            .get(client)
+            .and_then(|client| client.open()?.account.as_deref());
+        account.is_some_and(|account| account.is_paused)
+    }
+
+    /// Whether a question of a session is unanswered, input is held, or bytes of a former client are counted.
+    pub fn has_open_work(&self) -> bool {
+        self.clients.has_open_work()
     }
 
     /// The number of connections, including those that are being closed.
@@ -438,6 +476,7 @@ impl<S: io::Write> Worker<S> {
 
     fn broadcast(&mut self, broadcast: Arc<Broadcast>) {
         self.delivery().inform_waiting_members(&broadcast);
+        self.delivery().end_waiting_users(&broadcast);
         let Channels {
             hub,
             fanout,
@@ -542,9 +581,12 @@ impl<S: io::Write> Worker<S> {
         match task {
             Task::Subscribe(subscription) => channels.subscribe(clients, client, &subscription),
             Task::Join(subscription, user) => {
+                users::before_join(clients, channels, client, &subscription, &user.id);
                 presence.join(clients, channels, client, &subscription, user)
             }
             Task::Enter(channel, user) => presence.register(clients, client, channel, user),
+            Task::Identify(channel) => users::follow(clients, channels, client, channel),
+            Task::Unsubscribe(channel) if channel.user().is_some() => {}
             Task::Unsubscribe(channel) => {
                 if let Some(connection) = clients.connection(client) {
                     let key = connection.key(channel);

@@ -21,7 +21,7 @@ pub(crate) struct Applicant {
 
 impl Attempt {
     /// Records the refusal that the client receives.
-    pub(crate) fn record_refusal(&self, app: Option<&App>, reason: &'static str, message: &str) {
+    pub(super) fn record_refusal(&self, app: Option<&App>, reason: &'static str, message: &str) {
         let Applicant { user, channel } = &self.applicant;
         let operation = channel
             .get()

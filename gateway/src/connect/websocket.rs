@@ -85,9 +85,13 @@ pub(crate) fn upgrade_required(headers: &HeaderMap, advice: &str) -> Problem {
 }
 
 fn too_often(attempt: &Attempt, app: Option<&App>, refusal: Refusal) -> Response {
-    attempt.count_refusal(None, RefusalCause::Rate);
     let problem = Problem::from(refusal);
-    attempt.record_refusal(app, problem.code.as_str(), &problem.message);
+    attempt.refuse(
+        app,
+        RefusalCause::Rate,
+        problem.code.as_str(),
+        &problem.message,
+    );
     problem.into_response()
 }
 
@@ -102,8 +106,7 @@ async fn close_with(
         CloseReason::UnknownPath => RefusalCause::Path,
         reason => RefusalCause::Request(Outcome::of_status(400, reason.label())),
     };
-    attempt.count_refusal(app, cause);
-    attempt.record_refusal(app, close.reason.label(), &close.message);
+    attempt.refuse(app, cause, close.reason.label(), &close.message);
     match attempt.context.admission.permit_refused() {
         Some(permit) => {
             upgrade(
@@ -137,7 +140,16 @@ async fn upgrade(attempt: &Attempt, client: Client) -> Response {
         Ok(head) => attempt.hand_over(head, client).await,
         Err(cause) => {
             let message = format!("the WebSocket handshake is not valid: {cause}");
-            attempt.record_refusal(None, "bad_handshake", &message);
+            match client.app() {
+                Some(app) => attempt.refuse(
+                    Some(app),
+                    RefusalCause::Request(Outcome::of_status(400, "bad_handshake")),
+                    "bad_handshake",
+                    &message,
+                ),
+                // Its refusal is counted already.
+                None => attempt.record_refusal(None, "bad_handshake", &message),
+            }
             Problem::new(ErrorCode::BadRequest, message).into_response()
         }
     }

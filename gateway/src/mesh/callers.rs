@@ -12,23 +12,28 @@ use proto::outcome::{Operation, Outcome};
 use super::handle::Caller;
 use crate::core::uplink::{Accepted, Ticket};
 use crate::core::worker::{self, Publisher};
-use crate::in_flight::Permit;
 use crate::metrics::Metrics;
+use crate::work::Reservation;
 use crate::worker::Mailbox;
 
 /// Each caller stays until its answer, which the edge gives by a deadline. A caller that no longer
 /// waits is not an error.
 #[derive(Default)]
 pub(super) struct Callers {
-    /// The permit counts the bytes of a publish until its answer.
-    waiting: HashMap<Ticket, (Caller, Option<Arc<Permit>>)>,
+    /// The reservation counts the bytes of a publish until its answer.
+    waiting: HashMap<Ticket, (Caller, Option<Arc<Reservation>>)>,
     /// The publishes that have begun during a trace.
     traced: HashMap<Ticket, Box<Event>>,
 }
 
 impl Callers {
-    pub(super) fn insert(&mut self, ticket: Ticket, caller: Caller, permit: Option<Arc<Permit>>) {
-        let earlier = self.waiting.insert(ticket, (caller, permit));
+    pub(super) fn insert(
+        &mut self,
+        ticket: Ticket,
+        caller: Caller,
+        reservation: Option<Arc<Reservation>>,
+    ) {
+        let earlier = self.waiting.insert(ticket, (caller, reservation));
         assert!(earlier.is_none(), "a ticket is issued once");
     }
 

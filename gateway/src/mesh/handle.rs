@@ -17,11 +17,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
+use crate::core::work::{Party, Resource, WAIT_MAX};
 use crate::core::worker::Publisher;
-use crate::in_flight::{Permit, SharedInFlight};
+use crate::work::{NoRoom, Reservation, SharedLedger};
 
-/// Inputs that may wait. When the mailbox is full, publishes are refused, and workers try
-/// again.
+/// Inputs that may wait. When the mailbox is full, requests wait for it, and get room before the workers,
+/// which try again. So the subscriptions of one app do not cost another its publishes.
 const MAILBOX: usize = 8_192;
 /// The edge answers by its own deadline. Callers wait this much longer, in case the mesh
 /// has ended.
@@ -36,7 +37,7 @@ pub(super) struct Mail {
     pub(super) input: Input,
     pub(super) caller: Option<(Ticket, Caller)>,
     /// Counts a publish until the edge has answered it.
-    pub(super) permit: Option<Arc<Permit>>,
+    pub(super) reservation: Option<Arc<Reservation>>,
 }
 
 /// Where the answer to a ticket goes.
@@ -69,7 +70,7 @@ enum CallError {
 pub(crate) struct Handle {
     mailbox: mpsc::Sender<Mail>,
     tickets: Arc<AtomicU64>,
-    publishes: SharedInFlight,
+    publishes: SharedLedger,
     /// Shards of the cluster; 0 while that is unknown.
     shards: u16,
 }
@@ -81,7 +82,7 @@ impl Handle {
         let handle = Self {
             mailbox,
             tickets: Arc::default(),
-            publishes: SharedInFlight::new(in_flight_bytes),
+            publishes: SharedLedger::new(Resource::Publishes, in_flight_bytes),
             shards: 0,
         };
         (handle, receiver)
@@ -98,23 +99,30 @@ impl Handle {
 
     /// Publishes for a backend. Returns after [`DEADLINE`] at the latest, plus a margin.
     pub(crate) async fn publish(&self, order: Order) -> Result<Accepted, ErrorCode> {
-        self.publish_all([order]).await.remove(0)
+        let results = self.publish_all(Party::Backend, vec![order]).await;
+        results.map_err(|_| ErrorCode::Overloaded)?.remove(0)
     }
 
     /// Publishes for one app in order, and waits for all results under one deadline.
     pub(crate) async fn publish_all(
         &self,
-        orders: impl IntoIterator<Item = Order>,
-    ) -> Vec<Result<Accepted, ErrorCode>> {
-        let orders = Vec::from_iter(orders);
-        let Some(permit) = self.admit(&orders) else {
-            return vec![Err(ErrorCode::Overloaded); orders.len()];
+        party: Party,
+        orders: Vec<Order>,
+    ) -> Result<Vec<Result<Accepted, ErrorCode>>, NoRoom> {
+        let Some(first) = orders.first() else {
+            return Ok(Vec::new());
         };
-        let send = |order| {
+        let mut reservation = self.publishes.reservation(&first.key.app, party);
+        reservation.grow(orders.iter().map(bytes_of).sum()).await?;
+        let reservation = Arc::new(reservation);
+        let (mut sent, patience) = (Vec::with_capacity(orders.len()), Instant::now() + WAIT_MAX);
+        for order in orders {
             let input = |ticket| Input::Publish { ticket, order };
-            self.send(input, Caller::Backend, Some(Arc::clone(&permit)))
-        };
-        let sent: Vec<_> = orders.into_iter().map(send).collect();
+            let room = self.room(patience).await;
+            sent.push(room.map(|room| {
+                self.send(room, input, Caller::Backend, Some(Arc::clone(&reservation)))
+            }));
+        }
         let deadline = Instant::now() + DEADLINE + MARGIN;
         let mut results = Vec::with_capacity(sent.len());
         for answered in sent {
@@ -127,7 +135,7 @@ impl Handle {
                 Err(_) => Err(ErrorCode::Unavailable),
             });
         }
-        results
+        Ok(results)
     }
 
     /// Closes all connections of a user, at all gateways. The command is a publication in the
@@ -179,14 +187,15 @@ impl Handle {
 
     /// Publishes for a client. `false`: there is no room.
     pub(crate) fn publish_for(&self, publisher: Publisher, order: Order) -> bool {
-        let Some(permit) = self.admit(std::slice::from_ref(&order)) else {
+        let mut reservation = self.publishes.reservation(&order.key.app, Party::Clients);
+        if !reservation.try_grow(bytes_of(&order)) {
             return false;
-        };
+        }
         let (ticket, app) = (self.ticket(), order.key.app.clone());
         let mail = Mail {
             input: Input::Publish { ticket, order },
             caller: Some((ticket, Caller::Client(publisher, app))),
-            permit: Some(permit),
+            reservation: Some(Arc::new(reservation)),
         };
         self.mailbox.try_send(mail).is_ok()
     }
@@ -204,7 +213,7 @@ impl Handle {
             room.send(Mail {
                 input,
                 caller: None,
-                permit: None,
+                reservation: None,
             });
         }
     }
@@ -216,7 +225,8 @@ impl Handle {
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
     ) -> Result<T, CallError> {
-        let answered = self.send(input, caller, None)?;
+        let room = self.room(Instant::now() + WAIT_MAX).await?;
+        let answered = self.send(room, input, caller, None);
         match tokio::time::timeout(time_limit + MARGIN, answered).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(_)) => Err(CallError::Dropped),
@@ -224,40 +234,47 @@ impl Handle {
         }
     }
 
+    /// A place in the mailbox.
+    async fn room(&self, patience: Instant) -> Result<mpsc::Permit<'_, Mail>, CallError> {
+        if let Ok(room) = self.mailbox.try_reserve() {
+            return Ok(room);
+        }
+        // Boxed, so that requests that do not wait have no room for the timer.
+        let waited = Box::pin(timeout_at(patience, self.mailbox.reserve())).await;
+        waited
+            .map_err(|_| CallError::Full)?
+            .map_err(|_| CallError::Ended)
+    }
+
     fn send<T>(
         &self,
+        room: mpsc::Permit<'_, Mail>,
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
-        permit: Option<Arc<Permit>>,
-    ) -> Result<oneshot::Receiver<T>, CallError> {
+        reservation: Option<Arc<Reservation>>,
+    ) -> oneshot::Receiver<T> {
         let (answer, answered) = oneshot::channel();
         let ticket = self.ticket();
         let mail = Mail {
             input: input(ticket),
             caller: Some((ticket, caller(answer))),
-            permit,
+            reservation,
         };
-        self.mailbox.try_send(mail).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => CallError::Full,
-            mpsc::error::TrySendError::Closed(_) => CallError::Ended,
-        })?;
-        Ok(answered)
-    }
-
-    /// Counts the publishes of one request. `None`: there is no room. Closing the connections of a
-    /// user needs none.
-    fn admit(&self, orders: &[Order]) -> Option<Arc<Permit>> {
-        let mut permit = self.publishes.permit(&orders.first()?.key.app);
-        let bytes = orders.iter().map(|order| match &order.action {
-            Action::Publish(content) => content.bytes() - content.event.len() + ORDER_BYTES,
-            Action::Command(CommandKind::Disconnect) => 0,
-            Action::Command(_) => ORDER_BYTES,
-        });
-        let bytes = bytes.sum();
-        permit.grow(bytes).then(|| Arc::new(permit))
+        room.send(mail);
+        answered
     }
 
     fn ticket(&self) -> Ticket {
         Ticket(self.tickets.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+}
+
+/// The memory of a publish. Ending the connections or the subscriptions of a user needs no room.
+fn bytes_of(order: &Order) -> usize {
+    match &order.action {
+        Action::Publish(content) if content.is_ending_order() => 0,
+        Action::Publish(content) => content.bytes() - content.event.len() + ORDER_BYTES,
+        Action::Command(CommandKind::Disconnect) => 0,
+        Action::Command(_) => ORDER_BYTES,
     }
 }

@@ -40,12 +40,8 @@ impl Outcomes {
     }
 
     /// `reason` is the label of `dunlin_disconnects_total`.
-    pub(crate) fn count_disconnect(&self, app: &AppId, reason: &'static str, is_plain: bool) {
+    pub(crate) fn count_disconnect(&self, reason: &'static str, is_plain: bool) {
         let is_timeout = reason == CloseReason::Unacknowledged.label();
-        if is_timeout {
-            let outcome = Outcome::of_status(504, reason);
-            self.count(Some(app), Operation::Subscribe, outcome);
-        }
         if !is_plain {
             return;
         }
@@ -53,7 +49,14 @@ impl Outcomes {
         // The nodes record the clients of a gateway that stops.
         if reason == CloseReason::OverCapacity.label() {
             self.plain_slow.fetch_add(1, Relaxed);
-        } else if is_timeout || [CloseReason::GoingAway.label(), "panic"].contains(&reason) {
+        } else if is_timeout
+            || [
+                CloseReason::GoingAway.label(),
+                CloseReason::OrdersMissed.label(),
+                "panic",
+            ]
+            .contains(&reason)
+        {
             self.count_interrupted();
         }
     }

@@ -4,16 +4,17 @@
 mod api;
 mod clients;
 mod owners;
-mod proxy;
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use axum::Router;
 use axum::http::request::Parts;
 use axum::routing::any;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use gateway_core::protocol::centrifuge::api::Publish;
+use gateway_core::protocol::centrifuge::Refusal;
+use gateway_core::protocol::centrifuge::api::Message;
 use gateway_core::protocol::centrifuge::questions::{Answer, Ask, Failure, Found, Question};
 pub use gateway_core::protocol::centrifuge::{Form, Opening, codes, messages, session};
 use messages::Reply;
@@ -23,7 +24,11 @@ use proto::error::ErrorCode;
 use proto::time::UnixTime;
 
 use super::{Frontend, Opaque};
+use crate::answers::AnswerRoom;
 use crate::context::Context;
+use crate::core::access::PublishQuestion;
+use crate::core::admission::emulation::EmulationRates;
+use crate::core::work::Party;
 use crate::problem::Problem;
 use crate::server::counted;
 
@@ -35,7 +40,7 @@ pub(super) struct CentrifugeFrontend {
 
 struct Shell {
     context: Context,
-    backends: proxy::Backends,
+    emulation: Mutex<EmulationRates>,
 }
 
 impl fmt::Debug for CentrifugeFrontend {
@@ -46,10 +51,15 @@ impl fmt::Debug for CentrifugeFrontend {
 
 impl Frontend for CentrifugeFrontend {
     fn routes(self: Arc<Self>, context: &Context) -> Router<Context> {
-        self.shell.get_or_init(|| {
-            let backends = proxy::Backends::new(context.config.proxies.clone());
-            let context = context.clone();
-            Arc::new(Shell { context, backends })
+        let shell = self.shell.get_or_init(|| {
+            let limits = &context.config.limits;
+            let emulation =
+                EmulationRates::new(limits.connection.messages, limits.shares.in_flight_bytes)
+                    .into();
+            Arc::new(Shell {
+                context: context.clone(),
+                emulation,
+            })
         });
         let routes = ["", "/app/{key}"]
             .into_iter()
@@ -59,7 +69,10 @@ impl Frontend for CentrifugeFrontend {
                         &format!("{app}/connection/{{transport}}"),
                         any(clients::connect),
                     )
-                    .route(&format!("{app}/emulation"), any(clients::emulate))
+                    .route(
+                        &format!("{app}/emulation"),
+                        any(clients::emulate).with_state(Arc::clone(shell)),
+                    )
                     .route(&format!("{app}/api"), any(api::handle))
                     .route(&format!("{app}/api/{{method}}"), any(api::handle))
             });
@@ -67,11 +80,21 @@ impl Frontend for CentrifugeFrontend {
     }
 
     fn look_up(&self, question: &Opaque) -> Option<BoxFuture<'static, Opaque>> {
-        question.get::<Question>()?;
         let (shell, question) = (Arc::clone(self.shell.get()?), question.clone());
+        if question.get::<PublishQuestion>().is_some() {
+            return Some(Box::pin(async move {
+                Opaque::new(
+                    shell
+                        .context
+                        .backends
+                        .approve(question.get().expect("the type is checked"))
+                        .await,
+                )
+            }));
+        }
+        question.get::<Question>()?;
         Some(Box::pin(async move {
-            let question = question.get().expect("the type is checked");
-            let result = shell.answer(question).await;
+            let result = shell.answer(&question).await;
             Opaque::new(Answer {
                 now: UnixTime::now(),
                 result,
@@ -81,41 +104,86 @@ impl Frontend for CentrifugeFrontend {
 }
 
 impl Shell {
-    async fn answer(&self, Question { app, ask, .. }: &Question) -> Result<Found, Failure> {
-        let (context, mut reply) = (&self.context, Box::<Reply>::default());
-        match ask {
-            Ask::Token(purpose, token) => {
-                let grant = context.tokens.verify(*purpose, app, token).await;
-                return Ok(Found::Grant(Arc::new(grant.map_err(Failure::Token)?)));
-            }
+    async fn answer(&self, opaque: &Opaque) -> Result<Found, Failure> {
+        let question: &Question = opaque.get().expect("the type is checked");
+        let (context, app) = (&self.context, &question.app);
+        Ok(match &question.ask {
+            Ask::Token(purpose, token) => Found::Grant(Arc::new(
+                context
+                    .tokens
+                    .verify(*purpose, app, token)
+                    .await
+                    .map_err(Failure::Token)?,
+            )),
             // Boxed, because each waiting question has room for the largest future.
             Ask::Proxy(proxy, body, headers) => {
-                return Box::pin(self.backends.ask(app, proxy, body, headers)).await;
+                Box::pin(
+                    context
+                        .backends
+                        .ask(&app.id, proxy, body, headers, question.is_refresh()),
+                )
+                .await?
             }
-            Ask::Position(key) => {
-                return Ok(Found::Position(owners::position(context, key).await?));
-            }
-            Ask::Publish(key, content, idempotency_key) => {
-                let publish = Publish {
-                    key: key.clone(),
+            Ask::Position(authorization) => Found::Position(
+                context
+                    .histories
+                    .position(authorization)
+                    .await
+                    .map_err(Refusal::from)?,
+            ),
+            Ask::Publish(authorization, content, key) => {
+                let message = Message {
+                    authorization: authorization.clone(),
                     content: content.clone(),
-                    idempotency_key: idempotency_key.clone(),
+                    idempotency_key: key.clone(),
                 };
-                owners::publish(context, app, vec![publish])
+                owners::publish(context, Party::Clients, vec![message])
                     .await
                     .remove(0)?;
-                reply.publish = Some(Default::default());
+                Found::Reply(question.encode(Reply {
+                    publish: Some(Default::default()),
+                    ..Reply::default()
+                }))
             }
-            Ask::History(key, request, most, is_protobuf) => {
-                reply.history =
-                    Some(owners::history(context, key, request, *most, *is_protobuf).await?);
+            _ => Found::Reply(Box::pin(self.read(opaque, question)).await?),
+        })
+    }
+
+    /// The bytes of the reply to a question for the owner of a channel.
+    async fn read(&self, opaque: &Opaque, question: &Question) -> Result<Bytes, Refusal> {
+        let (context, mut reply) = (&self.context, Reply::default());
+        let mut room = AnswerRoom::new(&context.answers, &question.app.id, Party::Clients);
+        match &question.ask {
+            Ask::History(authorization, request, most) => {
+                reply.history = Some(
+                    owners::history(
+                        context,
+                        authorization,
+                        request,
+                        *most,
+                        question.is_protobuf(),
+                        &mut room,
+                    )
+                    .await?,
+                );
             }
-            Ask::Presence(key) => reply.presence = Some(owners::presence(context, key).await?),
-            Ask::PresenceStats(key) => {
-                reply.presence_stats = Some(owners::presence_stats(context, key).await?)
+            Ask::Presence(authorization) => {
+                reply.presence = Some(owners::presence(context, authorization, &mut room).await?)
             }
+            Ask::PresenceStats(authorization) => {
+                reply.presence_stats = Some(owners::presence_stats(context, authorization).await?)
+            }
+            _ => unreachable!("it is no read"),
         }
-        Ok(Found::Reply(reply))
+        let opaque = opaque.clone();
+        Ok(room
+            .encode(move || {
+                opaque
+                    .get::<Question>()
+                    .expect("the type is checked")
+                    .encode(reply)
+            })
+            .await)
     }
 }
 
@@ -128,28 +196,33 @@ struct Route {
 }
 
 impl Route {
+    /// The app that a request is for, also if it lacks this protocol.
+    fn named_app(&self, context: &Context) -> Option<Arc<App>> {
+        let apps = context.apps();
+        self.key
+            .as_ref()
+            .map_or_else(|| apps.of_bare_paths(), |key| apps.by_key(key))
+            .cloned()
+    }
+
     /// The app of a request, and its settings for this protocol.
     fn app(
         &self,
         context: &Context,
         request: &Parts,
     ) -> Result<(Arc<App>, Arc<Settings>), Problem> {
-        let apps = context.apps();
-        let app = match &self.key {
-            Some(key) => apps
-                .by_key(key)
-                .ok_or_else(|| Problem::new(ErrorCode::UnknownApp, "no app has this key"))?,
-            None => apps
-                .of_bare_paths()
-                .ok_or_else(|| Problem::unknown_route(request.uri.path()))?,
-        };
+        let app = self.named_app(context).ok_or_else(|| match self.key {
+            Some(_) => Problem::new(ErrorCode::UnknownApp, "no app has this key"),
+            None => Problem::unknown_route(request.uri.path()),
+        })?;
         let is_off = || {
             Problem::new(
                 ErrorCode::UnknownRoute,
                 "this app has no [apps.centrifuge] in its configuration",
             )
         };
-        Ok((Arc::clone(app), app.centrifuge.clone().ok_or_else(is_off)?))
+        let settings = app.centrifuge.clone().ok_or_else(is_off)?;
+        Ok((app, settings))
     }
 }
 

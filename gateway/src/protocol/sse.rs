@@ -14,12 +14,13 @@ pub use gateway_core::protocol::sse::*;
 use proto::app::App;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::error::ErrorCode;
+use proto::position::Position;
 
 use super::Frontend;
 use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
-use crate::core::history;
+use crate::core::access::{Authorization, Caller, Principal, Subscribe};
 use crate::core::token::Grant;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
@@ -74,28 +75,21 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
     let request = &attempt.request;
     let stream = stream_parameters(&request.uri, &request.headers, &app.bounds)
         .map_err(|(code, message)| Problem::new(code, message))?;
-    let grant = authorize(attempt, app, &stream).await?;
-    let is_named = |channel| {
-        grant
-            .as_ref()
-            .is_some_and(|grant| grant.may_subscribe(channel))
+    let grant = match bearer(&request.headers).or(stream.token.as_deref()) {
+        Some(token) => Some(attempt.context.verify_token(app, token).await?),
+        None => None,
     };
-    let forbidden =
-        (stream.channels.iter()).filter(|channel| !app.is_past_open(channel) && !is_named(channel));
-    let forbidden: Vec<_> = forbidden.cloned().collect();
-    check_rewind(&attempt.context, app, &stream, &forbidden)?;
-
+    let channels = authorize(attempt, app, grant.as_ref(), &stream)?;
     let mut head = axum::http::Response::new(());
     head.headers_mut().extend(STREAM_HEAD);
     allow_origin(head.headers_mut(), app, origin(&request.headers));
     match attempt.admit(app) {
         Ok(permit) => {
             let session = session(Request {
-                channels: stream.channels,
+                channels,
                 cursor: stream.cursor,
                 envelope: stream.envelope,
                 rewind: stream.rewind,
-                forbidden,
                 user: grant.as_ref().and_then(Grant::user_channel),
                 valid_for: grant.map(|grant| grant.valid_for),
             });
@@ -114,8 +108,7 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
 
 fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
     let code = problem.code;
-    attempt.count_refusal(app, RefusalCause::of(code));
-    attempt.record_refusal(app, code.as_str(), &problem.message);
+    attempt.refuse(app, RefusalCause::of(code), code.as_str(), &problem.message);
     let mut response = problem.into_response();
     // Without this header the page cannot read the reason.
     if let Some(app) = app.filter(|_| code != ErrorCode::ForbiddenOrigin) {
@@ -128,61 +121,52 @@ fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
     response
 }
 
-/// Checks that the client may subscribe to the channels. Returns what its token allows.
-async fn authorize(
+/// The right to each channel, and to its past if the client rewinds it.
+fn authorize(
     attempt: &Attempt,
     app: &App,
+    grant: Option<&Grant>,
     stream: &Stream,
-) -> Result<Option<Grant>, Problem> {
-    let grant = match bearer(&attempt.request.headers).or(stream.token.as_deref()) {
-        Some(token) => Some(attempt.context.verify_token(app, token).await?),
-        None => None,
-    };
-    if let Some(user) = grant.as_ref().and_then(|grant| grant.user.as_ref()) {
+) -> Result<Vec<Authorization<Subscribe>>, Problem> {
+    if let Some(user) = grant.and_then(|grant| grant.user.as_ref()) {
         attempt.applicant.user.get_or_init(|| Arc::clone(&user.id));
     }
-    for channel in &stream.channels {
-        let why = match (channel.kind(), &grant) {
-            _ if app.is_open(channel) => continue,
-            (ChannelKind::Presence | ChannelKind::User, _) => {
-                "presence channels and user channels need a WebSocket connection"
-            }
-            (_, Some(grant)) if grant.may_subscribe(channel) => continue,
-            (_, Some(_)) => "this token may not subscribe to this channel",
-            (_, None) => "an event stream of this channel needs a token",
+    let caller = Caller {
+        grant,
+        ..attempt.context.caller(app, Principal::Client)
+    };
+    let authorize = |(channel, cursor): (&ChannelName, &Option<Position>)| {
+        let refuse = |code, why: &dyn std::fmt::Display| {
+            attempt
+                .applicant
+                .channel
+                .get_or_init(|| channel.clone().into());
+            Problem::new(code, format!("{channel}: {why}"))
         };
-        let message = format!("{channel}: {why}");
-        attempt
-            .applicant
-            .channel
-            .get_or_init(|| channel.clone().into());
-        return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
-    }
-    Ok(grant)
-}
-
-/// Checks the rewind of each channel without a cursor.
-fn check_rewind(
-    context: &Context,
-    app: &App,
-    stream: &Stream,
-    forbidden: &[ChannelName],
-) -> Result<(), Problem> {
-    let channels = stream.channels.iter().zip(&stream.cursor);
-    for (channel, _) in channels.filter(|(_, cursor)| stream.rewind.is_some() && cursor.is_none()) {
-        let rules = context
-            .config
-            .namespaces
-            .rules(&app.channel(channel.clone()));
-        history::check_rewind(&rules)
-            .map_err(|(code, why)| Problem::new(code, format!("{channel}: {why}")))?;
-        if forbidden.contains(channel) {
-            let message = format!("{channel}: {}", history::NEEDS_TOKEN);
-            return Err(Problem::new(ErrorCode::ForbiddenHistory, message));
+        if channel.kind() == ChannelKind::Presence {
+            return Err(refuse(
+                ErrorCode::ForbiddenChannel,
+                &"presence channels need a WebSocket connection",
+            ));
         }
-        if context.format.borrow().is_one() {
-            return Err(Problem::of_owner(ErrorCode::UpgradePending));
+        let authorization = caller
+            .require::<Subscribe>(channel)
+            .map_err(|rule| refuse(rule.code(), &rule))?;
+        if stream.rewind.is_some() && cursor.is_none() {
+            authorization
+                .rights()
+                .past
+                .map_err(|rule| refuse(rule.code(), &rule))?;
+            if attempt.context.format.borrow().is_one() {
+                return Err(Problem::of_owner(ErrorCode::UpgradePending));
+            }
         }
-    }
-    Ok(())
+        Ok(authorization)
+    };
+    stream
+        .channels
+        .iter()
+        .zip(&stream.cursor)
+        .map(authorize)
+        .collect()
 }

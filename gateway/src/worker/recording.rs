@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use proto::channel::ChannelKey;
 use proto::id::AppId;
-use proto::outcome::{Operation, Outcome};
+use proto::outcome::{Operation, Outcome, Verdict};
 use proto::time::UnixTime;
 
 use crate::core::worker::{Count, Counts, Gauges};
@@ -26,16 +26,7 @@ impl AppTraffic {
 pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) {
     match count {
         Count::Connected(app, transport) => {
-            metrics
-                .outcomes
-                .count(Some(&app), Operation::Connect, Outcome::ACCEPTED);
-            let at = transport as usize;
-            traffic.of(metrics, app)[at].clients.inc();
-            metrics
-                .connections
-                .connects
-                .with_label_values(&[TYPES[at], "ok"])
-                .inc();
+            traffic.of(metrics, app)[transport as usize].clients.inc()
         }
         Count::Disconnected {
             app,
@@ -44,7 +35,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             lasted,
             is_plain,
         } => {
-            metrics.outcomes.count_disconnect(&app, reason, is_plain);
+            metrics.outcomes.count_disconnect(reason, is_plain);
             let at = transport as usize;
             traffic.of(metrics, app)[at].clients.dec();
             let disconnects = &metrics.connections.disconnects;
@@ -52,17 +43,25 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             metrics.connections.duration.observe(lasted.as_secs_f64());
         }
         Count::Plain => metrics.outcomes.count_plain(),
-        Count::Subscribed(app) => {
-            metrics.subscriptions.accepted.inc();
-            metrics
-                .outcomes
-                .count(Some(&app), Operation::Subscribe, Outcome::ACCEPTED);
-        }
-        Count::SubscriptionRefused(app, outcome) => {
-            metrics.subscriptions.refused.inc();
-            metrics
-                .outcomes
-                .count(Some(&app), Operation::Subscribe, outcome);
+        Count::Subscribed => metrics.subscriptions.accepted.inc(),
+        Count::Concluded(app, transport, operation, outcome) => {
+            metrics.outcomes.count(Some(&app), operation, outcome);
+            let result = match outcome.verdict {
+                Verdict::Accepted => "ok",
+                Verdict::Limited => "rate_limited",
+                Verdict::Failed | Verdict::Refused => "refused",
+            };
+            match operation {
+                Operation::Connect => metrics
+                    .connections
+                    .connects
+                    .with_label_values(&[TYPES[transport as usize], result])
+                    .inc(),
+                Operation::Subscribe if outcome != Outcome::ACCEPTED => {
+                    metrics.subscriptions.refused.inc()
+                }
+                _ => {}
+            }
         }
         Count::Unsubscribed(count) => metrics.subscriptions.ended_by_client.inc_by(count as u64),
         Count::LostSubscriptions(count) => metrics

@@ -18,16 +18,19 @@ use proto::app::Apps;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use proto::time::{Timestamp, UnixTime};
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
+use tokio::task::AbortHandle;
 
 use super::recording::{AppTraffic, log_slow, record, update_gauges};
 use super::socket::Socket;
 use super::{Environment, RETRY};
 use crate::config::Config;
 use crate::core::broadcast::Broadcast;
-use crate::core::hub::ChannelIndex;
+use crate::core::hub::{ChannelIndex, ConnectionIndex};
 use crate::core::shortcut::Shortcut;
+use crate::core::work;
 use crate::core::worker::{self, Effect, Gauges, Input, Lookup};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::history::Histories;
@@ -155,7 +158,19 @@ impl Worker {
                     }
                 }
                 Effect::Observed(event) => self.metrics.recorder.observe(event),
-                Effect::Lookup(lookup) => self.look_up(lookup),
+                Effect::Lookup(lookup) => {
+                    let (client, is_read) = (lookup.index, lookup.work.kind == work::Kind::Read);
+                    let task = self.look_up(lookup);
+                    if let Some(socket) = state.core.socket(client).filter(|_| is_read) {
+                        socket.lookup = Some(task);
+                    }
+                }
+                Effect::Pause(client) => {
+                    self.replace_reader(&mut state.core, client, sockets::watch_end)
+                }
+                Effect::Resume(client) => {
+                    self.replace_reader(&mut state.core, client, sockets::resume)
+                }
                 Effect::Rewind(rewinder) => {
                     let histories = self.histories.clone();
                     self.answer(async move {
@@ -207,8 +222,26 @@ impl Worker {
         }
     }
 
+    /// Ends the task that waits for the input of a client, and starts another one.
+    fn replace_reader<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        core: &mut worker::Worker<Socket>,
+        client: ConnectionIndex,
+        task: fn(Arc<Self>, ConnectionIndex, Arc<TcpStream>) -> F,
+    ) {
+        if let Some(socket) = core.socket(client) {
+            let reader =
+                self.runtime
+                    .spawn(task(Arc::clone(self), client, Arc::clone(&socket.stream)));
+            socket
+                .reader
+                .replace(reader.abort_handle())
+                .inspect(AbortHandle::abort);
+        }
+    }
+
     /// Starts a task that returns the answer to the session.
-    fn look_up(self: &Arc<Self>, lookup: Lookup) {
+    fn look_up(self: &Arc<Self>, lookup: Lookup) -> AbortHandle {
         let mut frontends = self.frontends.iter();
         let of_protocol = || frontends.find_map(|frontend| frontend.look_up(&lookup.question));
         let begin = || {
@@ -224,17 +257,21 @@ impl Worker {
                 Ok(answer) => Input::Answer(lookup, answer),
                 Err(_) => Input::LookupPanicked(lookup),
             }
-        });
+        })
     }
 
     /// Gives the core an input when it is ready.
-    fn answer(self: &Arc<Self>, input: impl Future<Output = Input> + Send + 'static) {
+    fn answer(
+        self: &Arc<Self>,
+        input: impl Future<Output = Input> + Send + 'static,
+    ) -> AbortHandle {
         let worker = Arc::clone(self);
-        self.runtime.spawn(async move {
+        let task = self.runtime.spawn(async move {
             worker.take(std::iter::once(input.await));
             worker.send_to_mesh();
             worker.flush();
         });
+        task.abort_handle()
     }
 
     /// The apps of the gateway.

@@ -6,7 +6,8 @@
 //! | when | what happens |
 //! |---|---|
 //! | all bytes exceed the budget | the largest histories are cut to one level, until 90% are left |
-//! | pinned bytes are 80% | the largest app is refused, and each app with half as many |
+//! | pinned bytes are 60% | the clients of the largest app can create nothing, nor those of each app with half as many |
+//! | pinned bytes are 80% | these apps are refused, with their backends |
 //! | pinned bytes are 100% | also each app with a tenth as many |
 //! | pinned bytes are 150% | all apps are refused |
 //!
@@ -77,6 +78,8 @@ impl Refused {
 pub struct Refusals {
     /// For the memory of this node.
     pub own: Refused,
+    /// For what clients create at this node: channels, members and messages.
+    pub of_clients: Refused,
     /// For the memory of other nodes, in the shards that have them as a standby.
     pub by_standby: BTreeMap<NodeRef, Refused>,
 }
@@ -86,6 +89,8 @@ pub struct Refusals {
 pub struct Pressure {
     /// The apps that the node refuses.
     pub refused: Refused,
+    /// The apps whose clients the node refuses. Their backends keep the rest of the budget.
+    pub of_clients: Refused,
     /// What this task evicts.
     pub eviction: Eviction,
 }
@@ -98,6 +103,7 @@ pub struct Budget {
     reports: BTreeMap<usize, Usage>,
     sum: Usage,
     refused: Refused,
+    of_clients: Refused,
     /// The evictable bytes that each app may keep. `None`: nothing is evicted.
     level: Option<usize>,
 }
@@ -110,6 +116,7 @@ impl Budget {
             reports: BTreeMap::new(),
             sum: Usage::default(),
             refused: Refused::None,
+            of_clients: Refused::None,
             level: None,
         }
     }
@@ -136,7 +143,8 @@ impl Budget {
             "the usage of the node differs from that of its tasks"
         );
         let pinned = self.sum.pinned();
-        self.refused = self.largest_users(pinned);
+        self.refused = self.largest_users(pinned, 8);
+        self.of_clients = self.largest_users(pinned, 6);
         let is_over = self.level.is_some() || self.sum.total() > self.limit;
         let room = (self.limit / 10 * 9).saturating_sub(pinned);
         self.level = is_over
@@ -145,6 +153,7 @@ impl Budget {
         let eviction = |level| Eviction::down_to(level, &self.reports[&task], &self.sum);
         Pressure {
             refused: self.refused.clone(),
+            of_clients: self.of_clients.clone(),
             eviction: self.level.map(eviction).unwrap_or_default(),
         }
     }
@@ -159,14 +168,20 @@ impl Budget {
         &self.refused
     }
 
+    /// The apps whose clients the node refuses.
+    pub fn refused_clients(&self) -> &Refused {
+        &self.of_clients
+    }
+
     /// Whether all tasks should report, to learn what they have to evict.
     pub fn is_evicting(&self) -> bool {
         self.level.is_some()
     }
 
-    fn largest_users(&self, pinned: usize) -> Refused {
+    /// `tenths`: the part of the limit from which any app is refused.
+    fn largest_users(&self, pinned: usize, tenths: usize) -> Refused {
         let is_full = pinned >= self.limit;
-        if pinned < self.limit / 10 * 8 {
+        if pinned < self.limit / 10 * tenths {
             return Refused::None;
         }
         if pinned >= self.limit / 2 * 3 {

@@ -26,7 +26,11 @@ pub struct Settings {
     pub pong_timeout: Duration,
     pub connect_timeout: Duration,
     pub expiry_grace: Duration,
-    pub channels_max: usize,
+    /// `None`: the default.
+    pub channels_max: Option<usize>,
+    /// `None`: a share of each proxy.
+    pub client_concurrency: Option<u16>,
+    pub refresh_outage: Duration,
     pub history_limit: usize,
     pub namespace_boundary: char,
     /// The text before `#user` in the names of personal channels. `None`: there are none.
@@ -174,18 +178,6 @@ impl Settings {
             None => return None,
         };
         Some(user.is_empty() || !is_listed)
-    }
-
-    /// The options of a channel to which everybody may subscribe.
-    pub(super) fn options_if_open(&self, channel: &ChannelName) -> Option<&Options> {
-        let (options, rest) = self.options(channel)?;
-        let is_open = !needs_token(channel)
-            && options.allow_subscribe_for_client
-            && options.allow_subscribe_for_anonymous
-            && options.subscribe_proxy.is_none()
-            && self.is_for_others(options, channel, "").is_none()
-            && options.allows_name(rest);
-        is_open.then_some(options)
     }
 }
 

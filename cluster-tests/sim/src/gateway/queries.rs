@@ -8,9 +8,9 @@ use std::time::Duration;
 use gateway_core::edge;
 use gateway_core::history::Rewound;
 use gateway_core::protocol::Opaque;
-use gateway_core::protocol::centrifuge::convert;
-use gateway_core::protocol::centrifuge::messages::{Error, PresenceEntry, PresenceResult, Reply};
-use gateway_core::protocol::centrifuge::questions::{Answer, Found};
+use gateway_core::protocol::centrifuge::messages::{PresenceEntry, PresenceResult, Reply};
+use gateway_core::protocol::centrifuge::questions::{Answer, Found, Question};
+use gateway_core::protocol::centrifuge::{Refusal, convert};
 use gateway_core::uplink::Ticket;
 use gateway_core::worker::{Input, Lookup, Rewinder};
 use gateway_core::workers::WorkerId;
@@ -110,10 +110,15 @@ impl Queries {
                     .push((now + PAUSE, worker, Input::Rewound(rewinder, Err(code))));
             }
             (Query::Presence(worker, lookup, key), result) => {
-                let result = result.map(|answer| presence(&key, answer));
+                let question: &Question = lookup
+                    .question
+                    .get()
+                    .expect("a Centrifuge session has asked");
+                let result =
+                    result.map(|answer| Found::Reply(question.encode(presence(&key, answer))));
                 let answer = Opaque::new(Answer {
                     now: UnixTime(now.0 * 1_000),
-                    result: result.map_err(|code| Error::from(code).into()),
+                    result: result.map_err(|code| Refusal::from(code).into()),
                 });
                 self.answers
                     .push((now, worker, Input::Answer(lookup, answer)));
@@ -153,7 +158,7 @@ fn record(read: &Read, page: &HistoryPage, requested_at: usize, facts: &mut Vec<
     facts.push(HistoryFact::Page(page).of(channel));
 }
 
-fn presence(key: &ChannelKey, answer: QueryAnswer) -> Found {
+fn presence(key: &ChannelKey, answer: QueryAnswer) -> Reply {
     let QueryAnswer::Members(page) = answer else {
         panic!("{answer:?} has no members");
     };
@@ -162,8 +167,8 @@ fn presence(key: &ChannelKey, answer: QueryAnswer) -> Found {
         convert::client_info(&key.channel, Some(member.connection), id, info)
     });
     let presence = infos.map(PresenceEntry::from).collect();
-    Found::Reply(Box::new(Reply {
+    Reply {
         presence: Some(PresenceResult { presence }),
         ..Reply::default()
-    }))
+    }
 }

@@ -139,6 +139,7 @@ impl Node {
         let mut pressure = self.report(at, usage, trace);
         let shards = &mut self.workers[at].shards;
         shards.handle(now, Input::Refuse(pressure.refused), effects);
+        shards.handle(now, Input::RefuseClients(pressure.of_clients), effects);
         shards.evict(now, &mut pressure.eviction, effects);
         self.check_evicted(&pressure.eviction.evicted, trace);
     }

@@ -189,6 +189,12 @@ impl World {
             }
             self.trace.add(Fact::Unsettled(self.unsettled()));
         }
+        // Clients have sent nothing since the faults have ended.
+        let has_open_work = |slot: &Slot| matches!(&slot.program, Program::Gateway(gateway) if gateway.has_open_work());
+        assert!(
+            !self.slots.iter().any(has_open_work),
+            "the account of work is not empty"
+        );
         self.trace.add(Fact::End);
         self.is_over = true;
     }

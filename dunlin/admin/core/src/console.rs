@@ -45,6 +45,7 @@ pub enum Inquiry {
     /// The connections and events of a subject, in all channels or in one.
     Clients(Subject, Option<ChannelKey>),
     Lagging(Option<AppId>),
+    Largest(Option<AppId>),
     Errors(Option<AppId>),
     Trace(Poll),
     /// The reply is a [`search::Located`].
@@ -133,6 +134,11 @@ impl Survey {
     }
 
     pub fn into_clients(self) -> Clients {
+        self.into_clients_by(|connection| connection.queued_bytes)
+    }
+
+    /// The connections with the highest `size` come first.
+    pub fn into_clients_by(self, size: fn(&Connection) -> u64) -> Clients {
         let mut all = Clients {
             unanswered: self.unanswered,
             ..Clients::default()
@@ -144,7 +150,7 @@ impl Survey {
             all.left_out += evidence.left_out;
         }
         all.connections
-            .sort_by_key(|connection| Reverse(connection.queued_bytes));
+            .sort_by_key(|connection| Reverse(size(connection)));
         all.events.sort_by_key(|event| Reverse(event.at));
         all.left_out +=
             truncate(&mut all.connections, ROWS_MAX) + truncate(&mut all.events, ROWS_MAX);

@@ -47,6 +47,8 @@ pub enum Errand {
     Check(TestEvent),
     Publish(TestEvent),
     Usage(AppRange),
+    /// Closes the connections that an inquiry finds for a user. The reply is their number.
+    Disconnect(AppId, std::sync::Arc<str>),
     /// Asks about single clients. Gateways may send it too, on `admin.watch`.
     Inquiry(crate::console::Inquiry),
     /// Returns the process's part of a support bundle.

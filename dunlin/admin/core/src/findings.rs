@@ -174,6 +174,7 @@ fn served(
         .or_else(no_room)
         .or_else(|| (shards.state == State::Wait).then(|| shards.clone()))
         .or(symptom)
+        .or_else(|| gateways::all_refused(seen))
         .or_else(|| (shards.state == State::Unknown).then(|| shards.clone()))
         .or_else(|| gateways::silent(seen))
         .or_else(|| gateways::without_current_vitals(seen, members))

@@ -1,6 +1,6 @@
 //! Judges the [outcomes](proto::outcome) of a gateway's requests, for each app and operation.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use proto::id::AppId;
@@ -15,6 +15,10 @@ use crate::words::count;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Most rows in the vitals of a gateway.
 const ROWS_MAX: usize = 24;
+/// With this many refusals and no success, an app is not served. Fewer can be strangers.
+const REFUSALS_MIN: u64 = 15;
+/// The time in which these refusals are counted.
+const REFUSALS_WITHIN: Duration = Duration::from_secs(20);
 /// Most reasons in a cause.
 const REASONS_MAX: usize = 3;
 
@@ -49,14 +53,21 @@ impl Sum {
         }
     }
 
-    /// All requests of one app and operation. Those without an app are compared with all apps.
+    /// All requests of one app and operation. Those without an app are compared with all requests, and so
+    /// are the rare other requests of an app with all of its own.
     fn all(&self, app: Option<&AppId>, operation: Operation) -> u64 {
-        let first = (app.cloned(), operation, proto::outcome::Outcome::FIRST);
+        let first = (
+            app.cloned(),
+            Operation::Connect,
+            proto::outcome::Outcome::FIRST,
+        );
         let rows = self.total.0.range(first..);
         let rows = rows.take_while(|((of, ..), _)| app.is_none() || of.as_ref() == app);
-        rows.filter(|((_, its, _), _)| *its == operation)
-            .map(|(_, number)| number)
-            .sum()
+        rows.filter(|((_, its, _), _)| {
+            *its == operation || operation == Operation::Request || app.is_none()
+        })
+        .map(|(_, number)| number)
+        .sum()
     }
 }
 
@@ -96,6 +107,12 @@ impl Outcomes {
         for ((app, operation), mut reasons) in groups {
             let affected: u64 = reasons.iter().map(|(number, _)| number).sum();
             let all = sum.all(app, operation);
+            // Strangers with a wrong key count only if they are most of the callers.
+            let one_in = if app.is_none() && verdict != Verdict::Failed {
+                2
+            } else {
+                one_in
+            };
             if affected < least || affected * one_in < all {
                 continue;
             }
@@ -114,11 +131,34 @@ impl Outcomes {
         causes
     }
 
+    /// The apps at which nothing of one kind has succeeded since many requests were refused.
+    pub fn all_refused(&self, now: Timestamp) -> BTreeMap<String, String> {
+        let mut runs = Runs::default();
+        let recent = self
+            .minute
+            .parts
+            .iter()
+            .rev()
+            .take_while(|(at, _)| now.since(*at) < REFUSALS_WITHIN);
+        for (_, tally) in recent {
+            runs.add(tally.0.iter().map(|((app, operation, outcome), number)| {
+                (
+                    app.as_ref(),
+                    *operation,
+                    outcome.verdict,
+                    outcome.reason,
+                    *number,
+                )
+            }));
+        }
+        runs.causes()
+    }
+
     /// The requests of the last ten seconds: the worst verdicts first, then the most frequent.
     pub fn rows(&self) -> Vec<Requests> {
         let mut rows: Vec<_> = self.period.total.0.iter().collect();
         rows.sort_by_key(|((.., outcome), number)| (outcome.verdict, u64::MAX - **number));
-        rows.into_iter().take(ROWS_MAX).map(row).collect()
+        rows.into_iter().filter_map(row).take(ROWS_MAX).collect()
     }
 
     /// The requests of one app in the last minute.
@@ -130,7 +170,7 @@ impl Outcomes {
         );
         let rows = self.minute.total.0.range(first..);
         rows.take_while(move |((of, ..), _)| of.as_ref() == Some(app))
-            .map(row)
+            .filter_map(row)
     }
 
     /// The number of requests of the last ten seconds that have one of these verdicts.
@@ -142,13 +182,103 @@ impl Outcomes {
     }
 }
 
-fn row(((app, operation, outcome), number): (&proto::outcome::Key, &u64)) -> Requests {
-    Requests {
+/// Processes of 0.2.0 know three operations. For them a sign-in is a part of connecting.
+fn row(((app, operation, outcome), number): (&proto::outcome::Key, &u64)) -> Option<Requests> {
+    let operation = match operation {
+        Operation::SignIn if outcome.verdict != Verdict::Accepted => Operation::Connect,
+        Operation::SignIn | Operation::Request => return None,
+        known => *known,
+    };
+    Some(Requests {
         app: app.clone(),
-        operation: *operation,
+        operation,
         verdict: outcome.verdict,
         reason: outcome.reason.into(),
         count: *number,
+    })
+}
+
+/// Like [`Outcomes::all_refused`], for the [rows](Outcomes::rows) of all gateways together. Each of many
+/// gateways may see only a few requests.
+pub fn all_refused_in<'a>(
+    gateways: impl Iterator<Item = &'a [Requests]> + Clone,
+) -> BTreeMap<String, String> {
+    let mut runs = Runs::default();
+    // Accepted requests are the first that a full list leaves out.
+    if gateways.clone().all(|rows| rows.len() < ROWS_MAX) {
+        runs.add(gateways.flatten().map(|row| {
+            (
+                row.app.as_ref(),
+                row.operation,
+                row.verdict,
+                &*row.reason,
+                row.count,
+            )
+        }));
+    }
+    runs.causes()
+}
+
+/// The refusals since the last success, by app and operation. [`Operation::Request`] stands for all
+/// operations together.
+#[derive(Default)]
+struct Runs<'a>(BTreeMap<(&'a AppId, Operation), Run<'a>>);
+
+#[derive(Default)]
+struct Run<'a> {
+    by_reason: BTreeMap<&'a str, u64>,
+    has_success: bool,
+}
+
+impl<'a> Runs<'a> {
+    /// Takes the requests of the next earlier period.
+    fn add(
+        &mut self,
+        rows: impl Iterator<Item = (Option<&'a AppId>, Operation, Verdict, &'a str, u64)> + Clone,
+    ) {
+        for is_accepted in [true, false] {
+            for (app, operation, _, reason, number) in rows
+                .clone()
+                .filter(|row| (row.2 == Verdict::Accepted) == is_accepted)
+            {
+                let operations = BTreeSet::from([operation, Operation::Request]);
+                for key in operations
+                    .into_iter()
+                    .filter_map(|operation| Some((app?, operation)))
+                {
+                    let run = self.0.entry(key).or_default();
+                    run.has_success |= is_accepted;
+                    if !run.has_success {
+                        *run.by_reason.entry(reason).or_default() += number;
+                    }
+                }
+            }
+        }
+    }
+
+    fn causes(self) -> BTreeMap<String, String> {
+        let mut causes = BTreeMap::new();
+        for ((app, operation), run) in self.0 {
+            let refused: u64 = run.by_reason.values().sum();
+            if refused >= REFUSALS_MIN {
+                let mut reasons = Vec::from_iter(run.by_reason);
+                reasons.sort_by_key(|(_, number)| u64::MAX - number);
+                let reasons = Vec::from_iter(
+                    reasons
+                        .into_iter()
+                        .take(REASONS_MAX)
+                        .map(|(reason, _)| reason),
+                );
+                let cause = format!(
+                    "the last {} {} were refused ({})",
+                    count(refused),
+                    plural(operation),
+                    reasons.join(", ")
+                );
+                causes.entry(app.to_string()).or_insert(cause);
+            }
+        }
+        causes
     }
 }
 
@@ -157,6 +287,8 @@ fn plural(operation: Operation) -> &'static str {
         Operation::Connect => "connections",
         Operation::Subscribe => "subscriptions",
         Operation::Publish => "publishes",
+        Operation::SignIn => "sign-ins",
+        Operation::Request => "requests",
     }
 }
 
@@ -214,9 +346,71 @@ mod tests {
         };
         let cause = "10 of 200 publishes in the last minute (bad_signature)";
         assert_eq!(refused("shop", 10, 190).as_deref(), Some(cause));
-        assert_eq!(refused("", 10, 190).as_deref(), Some(cause));
-        for (app, wrong, right) in [("shop", 9, 1), ("shop", 10, 191), ("", 10, 191)] {
+        assert!(refused("", 10, 10).is_some());
+        for (app, wrong, right) in [("shop", 9, 1), ("shop", 10, 191), ("", 10, 11)] {
             assert_eq!(refused(app, wrong, right), None);
         }
+    }
+
+    #[test]
+    fn an_app_is_not_served_if_one_kind_of_request_is_always_refused() {
+        let refusal = Outcome::from(ErrorCode::BadToken);
+        let cause = |seconds: &[&[(&str, Operation, Outcome, u64)]]| {
+            let mut outcomes = Outcomes::default();
+            for (at, rows) in seconds.iter().enumerate() {
+                let rows = rows.iter().map(|(app, operation, outcome, number)| {
+                    ((app.parse().ok(), *operation, *outcome), *number)
+                });
+                outcomes.add(Timestamp(at as u64 * 1_000), Tally(rows.collect()));
+            }
+            let now = Timestamp(seconds.len() as u64 * 1_000);
+            assert_eq!(outcomes.all_refused(now + REFUSALS_WITHIN), BTreeMap::new());
+            outcomes.all_refused(now).into_values().next()
+        };
+        for operation in [
+            Operation::Connect,
+            Operation::SignIn,
+            Operation::Subscribe,
+            Operation::Publish,
+        ] {
+            let (refused, accepted) = (
+                ("shop", operation, refusal, 10),
+                ("shop", operation, Outcome::ACCEPTED, 1),
+            );
+            let expected = format!("the last 20 {} were refused (bad_token)", plural(operation));
+            let beside = ("shop", Operation::Request, Outcome::ACCEPTED, 100);
+            assert_eq!(
+                cause(&[&[accepted], &[refused, beside], &[refused]]),
+                Some(expected)
+            );
+            assert_eq!(cause(&[&[refused], &[refused, accepted], &[refused]]), None);
+            assert_eq!(
+                cause(&[&[("", operation, refusal, 1_000)]]),
+                None,
+                "strangers"
+            );
+        }
+        let mixed = [Operation::Connect, Operation::Publish]
+            .map(|operation| ("shop", operation, refusal, 10));
+        assert_eq!(
+            cause(&[&mixed]).unwrap(),
+            "the last 20 requests were refused (bad_token)"
+        );
+    }
+
+    #[test]
+    fn refusals_at_many_gateways_add_up() {
+        let rows = |outcome, number| {
+            let mut outcomes = Outcomes::default();
+            outcomes.add(Timestamp(0), publishes(&[("shop", outcome, number)]));
+            outcomes.rows()
+        };
+        let mut gateways = vec![rows(ErrorCode::BadSignature.into(), 2); 10];
+        assert!(all_refused_in(gateways.iter().map(Vec::as_slice)).contains_key("shop"));
+        gateways.push(rows(Outcome::ACCEPTED, 1));
+        assert_eq!(
+            all_refused_in(gateways.iter().map(Vec::as_slice)),
+            BTreeMap::new()
+        );
     }
 }

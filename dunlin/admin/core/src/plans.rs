@@ -275,7 +275,7 @@ fn disconnect(seen: &ClusterView<'_>, preview: &Preview) -> Result<Vec<String>, 
     }
     let gateways: Vec<_> = preview.gateways.iter().map(GatewayId::as_str).collect();
     if gateways.is_empty() {
-        return Err("The user is not signed in at any gateway.".into());
+        return Err("The user is not connected at any gateway.".into());
     }
     Ok(vec![
         format!(

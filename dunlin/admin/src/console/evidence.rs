@@ -43,7 +43,7 @@ impl Sources {
         }
     }
 
-    fn recorder(&self) -> Result<&Recorder, Refusal> {
+    pub(crate) fn recorder(&self) -> Result<&Recorder, Refusal> {
         let metrics = self
             .gateway
             .get()
@@ -84,6 +84,7 @@ pub(crate) async fn reply(
     let evidence = match inquiry {
         Inquiry::Clients(subject, only) => clients(sources.recorder()?, subject, only).await?,
         Inquiry::Lagging(app) => connections(sources.recorder()?, Selection::Lagging(app)).await?,
+        Inquiry::Largest(app) => connections(sources.recorder()?, Selection::Largest(app)).await?,
         Inquiry::Errors(app) => {
             let (groups, left_out) = sources.recorder()?.record().errors(app.as_ref(), ROWS_MAX);
             Evidence {

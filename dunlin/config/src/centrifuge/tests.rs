@@ -1,3 +1,4 @@
+use gateway::core::access::{Caller, Principal, Subscribe};
 use proto::app::App;
 
 use super::*;
@@ -100,10 +101,20 @@ fn only_one_app_has_the_bare_paths() {
     );
 }
 
+/// Whether a client with only the key may read the past of a channel. `None`: it may not subscribe.
+fn past_without_token(app: &App, channel: &str) -> Option<bool> {
+    let namespaces = Default::default();
+    let caller = Caller::new(app, &namespaces, Principal::Client);
+    let authorization = caller
+        .require::<Subscribe>(&channel.parse().unwrap())
+        .ok()?;
+    Some(authorization.rights().past.is_ok())
+}
+
 #[test]
 fn empty_settings_grant_nothing() {
     let app = app("api_key = ' '\ntokens.secret = ''");
-    assert!(!app.is_open(&"news".parse().unwrap()));
+    assert_eq!(past_without_token(&app, "news"), None);
     let settings = app.centrifuge.unwrap();
     assert!(settings.api_key.is_none() && settings.tokens.keys.is_empty());
     assert_eq!(settings.anonymous, Anonymous::WithToken);
@@ -134,8 +145,7 @@ fn development_settings_keep_the_access_rules_of_other_protocols() {
         "private-encrypted-a",
         "#server-to-user-1",
     ] {
-        let channel = name.parse().unwrap();
-        let rules = |app: &App| (app.is_open(&channel), app.is_past_open(&channel));
+        let rules = |app| past_without_token(app, name);
         assert_eq!(rules(&dev), rules(&plain), "{name}");
     }
 }

@@ -5,6 +5,7 @@ mod apps;
 pub mod bundle;
 mod channels;
 mod clients;
+pub mod disconnect;
 pub mod explain;
 pub mod test_event;
 mod text;
@@ -48,6 +49,8 @@ pub(super) enum Question {
     },
     /// List the clients that read too slowly, the fullest queue first.
     Lagging(clients::AppFilter),
+    /// List the connections with the most channels.
+    Largest(clients::AppFilter),
     /// List recent refusals, closes and gaps by app and reason, with examples.
     Errors(clients::AppFilter),
     /// List the channels of an app that have subscribers.
@@ -65,6 +68,7 @@ pub(super) fn inspect(question: &Question) -> Result<(), Failure> {
         Question::User { id, app, at } => clients::user(at, &app.id(at), id),
         Question::Connection { id, at } => clients::connection(at, *id),
         Question::Lagging(filter) => clients::lagging(filter),
+        Question::Largest(filter) => clients::largest(filter),
         Question::Errors(filter) => clients::errors(filter),
         Question::Channels(options) => channels::list(options),
         Question::Members(options) => channels::members(options),

@@ -122,11 +122,11 @@ fn a_refusal_has_a_retry_time() {
         })
     };
     for _ in 0..2 {
-        assert_eq!(admission.request(&a, Timestamp(0)), Ok(()));
+        assert_eq!(admission.request(&a, Party::Backend, Timestamp(0)), Ok(()));
         assert_eq!(admission.enter(&a, None, Timestamp(0)), Ok(()));
     }
     assert_eq!(
-        admission.request(&a, Timestamp(0)),
+        admission.request(&a, Party::Backend, Timestamp(0)),
         expected(Limiter::Api, 250)
     );
     assert_eq!(
@@ -134,14 +134,20 @@ fn a_refusal_has_a_retry_time() {
         expected(Limiter::ConnectApp, 250)
     );
     // An event for 10 channels is admitted while a token is left, but takes all 10.
-    assert_eq!(admission.publish(&a, 10, Timestamp(0)), Ok(()));
     assert_eq!(
-        admission.publish(&a, 1, Timestamp(0)),
+        admission.publish(&a, Party::Backend, 10, Timestamp(0)),
+        Ok(())
+    );
+    assert_eq!(
+        admission.publish(&a, Party::Backend, 1, Timestamp(0)),
         expected(Limiter::Publish, 2_250)
     );
-    assert_eq!(admission.publish(&a, 1, Timestamp(2_250)), Ok(()));
     assert_eq!(
-        admission.request(&app("b"), Timestamp(0)),
+        admission.publish(&a, Party::Backend, 1, Timestamp(2_250)),
+        Ok(())
+    );
+    assert_eq!(
+        admission.request(&app("b"), Party::Backend, Timestamp(0)),
         Ok(()),
         "another app"
     );
@@ -156,7 +162,7 @@ fn new_limits_of_an_app_apply_at_once() {
     let mut admission = admission();
     let mut request = |limits, at| {
         admission
-            .request(&limited("a", limits), Timestamp(at))
+            .request(&limited("a", limits), Party::Backend, Timestamp(at))
             .is_ok()
     };
     assert!(request(AppLimits::default(), 0));
@@ -175,7 +181,7 @@ fn many_removed_apps_are_forgotten() {
     let connected = app("connected");
     admission.enter(&connected, None, Timestamp(0)).unwrap();
     for number in 0..2 * APPS_MAX {
-        let _ = admission.request(&app(&number.to_string()), Timestamp(0));
+        let _ = admission.request(&app(&number.to_string()), Party::Backend, Timestamp(0));
         assert!(admission.apps.len() <= APPS_MAX);
     }
     admission.leave(&connected.id, None);
@@ -191,11 +197,19 @@ fn an_app_that_has_used_its_rate_is_not_forgotten() {
     };
     let busy = limited("busy", limits);
     let mut admission = admission();
-    assert!(admission.request(&busy, Timestamp(0)).is_ok());
+    assert!(
+        admission
+            .request(&busy, Party::Backend, Timestamp(0))
+            .is_ok()
+    );
     for number in 0..2 * APPS_MAX {
-        let _ = admission.request(&app(&number.to_string()), Timestamp(0));
+        let _ = admission.request(&app(&number.to_string()), Party::Backend, Timestamp(0));
     }
-    assert!(admission.request(&busy, Timestamp(0)).is_err());
+    assert!(
+        admission
+            .request(&busy, Party::Backend, Timestamp(0))
+            .is_err()
+    );
 }
 
 #[test]

@@ -12,7 +12,6 @@
 //! Channel names have the [wide alphabet](proto::channel::Alphabet::Wide). Positions are Dunlin's
 //! own, so offsets have holes where members have joined or left. No SDK minds that.
 
-pub mod access;
 pub mod api;
 mod backend_json;
 mod broadcasts;
@@ -25,9 +24,10 @@ mod expiry;
 mod filter;
 mod form;
 pub mod messages;
-mod notes;
+
 mod orders;
 pub mod questions;
+mod refusal;
 mod requests;
 mod session;
 mod subscribing;
@@ -39,5 +39,8 @@ mod tests;
 pub(super) use broadcasts::ENCODERS;
 pub use form::Form;
 pub use orders::Order;
+pub(super) use orders::ends_user;
+pub use refusal::Refusal;
+pub use requests::{publish_answer, publish_request};
 pub use session::{Opening, session};
 pub use terms::Terms;

@@ -47,6 +47,8 @@ pub enum CloseReason {
     GoingAway,
     /// A subscription was not acknowledged in time.
     Unacknowledged,
+    /// The gateway may have missed an order for the client's user.
+    OrdersMissed,
     /// Another gateway has more room.
     Rebalanced,
     /// The client did not answer a ping.
@@ -55,7 +57,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// All of them, for the reference page.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::ProtocolError,
         Self::InvalidText,
         Self::Unsupported,
@@ -77,6 +79,7 @@ impl CloseReason {
         Self::Restarting,
         Self::GoingAway,
         Self::Unacknowledged,
+        Self::OrdersMissed,
         Self::Rebalanced,
         Self::PongMissing,
     ];
@@ -102,7 +105,7 @@ impl CloseReason {
             Self::TooManyMessages => "too_many_messages",
             Self::Full => "over_capacity",
             Self::Restarting => "restarting",
-            Self::GoingAway => "going_away",
+            Self::GoingAway | Self::OrdersMissed => "going_away",
             Self::Unacknowledged => "unacknowledged",
             Self::Rebalanced => "rebalanced",
             Self::PongMissing => "pong_missing",

@@ -11,19 +11,21 @@ use bytes::Bytes;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::content::Content;
 use proto::namespace::Namespaces;
-use proto::outcome::Outcome;
+use proto::outcome::Operation;
 use proto::position::Position;
 use proto::presence::User;
 use proto::rules::ChannelRules;
 use proto::time::Timestamp;
 
 use super::{Close, Encoded, Encoding, Note, Opaque, RequestId, SharedFrame};
+use crate::access::{Authorization, Caller, Principal, SendEvent, Subscribe};
 use crate::broadcast::Broadcast;
 use crate::connection::{Connection, Limits};
 use crate::history::Rewind;
-use crate::limits::Limiter;
 use crate::output::{Output, Sent, Write};
+use crate::protocol::RefusedRequest;
 use crate::websocket::Deflater;
+use crate::work::{KEPT_BYTES_MAX, Ledger, Party, Payer, Work};
 
 /// The connection, as its session sees it.
 pub struct Context<'a> {
@@ -37,6 +39,12 @@ pub struct Context<'a> {
     pub subscriptions: &'a dyn Subscriptions,
     pub(crate) activity_timeout: Duration,
     pub(crate) namespaces: &'a Namespaces,
+    /// Whether input waits, so that a pong may be unread.
+    pub has_held_input: bool,
+    /// Whether the connection has room for a call of a proxy. If not, a command that needs one has waited in vain.
+    pub may_call_proxy: bool,
+    /// What the session keeps for the client, and what all clients of the worker do.
+    pub(crate) kept: (usize, &'a Ledger),
     pub(crate) output: &'a mut Output,
     pub(crate) socket: &'a mut dyn io::Write,
     /// Set if the client has compression.
@@ -99,10 +107,13 @@ pub enum Action {
     Join(Subscription, User),
     /// Become a member of a channel without its list of users. [`Notice::Entered`](super::Notice::Entered)
     /// or [`Notice::NotJoined`](super::Notice::NotJoined) follows. [`Self::Unsubscribe`] ends it.
-    Enter(ChannelName, User),
+    Enter(Authorization<Subscribe>, User),
+    /// The client has proved to be the user of this channel. The channel is acknowledged as soon as the
+    /// backend can reach the client, and its steps pass [`Session::filter`](super::Session::filter).
+    Identify(ChannelName),
     /// Handle a message that the client has sent by another way.
     Receive(Bytes),
-    /// End a subscription, if there is one.
+    /// End a subscription, if there is one. The worker goes on following the channel of the user.
     Unsubscribe(ChannelName),
     /// Report when users go online or offline.
     Watch {
@@ -115,8 +126,8 @@ pub enum Action {
     },
     /// Publish a message. A notice follows only if that fails.
     Publish {
-        /// The channel.
-        channel: ChannelName,
+        /// The right to it.
+        authorization: Authorization<SendEvent>,
         /// The message.
         content: Content,
         /// Returns with the failure.
@@ -128,11 +139,19 @@ pub enum Action {
         question: Opaque,
         /// Returns with the answer.
         request: Option<RequestId>,
+        /// What it costs the connection.
+        work: Work,
     },
     /// Tell the shell of the protocol something that needs no answer.
     Report(Opaque),
     /// Ask [`Session::due`](super::Session::due) again, after a notice or a broadcast has started a timer.
     Schedule,
+    /// A request has succeeded. The worker knows that itself of subscriptions, and of [`Self::Publish`].
+    Accept(Operation),
+    /// See [`Context::refuse`].
+    Refuse(Box<RefusedRequest>),
+    /// The session keeps this many bytes for the client from now on.
+    Keep(usize),
     /// Update a metric.
     Count(Metric),
     /// Keep something for operators.
@@ -147,8 +166,8 @@ pub enum Action {
 /// A channel, and how a client receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// The channel.
-    pub channel: ChannelName,
+    /// The channel, and the rights in it.
+    pub authorization: Authorization<Subscribe>,
     /// The form of its broadcasts.
     pub encoding: Encoding,
     /// Whether each broadcast passes [`Session::filter`](super::Session::filter). If not, the
@@ -168,12 +187,11 @@ pub enum Recover {
     No,
     /// It can resume later, so it receives the position of each publication.
     OptIn,
-    /// It resumes from this position now, and can resume again later.
+    /// It resumes from this position now, and can resume again later. Without the right to the past,
+    /// it begins with a gap.
     From(Position),
     /// It first receives some earlier messages, and can resume later.
     Rewind(Rewind),
-    /// It has a cursor and may not resume, so it begins with a gap.
-    Forbidden,
 }
 
 /// What only a session can count. The texts are labels of metrics.
@@ -183,12 +201,6 @@ pub enum Metric {
     Received(&'static str),
     /// The client sent something that is no command.
     Malformed,
-    /// A signature or a token was refused, for this reason.
-    AuthFailed(&'static str),
-    /// The client exceeded a limit.
-    Limited(Limiter),
-    /// The session refused a subscription.
-    SubscriptionRefused(Outcome),
 }
 
 impl Context<'_> {
@@ -258,6 +270,34 @@ impl Context<'_> {
         self.act(Action::Count(metric));
     }
 
+    /// The client for a decision about access, before its credentials are added.
+    pub fn caller<'c>(&'c self, principal: Principal<'c>) -> Caller<'c> {
+        Caller::new(self.connection.app(), self.namespaces, principal)
+    }
+
+    /// Reserves bytes that the client has chosen, and that the session keeps. `false`: there is no room.
+    pub fn reserve(&mut self, bytes: usize) -> bool {
+        let (kept, ledger) = self.kept;
+        let payer = || Payer(self.connection.app().id.clone(), Party::Clients);
+        let has_room =
+            bytes == 0 || kept + bytes <= KEPT_BYTES_MAX && ledger.has_room(&payer(), bytes);
+        if has_room {
+            self.set_kept(kept + bytes);
+        }
+        has_room
+    }
+
+    /// Returns bytes that were reserved.
+    pub fn release(&mut self, bytes: usize) {
+        self.set_kept(self.kept.0 - bytes);
+    }
+
+    fn set_kept(&mut self, bytes: usize) {
+        if std::mem::replace(&mut self.kept.0, bytes) != bytes {
+            self.act(Action::Keep(bytes));
+        }
+    }
+
     /// The rules of a channel in the client's app.
     pub fn rules(&self, channel: &ChannelName) -> ChannelRules<'_> {
         self.namespaces.rules(&self.connection.key(channel.clone()))
@@ -319,10 +359,18 @@ impl Activity {
 }
 
 impl Subscription {
+    /// The position from which the client resumes, if it may. Otherwise neither the window nor the owner
+    /// sees it.
+    pub(crate) fn cursor(&self) -> Option<Position> {
+        self.recover
+            .cursor()
+            .filter(|_| self.authorization.rights().past.is_ok())
+    }
+
     /// A subscription without filter, position and request.
-    pub fn new(channel: ChannelName, encoding: Encoding) -> Self {
+    pub fn new(authorization: Authorization<Subscribe>, encoding: Encoding) -> Self {
         Self {
-            channel,
+            authorization,
             encoding,
             is_filtered: false,
             recover: Recover::No,
@@ -336,7 +384,7 @@ impl Recover {
     pub fn cursor(self) -> Option<Position> {
         match self {
             Self::From(cursor) => Some(cursor),
-            Self::No | Self::OptIn | Self::Rewind(_) | Self::Forbidden => None,
+            Self::No | Self::OptIn | Self::Rewind(_) => None,
         }
     }
 }

@@ -13,6 +13,7 @@ use proto::time::Timestamp;
 use super::{Action, Context, Frame, Session, Subscriptions};
 use crate::connection::{Connection, Limits};
 use crate::output::Output;
+use crate::work::{Ledger, Resource};
 
 pub(super) struct Harness {
     pub(super) session: Box<dyn Session>,
@@ -20,6 +21,8 @@ pub(super) struct Harness {
     pub(super) output: Output,
     pub(super) subscriptions: Channels,
     pub(super) now: Timestamp,
+    pub(super) namespaces: Namespaces,
+    kept: usize,
 }
 
 /// This number of channels. If there are any, `x` is among them.
@@ -55,6 +58,8 @@ impl Harness {
             connection: Connection::new(id, Arc::new(app), &Limits::default(), now),
             output: Output::new(false, now),
             subscriptions: Channels(0),
+            namespaces: Namespaces::default(),
+            kept: 0,
             now,
         };
         let response = harness.call(|session, context| session.open(context));
@@ -72,7 +77,10 @@ impl Harness {
             limits: &Limits::default(),
             subscriptions: &self.subscriptions,
             activity_timeout: Duration::from_secs(120),
-            namespaces: &Namespaces::default(),
+            namespaces: &self.namespaces,
+            has_held_input: false,
+            may_call_proxy: true,
+            kept: (self.kept, &Ledger::new(Resource::Kept, usize::MAX)),
             output: &mut self.output,
             socket: &mut io::sink(),
             deflater: None,
@@ -80,6 +88,7 @@ impl Harness {
             writes: Default::default(),
         };
         act(&mut *self.session, &mut context);
+        self.kept = context.kept.0;
         response
             .actions
             .retain(|action| !matches!(action, Action::Note(_)));

@@ -24,8 +24,10 @@ use super::{
     Action, Activity, Close, CloseReason, Context, Encoded, Encoder, Encoding, Farewell, Frame,
     Notice, Opaque, Profile, RequestId, Session, Subscription,
 };
+use crate::access::{Caller, Principal, Proof};
 use crate::broadcast::Broadcast;
 use crate::websocket::binary_frame;
+use crate::work::Work;
 
 /// The route has no key: the shell chooses the app.
 pub const ROUTE: &str = "/lines";
@@ -157,6 +159,7 @@ impl LinesSession {
             Some(("AUTH", token)) => Action::Lookup {
                 question: Opaque::new(Token(token.into())),
                 request,
+                work: Work::default(),
             },
             Some(("SUB", _)) if self.expires_at.is_none() => return Err("no token"),
             Some(("SUB", name)) => {
@@ -166,9 +169,15 @@ impl LinesSession {
                 } else if context.rules(&channel).has_roster() || context.is_subscribed(&channel) {
                     return Err("not available");
                 }
+                // The token stands for the backend's consent to every channel.
+                let caller = Caller {
+                    proof: Proof::Approval,
+                    ..context.caller(Principal::Client)
+                };
+                let authorization = caller.require(&channel).map_err(|_| "not available")?;
                 Action::Subscribe(Subscription {
                     request,
-                    ..Subscription::new(channel, LINE)
+                    ..Subscription::new(authorization, LINE)
                 })
             }
             Some(("UNSUB", name)) => {

@@ -1,7 +1,6 @@
 //! What only a session knows, for the record and the traces that operators read.
 
 use proto::channel::ChannelName;
-use proto::console::{Event, Operation};
 
 use super::{Action, Context};
 
@@ -13,8 +12,8 @@ pub enum Note {
     User(String),
     /// The name and the version of its library.
     Library(String),
-    /// The client gets an error. The worker adds who the client is.
-    Refusal(Box<Event>),
+    /// The client has sent something that is no request, and gets this message.
+    Malformed(String),
     /// The next unsubscribe of this channel is the server's decision, for this reason.
     Revocation(ChannelName, &'static str),
 }
@@ -28,19 +27,5 @@ impl Context<'_> {
     /// Notes what the client says about itself.
     pub fn note_library(&mut self, name: &str, version: &str) {
         self.note(Note::Library(format!("{name} {version}")));
-    }
-
-    /// Notes an error for the client. `channel`: the name as the client wrote it.
-    pub fn note_refusal(
-        &mut self,
-        operation: Operation,
-        channel: Option<&str>,
-        reason: &'static str,
-        message: &str,
-    ) {
-        self.note(Note::Refusal(Box::new(Event {
-            channel: channel.map(Into::into),
-            ..Event::refusal(operation, reason, message)
-        })));
     }
 }

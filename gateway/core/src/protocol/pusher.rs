@@ -18,6 +18,7 @@ pub mod member;
 mod message;
 pub mod page;
 mod refusal;
+mod sending;
 mod session;
 mod sign_in;
 mod subscribing;

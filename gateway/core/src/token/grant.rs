@@ -15,6 +15,8 @@ use super::pattern::{Pattern, text_of};
 use super::{Error, PATTERNS_MAX, SKEW_SECS};
 use crate::protocol::centrifuge::Terms;
 
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+
 /// The user and the rights of a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
@@ -26,24 +28,44 @@ pub struct Grant {
     pub valid_for: Duration,
     /// The further claims of a Centrifuge token. `None` for other tokens.
     pub terms: Option<Box<Terms>>,
+    /// Whether an issuer has signed it, and not the app.
+    pub is_of_issuer: bool,
+    /// Whether it names a user whose id is not valid.
+    pub has_invalid_user: bool,
     subscribe: Vec<Pattern>,
     publish: Vec<Pattern>,
     client_events: Vec<Pattern>,
 }
 
 impl Grant {
+    /// What operators learn about a token [with an invalid user](Self::has_invalid_user).
+    pub const INVALID_USER: &str = "the token is accepted without its user, so the backend cannot disconnect or reach its clients; the id of a user has at most 128 bytes, and no control characters";
+
+    /// What its author has probably not meant, although the token is valid.
+    pub fn warnings(&self) -> impl Iterator<Item = &'static str> {
+        let lasts_for_ever = self.exp != u64::MAX && self.valid_for > CENTURY;
+        let expiry =
+            "the token is valid for more than 100 years; exp is in seconds, not in milliseconds";
+        [
+            self.has_invalid_user.then_some(Self::INVALID_USER),
+            lasts_for_ever.then_some(expiry),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
     /// Whether the token may subscribe to a channel, and read its history.
-    pub fn may_subscribe(&self, channel: &ChannelName) -> bool {
+    pub(crate) fn may_subscribe(&self, channel: &ChannelName) -> bool {
         self.subscribe.iter().any(|pattern| pattern.covers(channel))
     }
 
     /// Whether the token may publish to a channel by HTTP.
-    pub fn may_publish(&self, channel: &ChannelName) -> bool {
+    pub(crate) fn may_publish(&self, channel: &ChannelName) -> bool {
         self.publish.iter().any(|pattern| pattern.covers(channel))
     }
 
     /// Whether a client may send events in a channel that the token has opened.
-    pub fn may_send_events(&self, channel: &ChannelName) -> bool {
+    pub(crate) fn may_send_events(&self, channel: &ChannelName) -> bool {
         let mut patterns = self.client_events.iter();
         patterns.any(|pattern| pattern.covers(channel))
     }
@@ -109,6 +131,7 @@ impl Grant {
                 .collect()
         };
         let mut grant = Self {
+            is_of_issuer: true,
             subscribe: patterns(&issuer.subscribe),
             publish: patterns(&issuer.publish),
             client_events: patterns(&issuer.client_events),
@@ -131,6 +154,8 @@ impl Grant {
             exp: terms.expire_at.filter(|at| *at > 0).unwrap_or(u64::MAX),
             valid_for: terms.valid_for(now).unwrap_or(Duration::MAX),
             terms: Some(Box::new(terms)),
+            is_of_issuer: false,
+            has_invalid_user: false,
             subscribe: Vec::new(),
             publish: Vec::new(),
             client_events: Vec::new(),
@@ -152,6 +177,9 @@ impl Grant {
         if begins_at > now.secs() + SKEW_SECS {
             return Err(Error::Malformed("is not valid yet"));
         }
+        let has_invalid_user = user
+            .as_ref()
+            .is_some_and(|id| !id.is_empty() && ChannelName::of_user(id).is_err());
         let user = user.filter(|id| ChannelName::of_user(id).is_ok());
         Ok(Self {
             user: user.map(|id| User {
@@ -161,6 +189,8 @@ impl Grant {
             exp,
             valid_for: UnixTime(exp.saturating_mul(1_000_000)).since(now),
             terms: None,
+            is_of_issuer: false,
+            has_invalid_user,
             subscribe: Vec::new(),
             publish: Vec::new(),
             client_events: Vec::new(),

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use proto::app::App;
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
-use proto::namespace::{ClientHistory, Namespaces};
+use proto::namespace::Namespaces;
+use proto::outcome::Operation;
 use proto::position::{Gap, Position};
 use proto::presence::User;
 use proto::rules::{ChannelRules, Source};
@@ -109,7 +110,7 @@ impl Channels {
         member: Option<&User>,
     ) -> Option<(ChannelKey, Subscribed)> {
         let &Subscription {
-            ref channel,
+            ref authorization,
             encoding,
             is_filtered,
             recover,
@@ -117,15 +118,22 @@ impl Channels {
         } = subscription;
         let client = clients.get_mut(index)?;
         let open = client.open()?;
-        let key = open.connection.key(channel.clone());
+        let (key, channel) = (authorization.key().clone(), authorization.channel());
+        assert_eq!(
+            key.app,
+            open.connection.app().id,
+            "an authorisation holds in one app"
+        );
         let past = match recover {
+            Recover::From(_) | Recover::Rewind(_) if authorization.rights().past.is_err() => {
+                Past::Forbidden
+            }
             Recover::Rewind(_) => Past::Awaited(self.beginnings.number(), member.cloned()),
-            Recover::From(_) if self.cursor(&key, recover).is_none() => Past::Forbidden,
-            Recover::Forbidden => Past::Forbidden,
+
             Recover::No | Recover::OptIn | Recover::From(_) => Past::ByCursor,
         };
         let wish = SubscribeOptions {
-            cursor: self.cursor(&key, recover),
+            cursor: subscription.cursor(),
             positions: recover != Recover::No,
             enters: member.is_some() || matches!(past, Past::Awaited(..)),
             watches: false,
@@ -148,7 +156,7 @@ impl Channels {
             // No client can resume the channel of a user.
             let is_plain = recover == Recover::No && !rules.is_of_user();
             let becomes_plain = is_plain && !std::mem::replace(&mut client.is_plain, true);
-            clients.count(Count::Subscribed(key.app.clone()));
+            clients.count(Count::Subscribed);
             if becomes_plain {
                 clients.count(Count::Plain);
             }
@@ -164,12 +172,6 @@ impl Channels {
                 .insert(index, channel, Beginning { request, past });
         }
         Some((key, subscribed))
-    }
-
-    /// The cursor of a client, if it may resume. Otherwise neither the window nor the owner sees it.
-    pub(super) fn cursor(&self, key: &ChannelKey, recover: Recover) -> Option<Position> {
-        let cursor = recover.cursor();
-        cursor.filter(|_| self.rules(key).client_history == ClientHistory::All)
     }
 
     /// Enters a subscription into the hub. The edge follows a channel from the first one on.
@@ -224,7 +226,12 @@ impl Channels {
         self.observe_stop(clients, index, key, Some(code));
         let unfollowed = self.hub.unsubscribe(index, key);
         self.unfollow(unfollowed);
-        clients.count(Count::SubscriptionRefused(key.app.clone(), code.into()));
+        let operation = if key.channel.user().is_some() {
+            Operation::SignIn
+        } else {
+            Operation::Subscribe
+        };
+        clients.conclude(index, operation, code.into());
         let channel = &key.channel;
         let request = self.beginnings.take(index, channel).request;
         clients.notify(

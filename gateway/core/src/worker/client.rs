@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::time::Timestamp;
 
 use super::GuardedSession;
-use super::held::Held;
+use super::account::Account;
 use crate::connection::Connection;
 use crate::output::Output;
 use crate::protocol::{Activity, Progress, Transport};
@@ -49,10 +49,9 @@ pub(super) struct OpenClient {
     pub(super) connection: Connection,
     pub(super) session: GuardedSession,
     pub(super) progress: Progress,
-    /// Input that waits for the session.
-    pub(super) held: Option<Box<Held>>,
-    /// Since when a subscription may have waited for its acknowledgement. Only for WebSockets: a
-    /// stream waits without a limit.
+    pub(super) account: Option<Box<Account>>,
+
+    /// Since when a subscription may have waited for its acknowledgement.
     pub(super) pending_since: Option<Timestamp>,
 }
 
@@ -117,7 +116,8 @@ impl OpenClient {
             connection,
             session,
             progress: Progress::Idle,
-            held: None,
+            account: None,
+
             pending_since: None,
         }
     }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::ConnectionId;
+use proto::outcome::{Operation, Outcome};
 use proto::position::Position;
 use proto::presence::User;
 use proto::time::Timestamp;
@@ -24,10 +25,12 @@ use crate::budget::Budget;
 use crate::connection::Connection;
 use crate::hub::Hub;
 use crate::output::Output;
-use crate::protocol::{Action, Encoded, Encoding, Farewell, Subscription, Transport};
+use crate::protocol::{Action, Encoded, Encoding, Farewell, Profile, Subscription, Transport};
 use crate::websocket::{Deflater, Inflater};
+use crate::work::{Ledger, OUTBOX_SHARE, Resource};
 use crate::workers::{ConnectionIndex, WORKERS_MAX, WorkerId};
 
+mod accounting;
 mod apps;
 mod closing;
 mod observing;
@@ -55,6 +58,8 @@ pub(super) struct Clients<S> {
     pub(super) observer: Observer,
     pub(super) inflater: Inflater,
     deflater: Deflater,
+    /// What the clients make this worker keep.
+    kept: Ledger,
     /// By [`ConnectionIndex`].
     table: Slab<Client<S>>,
     /// The id of the latest connection. Numbers are unique among the workers of the gateway.
@@ -74,6 +79,7 @@ pub(super) enum Task {
     Subscribe(Subscription),
     Join(Subscription, User),
     Enter(ChannelName, User),
+    Identify(ChannelName),
     Unsubscribe(ChannelName),
     Watch(Watchlist),
     /// The session waits no longer, and the client has sent more.
@@ -118,6 +124,7 @@ impl<S: io::Write> Clients<S> {
             observer: Observer::default(),
             inflater: Inflater::default(),
             deflater: Deflater::default(),
+            kept: Ledger::new(Resource::Kept, config.budget_bytes / OUTBOX_SHARE),
             table: Slab::new(),
             last_id: ConnectionId {
                 gateway: ConnectionId::gateway_half(&config.gateway),
@@ -148,7 +155,11 @@ impl<S: io::Write> Clients<S> {
         let output = Output::new(has_chunks, now);
         let index = match client {
             NewClient::Admitted(app, session) => {
-                let transport = session.profile().transport;
+                let Profile {
+                    transport,
+                    has_handshake,
+                    ..
+                } = session.profile();
                 self.count(Count::Connected(app.id.clone(), transport));
                 self.last_id.number += WORKERS_MAX as u64;
                 let connection = Connection::new(self.last_id, app, &self.config.limits, now);
@@ -156,6 +167,9 @@ impl<S: io::Write> Clients<S> {
                 let client = Client::new(socket, transport, compresses, output, stage);
                 let index = self.insert(hub, client, head);
                 self.observe_open(index, remote);
+                if !has_handshake {
+                    self.conclude(index, Operation::Connect, Outcome::ACCEPTED);
+                }
                 self.call(hub, index, |session, context| session.open(context));
                 index
             }
@@ -298,10 +312,7 @@ impl<S: io::Write> Clients<S> {
     /// A subscription of this client may wait for its acknowledgement from now on.
     pub(super) fn set_pending(&mut self, index: ConnectionIndex) {
         let now = self.now;
-        let websocket = self
-            .get_mut(index)
-            .filter(|client| client.websocket.is_some());
-        if let Some(open) = websocket.and_then(Client::open_mut) {
+        if let Some(open) = self.open_mut(index) {
             open.pending_since = Some(now);
             self.queue(index, Task::Schedule);
         }
@@ -319,6 +330,10 @@ impl<S: io::Write> Clients<S> {
     ) -> bool {
         let mut latest = self.tasks.iter().rev().take_while(|(of, _)| *of == index);
         latest.any(|(_, task)| matches!(task, Task::Unsubscribe(ended) if ended == channel))
+    }
+
+    pub(super) fn has_tasks(&self) -> bool {
+        !self.tasks.is_empty()
     }
 
     pub(super) fn next_task(&mut self) -> Option<(ConnectionIndex, Task)> {

@@ -21,7 +21,7 @@ use crate::fanout::Slice;
 use crate::hub::Recipient;
 use crate::outbox::Outbox;
 use crate::output::{Sent, Write};
-use crate::protocol::{Close, CloseReason, Encoded, Notice, Progress};
+use crate::protocol::{Encoded, Notice, Progress};
 use crate::workers::ConnectionIndex;
 
 /// The parts that a delivery changes.
@@ -127,11 +127,9 @@ impl<S: io::Write> Delivery<'_, S> {
             let Stage::Open(open) = &mut client.stage else {
                 return;
             };
-            if broadcast.is_disconnect() {
-                let message = "all connections of this user have been ended";
-                return self
-                    .clients
-                    .close(index, &Close::new(CloseReason::Terminated, message));
+            if let Some(reason) = broadcast.ends_user() {
+                self.end_user(recipient, broadcast, reason);
+                continue;
             }
             if cause.postpones(broadcast, &client.output.outbox, room)
                 && view.encoding.encoder().is_replayable
@@ -198,7 +196,7 @@ impl<S: io::Write> Delivery<'_, S> {
 
     /// Returns what the session has delivered, the bytes that compression has saved, and whether the
     /// session has ended the subscription.
-    fn filter(
+    pub(super) fn filter(
         &mut self,
         index: ConnectionIndex,
         broadcast: &Broadcast,
@@ -280,10 +278,15 @@ impl<S: io::Write> Delivery<'_, S> {
         counts.fell_behind += 1;
         counts.left_out += rest.len() as u64;
         // Changes of the member list that are on their way will not be among the missed publications.
+        // The end of a user must not wait for room.
         let queued = rest.iter().chain(self.channels.fanout.waiting(channel));
-        let changes = queued.filter(|broadcast| broadcast.changes_members());
+        let changes = queued
+            .filter(|broadcast| broadcast.changes_members() || broadcast.ends_user().is_some());
         for broadcast in changes.cloned().collect::<Vec<_>>() {
-            self.forward(recipient, &broadcast);
+            match broadcast.ends_user() {
+                Some(reason) => self.end_user(recipient, &broadcast, reason),
+                None => self.forward(recipient, &broadcast),
+            }
         }
     }
 

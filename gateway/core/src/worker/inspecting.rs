@@ -8,6 +8,7 @@ use proto::channel::{ChannelKey, ChannelKind, is_session_channel};
 use proto::console::{Connection, Event, Kind, Operation, Subject, Subscription};
 use proto::error::ErrorCode;
 use proto::id::AppId;
+use proto::outcome::Outcome;
 use proto::position::Position;
 
 use super::channels::Channels;
@@ -21,6 +22,11 @@ const CHANNELS_MAX: usize = 64;
 /// Most subscriptions that are listed if a single connection is asked for.
 const CHANNELS_OF_ONE_MAX: usize = 10_000;
 
+/// From this many subscriptions on, a connection is among the largest.
+const MANY_CHANNELS: usize = 10;
+/// The subscriptions that are listed of such a connection, as examples.
+const CHANNELS_OF_LARGE: usize = 3;
+
 /// The connections that an operator asks for.
 #[derive(Debug, Clone)]
 pub enum Selection {
@@ -28,6 +34,8 @@ pub enum Selection {
     Of(Subject, Option<ChannelKey>),
     /// Those that lag, in one app or in all.
     Lagging(Option<AppId>),
+    /// Those with many subscriptions, in one app or in all.
+    Largest(Option<AppId>),
 }
 
 impl<S: io::Write> Worker<S> {
@@ -59,7 +67,13 @@ impl<S: io::Write> Worker<S> {
             Selection::Lagging(of) if is_lagging && of.iter().all(|of| of == app) => {
                 (None, CHANNELS_MAX)
             }
-            Selection::Lagging(_) => return None,
+            Selection::Largest(of)
+                if channels.hub.subscriptions_of(index) >= MANY_CHANNELS
+                    && of.iter().all(|of| of == app) =>
+            {
+                (None, CHANNELS_OF_LARGE)
+            }
+            Selection::Lagging(_) | Selection::Largest(_) => return None,
         };
         let mut selected = channels.progress(index, clients.waiting_frames(index), only);
         // No client resumes the channel of its user.
@@ -102,6 +116,9 @@ impl Channels {
         key: &ChannelKey,
         position: Option<Position>,
     ) {
+        if key.channel.user().is_none() {
+            clients.conclude(index, Operation::Subscribe, Outcome::ACCEPTED);
+        }
         // An acknowledgement can bring messages.
         clients.observer.before_input = None;
         let withholds = clients.withholds(index, key);

@@ -10,7 +10,7 @@ use proto::error::ErrorCode;
 use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::message::Read;
 use proto::namespace::Namespaces;
-use proto::outcome::Outcome;
+use proto::outcome::{Operation, Outcome};
 use proto::position::GapReason;
 use proto::shard::{Fence, ShardId};
 use proto::time::{Timestamp, UnixTime};
@@ -24,6 +24,7 @@ use crate::output::Sent;
 use crate::protocol::{Farewell, Opaque, RequestId, Transport};
 use crate::step::Step;
 use crate::uplink::Order;
+use crate::work::Work;
 use crate::workers::{ConnectionIndex, WorkerId};
 
 /// The configuration of a worker.
@@ -97,6 +98,10 @@ pub enum Effect {
     /// Call [`Worker::writable`](super::Worker::writable) as soon as the socket of this client
     /// takes data again.
     AwaitRoom(ConnectionIndex),
+    /// Stop reading the socket of this client, but notice its end.
+    Pause(ConnectionIndex),
+    /// Read it again.
+    Resume(ConnectionIndex),
     /// Send an order for a client. The driver sets `accepted_at`. If the edge has no
     /// room, it returns [`Input::NotPublished`].
     Publish(Publisher, Order),
@@ -120,7 +125,10 @@ pub enum Effect {
 pub struct Lookup {
     /// What the shell should find.
     pub question: Opaque,
-    pub(super) index: ConnectionIndex,
+    /// What it costs. The driver cancels a read when its connection ends.
+    pub work: Work,
+    /// The client.
+    pub index: ConnectionIndex,
     pub(super) connection: ConnectionId,
     pub(super) request: Option<RequestId>,
 }
@@ -170,10 +178,10 @@ pub enum Count {
     },
     /// A client has its first subscription that it cannot resume.
     Plain,
-    /// A client of this app subscribed to a channel.
-    Subscribed(AppId),
-    /// A subscription of a client of this app was refused.
-    SubscriptionRefused(AppId, Outcome),
+    /// A client subscribed to a channel.
+    Subscribed,
+    /// A request of a client of this app has ended.
+    Concluded(AppId, Transport, Operation, Outcome),
     /// Clients ended this many subscriptions.
     Unsubscribed(usize),
     /// This many subscriptions ended with their connection.

@@ -66,9 +66,10 @@ impl Presence {
             Some((key, _)) => key,
         };
         clients.set_pending(index);
-        if !matches!(subscription.recover, Recover::Rewind(_)) {
-            let cursor = channels.cursor(&key, subscription.recover);
-            self.enter(clients, channels, index, &key, user, cursor);
+        if !matches!(subscription.recover, Recover::Rewind(_))
+            || subscription.authorization.rights().past.is_err()
+        {
+            self.enter(clients, channels, index, &key, user, subscription.cursor());
         }
     }
 

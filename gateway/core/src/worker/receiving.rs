@@ -2,12 +2,17 @@
 
 use std::io;
 
+use bytes::Bytes;
+use proto::error::ErrorCode;
+use proto::outcome::Operation;
+
 use super::Count;
-use super::clients::{CLIENT_CLOSED, Clients};
+use super::account::{Account, HeldInput};
+use super::clients::{CLIENT_CLOSED, Clients, Task};
 use crate::connection::Excess;
 use crate::hub::Hub;
 use crate::limits::Limiter;
-use crate::protocol::{Close, CloseReason, Frame, Notice};
+use crate::protocol::{Close, CloseReason, Frame, Notice, RefusedRequest};
 use crate::websocket::{Compressed, Event, Inflated, Message};
 use crate::workers::ConnectionIndex;
 
@@ -40,8 +45,19 @@ impl<S: io::Write> Reader<'_, S> {
         (messages, result.err())
     }
 
-    /// The message in an event, if it is for the session.
+    /// The message in an event, if it is for the session now.
     pub(super) fn accept(&mut self, event: Event) -> Option<Message> {
+        match event {
+            Event::Compressed(message) if self.has_held() || self.must_wait() => {
+                self.clients
+                    .hold(self.index, HeldInput::Compressed(message));
+                None
+            }
+            event => self.unpack(event),
+        }
+    }
+
+    fn unpack(&mut self, event: Event) -> Option<Message> {
         let message = match event {
             Event::Message(message) => message,
             Event::Compressed(message) => self.inflate(message)?,
@@ -79,36 +95,84 @@ impl<S: io::Write> Reader<'_, S> {
         Some(message)
     }
 
-    /// Passes the first command of a frame to the session, and returns the rest. While the session
-    /// waits, the frame is held.
+    /// Passes the first command of a frame to the session, and returns the rest. A frame that has to wait
+    /// is held.
     pub(super) fn command<'f>(&mut self, frame: Frame<'f>) -> Option<Frame<'f>> {
-        let open = self.clients.open_mut(self.index)?;
-        if open.held.is_none() && !open.session.is_waiting() {
+        if !self.has_held() && !self.must_wait() {
             return self.pass(frame);
         }
-        self.clients.hold(self.index, frame);
+        let message = match frame {
+            Frame::Text(text) => Message::Text(text.into()),
+            Frame::Binary(bytes) => Message::Binary(Bytes::copy_from_slice(bytes)),
+        };
+        self.clients.hold(self.index, HeldInput::Plain(message, 0));
         None
     }
 
     /// Passes the next held command to the session.
     pub(super) fn held_command(&mut self) -> Option<()> {
-        let open = self.clients.open_mut(self.index)?;
-        let held = open.held.as_mut()?;
-        held.has_task = false;
-        if open.session.is_waiting() {
+        if self.must_wait() {
+            self.clients.account(self.index)?.has_task = false;
             return None;
         }
-        let Some(first) = held.pop() else {
-            open.held = None;
-            return None;
+        let account = self.clients.account(self.index)?;
+        let is_delayed = account.delayed_until.is_some();
+        let (since, first) = account.pop().unzip();
+        let rest = match first {
+            Some(HeldInput::Compressed(message)) => self
+                .unpack(Event::Compressed(message))
+                .map(|message| (message, 0)),
+            Some(HeldInput::Plain(message, handled)) => {
+                if is_delayed {
+                    self.clients.count(Count::Limited(Limiter::Messages));
+                }
+                let rest = self
+                    .pass(message.frame().after(handled))
+                    .map(|rest| rest.bytes().len());
+                rest.map(|rest| message.bytes() - rest)
+                    .map(|handled| (message, handled))
+            }
+            None => None,
         };
-        let rest = self.pass(first.frame()).map(|rest| rest.bytes().len());
-        if let Some(rest) = rest {
-            let held = self.clients.open_mut(self.index)?.held.as_mut()?;
-            held.put_back(first, rest);
+        let account = self.clients.account(self.index)?;
+        account.has_task = false;
+        match rest.zip(since) {
+            Some(((message, handled), since)) => {
+                account.push_front(since, HeldInput::Plain(message, handled))
+            }
+            None if !account.has_held() => account.delayed_until = None,
+            None => {}
         }
-        self.clients.continue_held(self.index);
+        self.clients.review_account(self.index);
         Some(())
+    }
+
+    fn has_held(&mut self) -> bool {
+        let account = self
+            .clients
+            .open_mut(self.index)
+            .and_then(|open| open.account.as_deref());
+        account.is_some_and(Account::has_held)
+    }
+
+    /// Whether the next command waits: for the session, for earlier work, or for the message rate.
+    fn must_wait(&mut self) -> bool {
+        if self.clients.must_wait(self.index) {
+            return true;
+        }
+        let (now, rate) = (self.clients.now, self.clients.config.limits.messages);
+        let open = self
+            .clients
+            .open_mut(self.index)
+            .filter(|open| open.session.profile().delays_commands);
+        let delay = open.and_then(|open| open.connection.delay(rate, now));
+        if let Some(delay) = delay
+            && let Some(account) = self.clients.account(self.index)
+        {
+            account.delayed_until = Some(now + delay);
+            self.clients.queue(self.index, Task::Schedule);
+        }
+        delay.is_some()
     }
 
     /// Above the message rate, the whole frame is ignored.
@@ -132,6 +196,12 @@ impl<S: io::Write> Reader<'_, S> {
         let message = || format!("too many messages: {} per second are allowed", rate.per_s);
         match excess {
             Excess::First => {
+                let refused = RefusedRequest::new(
+                    Operation::Request,
+                    ErrorCode::RateLimited.into(),
+                    message(),
+                );
+                self.clients.refuse(self.index, refused);
                 self.clients
                     .notify(self.hub, self.index, Notice::RateLimited(message()))
             }

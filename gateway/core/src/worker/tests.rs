@@ -11,11 +11,13 @@ use proto::publication::{Body, Publication};
 use proto::shard::{Fence, ShardId};
 
 use super::*;
+use crate::access::{Authorization, Caller, Principal, Proof, Subscribe};
 use crate::connection;
 use crate::protocol::{Frame, Session, pusher, sse};
 use crate::step::Resumption;
 use crate::workers::Workers;
 
+mod accounts;
 mod compression;
 mod crowd;
 mod event_streams;
@@ -23,6 +25,7 @@ mod evidence;
 mod moving;
 mod panics;
 mod readers;
+mod users;
 
 pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
 
@@ -77,6 +80,10 @@ impl Bench {
     }
 
     fn with_presence(slow: Slow, presence: Presence) -> Self {
+        Self::with_budget(slow, presence, 100_000)
+    }
+
+    fn with_budget(slow: Slow, presence: Presence, budget_bytes: usize) -> Self {
         let namespace = Namespace {
             pattern: "*".into(),
             app: None,
@@ -96,7 +103,7 @@ impl Bench {
             limits: connection::Limits::default(),
             outbox_bytes_max: 2_000,
             outbox_age_max: Duration::from_secs(20),
-            budget_bytes: 100_000,
+            budget_bytes,
             namespaces: Namespaces::new(vec![namespace]),
         };
         Self {
@@ -140,10 +147,10 @@ impl Bench {
     /// Opens an event stream of the channel.
     fn open_stream(&mut self, app: App, valid_for: Option<Duration>) -> (ConnectionIndex, Socket) {
         let request = sse::Request {
-            channels: vec![key().channel],
+            channels: vec![allowed("room")],
             cursor: vec![None],
             rewind: None,
-            forbidden: Vec::new(),
+
             user: None,
             envelope: false,
             valid_for,
@@ -168,25 +175,48 @@ impl Bench {
         self.send(client, Frame::Text(&text));
     }
 
-    /// The edge follows all channels that the worker asks for.
+    /// The edge follows all channels that the worker asks for, and admits all members.
     pub(crate) fn attach_all(&mut self, now: Timestamp) {
         while let Some(input) = self.worker.next_for_edge() {
-            if let edge::Input::Follow {
-                worker,
-                follow,
-                key,
-                ..
-            } = input
-            {
-                let step = Step::Attached {
+            let (key, step) = match input {
+                edge::Input::Follow {
                     worker,
                     follow,
-                    position: at(0),
-                    kept: None,
-                };
-                self.worker
-                    .handle(now, Input::Step(key, step), &mut self.effects);
-            }
+                    key,
+                    ..
+                } => (
+                    key,
+                    Step::Attached {
+                        worker,
+                        follow,
+                        position: at(0),
+                        kept: None,
+                    },
+                ),
+                edge::Input::Enter {
+                    place, key, member, ..
+                } => {
+                    let (connection, users) = (
+                        member.connection,
+                        Arc::new([member.user].into_iter().collect()),
+                    );
+                    (
+                        key,
+                        Step::Welcome {
+                            place,
+                            connection,
+                            position: at(0),
+                            users,
+                            count: None,
+                            kept: None,
+                            missed: None,
+                        },
+                    )
+                }
+                _ => continue,
+            };
+            self.worker
+                .handle(now, Input::Step(key, step), &mut self.effects);
         }
         self.run();
     }
@@ -251,6 +281,16 @@ impl Bench {
 
 pub(crate) fn app() -> App {
     App::new("a".parse().unwrap(), "key", "secret")
+}
+
+/// The right of a client whose backend has agreed.
+pub(crate) fn allowed(channel: &str) -> Authorization<Subscribe> {
+    let (app, namespaces) = (app(), Namespaces::default());
+    let caller = Caller {
+        proof: Proof::Approval,
+        ..Caller::new(&app, &namespaces, Principal::Client)
+    };
+    caller.require(&channel.parse().unwrap()).unwrap()
 }
 
 pub(crate) fn key() -> ChannelKey {

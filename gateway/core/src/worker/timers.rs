@@ -4,12 +4,13 @@
 use std::io;
 use std::time::Duration;
 
+use proto::outcome::{Operation, Outcome};
 use proto::time::Timestamp;
 
 use super::client::Stage;
 use super::clients::Clients;
 use crate::hub::Hub;
-use crate::protocol::{Close, CloseReason};
+use crate::protocol::{Close, CloseReason, Transport};
 use crate::wheel::{Second, Wheel};
 use crate::workers::ConnectionIndex;
 
@@ -73,11 +74,16 @@ impl Timers {
             Stage::Closing { since } => Some(until(*since, CLOSE_PATIENCE)),
             Stage::Open(open) => {
                 let is_waiting = !client.output.is_held() && !client.output.outbox.is_empty();
+                let goes_on_at = open
+                    .account
+                    .as_ref()
+                    .and_then(|account| account.due(clients.now));
                 let timers = [
                     client.session_due(clients.config.activity_timeout, clients.now),
                     open.pending_since
                         .map(|since| until(since, PENDING_PATIENCE)),
                     is_waiting.then_some(SLOW_CHECK),
+                    goes_on_at.map(|at| at.since(clients.now)),
                 ];
                 timers.into_iter().flatten().min()
             }
@@ -132,11 +138,21 @@ fn check<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: ConnectionInd
             return clients.cut_off(hub, index, message);
         }
     }
+    // A client whose input waits is not silent.
+    if let Some(open) = clients.open_mut(index)
+        && open
+            .account
+            .as_ref()
+            .is_some_and(|account| account.has_held())
+    {
+        open.connection.heard(now);
+    }
     clients.call(hub, index, |session, context| session.tick(context));
     check_pending(clients, hub, index);
 }
 
-/// Disconnects a client whose subscription has waited too long.
+/// Disconnects a WebSocket whose subscription has waited too long. A stream goes on waiting, and has a
+/// failed outcome each time.
 fn check_pending<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: ConnectionIndex) {
     let now = clients.now;
     let Some(open) = clients.open_mut(index) else {
@@ -147,6 +163,16 @@ fn check_pending<S: io::Write>(clients: &mut Clients<S>, hub: &Hub, index: Conne
         .pending_since
         .is_some_and(|since| now.since(since) >= PENDING_PATIENCE)
     {
+        open.pending_since = Some(now);
+        let is_stream = open.session.profile().transport == Transport::Stream;
+        clients.conclude(
+            index,
+            Operation::Subscribe,
+            Outcome::of_status(504, CloseReason::Unacknowledged.label()),
+        );
+        if is_stream {
+            return;
+        }
         let seconds = PENDING_PATIENCE.as_secs();
         let message = format!(
             "a subscription was not acknowledged within {seconds} s, because the owner of the channel cannot be reached; connect again"

@@ -33,6 +33,7 @@ impl<S: io::Write> Writer<'_, S> {
                 Write::Blocked => self.blocked(index),
                 Write::Gone => self.clients.lose(index),
             }
+            self.review_account(index);
         }
     }
 
@@ -48,7 +49,19 @@ impl<S: io::Write> Writer<'_, S> {
             Write::Blocked => self.clients.count_waiting(index),
             Write::Gone => self.clients.lose(index),
         }
+        self.review_account(index);
         written == Write::Blocked
+    }
+
+    /// Commands may have waited until an answer was written.
+    fn review_account(&mut self, index: ConnectionIndex) {
+        if self
+            .clients
+            .open_mut(index)
+            .is_some_and(|open| open.account.is_some())
+        {
+            self.clients.review_account(index);
+        }
     }
 
     /// The socket has taken all that can be written.
@@ -135,16 +148,16 @@ mod tests {
     use crate::protocol::sse;
     use crate::step::Step;
     use crate::worker::Input;
-    use crate::worker::tests::{Bench, NOW, app, key};
+    use crate::worker::tests::{Bench, NOW, allowed, app, key};
 
     #[test]
     fn a_stream_does_not_catch_up_while_its_head_is_held() {
         let mut bench = Bench::new(Slow::Gap);
         let request = sse::Request {
-            channels: vec![key().channel, "without-owner".parse().unwrap()],
+            channels: vec![allowed("room"), allowed("without-owner")],
             cursor: vec![None, None],
             rewind: None,
-            forbidden: Vec::new(),
+
             user: None,
             envelope: false,
             valid_for: None,

@@ -1,27 +1,33 @@
 //! The server API: `POST /api/METHOD`, and the older `POST /api`.
 
-use axum::body::Body;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody};
 use axum::extract::{Path, Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use gateway_core::protocol::centrifuge::api::{self, Call, Invalid, Line, Publish};
-use hyper::body::Body as _;
+use bytes::Bytes;
+use gateway_core::protocol::centrifuge::Refusal;
+use gateway_core::protocol::centrifuge::api::{self, Broadcast, Call, Invalid, Line, Message};
 use proto::app::App;
 use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use serde::Serialize;
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
 use sha2::{Digest, Sha256};
 
 use super::codes::error;
 use super::messages::{Error, StreamPosition};
 use super::{Route, check_format, owners};
-use crate::body::read_body;
+use crate::answers::{self, AnswerRoom, AnswerSink};
+use crate::body::{RequestBody, read_body};
 use crate::context::Context;
+use crate::core::access::{Caller, Principal};
+use crate::core::work::Party;
 use crate::problem::{Problem, refused};
 use crate::publishing::check_rate;
 use crate::request::parameter;
@@ -34,10 +40,7 @@ const SLICE_BYTES: usize = 1_024 * 1_024;
 /// The label of publishes, as for Pusher's API.
 const SOURCE: &str = "http";
 
-/// The JSON of a result.
-type Json = Box<RawValue>;
-
-/// The answer to a command, or to one channel of a broadcast.
+/// The answer to one channel of a broadcast, or to a command that has failed.
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Said<T> {
@@ -45,10 +48,18 @@ enum Said<T> {
     Error(Error),
 }
 
-struct Api<'a> {
-    context: &'a Context,
-    app: &'a App,
-    settings: &'a Settings,
+/// What a command has led to.
+enum Performed {
+    /// The JSON of its result.
+    Json(Bytes),
+    /// It is performed while its result is written.
+    Broadcast(Box<Broadcast>),
+}
+
+#[derive(Clone)]
+struct Api {
+    context: Context,
+    app: Arc<App>,
 }
 
 pub(super) async fn handle(
@@ -57,59 +68,86 @@ pub(super) async fn handle(
     request: Request,
 ) -> Response {
     let (head, mut body) = request.into_parts();
-    let answered = async {
-        let (app, settings) = route.app(&context, &head)?;
-        let api = Api {
-            context: &context,
-            app: &app,
-            settings: &settings,
-        };
-        api.answer(route.method.as_deref(), &head, &mut body).await
+    let answered = match route.app(&context, &head) {
+        Ok((app, settings)) => {
+            Api {
+                context: context.clone(),
+                app,
+            }
+            .answer(route.method.as_deref(), &settings, &head, &mut body)
+            .await
+        }
+        Err(problem) => Err(problem),
     };
-    answered
-        .await
-        .unwrap_or_else(|problem| refused(problem, !body.is_end_stream()))
+    answered.unwrap_or_else(|problem| {
+        let app = route.named_app(&context);
+        context.refuse(
+            operation(route.method.as_deref().unwrap_or("publish")),
+            app.as_deref(),
+            Some(&head),
+            &problem,
+        );
+        refused(problem, !body.is_end_stream())
+    })
 }
 
-impl Api<'_> {
+impl Api {
     async fn answer(
-        &self,
+        self,
         method: Option<&str>,
+        settings: &Settings,
         head: &Parts,
         body: &mut Body,
     ) -> Result<Response, Problem> {
-        self.authenticate(head)?;
+        self.authenticate(settings, head)?;
         if head.method != Method::POST {
             return Err(Problem::method_not_allowed("POST"));
         }
-        check_format(self.context)?;
-        self.context.admit_request(self.app)?;
-        let permit = self.context.bodies.permit(&self.app.id);
-        let body = read_body(&head.headers, std::mem::take(body), BODY_BYTES_MAX, permit).await?;
-        let body = std::str::from_utf8(body.text()).map_err(|_| bad("the body is not UTF-8"))?;
-        let wants_status = head
-            .headers
-            .get("x-centrifugo-error-mode")
-            .is_some_and(|mode| mode == "transport");
-        let (status, json) = match method {
-            None => (StatusCode::OK, Box::pin(self.lines(body)).await?),
-            Some("batch") => (StatusCode::OK, Box::pin(self.batch(body)).await?),
-            Some(method) => match self.call(method, body).await {
-                Ok(result) => (StatusCode::OK, text(&Said::Result(result))),
-                Err(Invalid::Method) => return Err(Problem::unknown_route(head.uri.path())),
-                Err(Invalid::Json(why)) => return Err(bad(why)),
-                Err(Invalid::Refused(error))
-                    if wants_status || self.settings.api_errors_as_status =>
-                {
-                    (status(&error), text(&error))
-                }
-                Err(Invalid::Refused(error)) => (StatusCode::OK, text(&Said::<()>::Error(error))),
-            },
+        check_format(&self.context)?;
+        self.context.admit_request(&self.app, Party::Backend)?;
+        let reservation = self
+            .context
+            .bodies
+            .reservation(&self.app.id, Party::Backend);
+        let body = read_body(
+            &head.headers,
+            std::mem::take(body),
+            BODY_BYTES_MAX,
+            reservation,
+        )
+        .await?;
+        let method = match method {
+            None => return Box::pin(self.lines(body)).await,
+            Some("batch") => return Box::pin(self.batch(body)).await,
+            Some(method) => method,
         };
-        Ok((status, [(CONTENT_TYPE, "application/json")], json).into_response())
+        let mode = head.headers.get("x-centrifugo-error-mode");
+        let wants_status =
+            settings.api_errors_as_status || mode.is_some_and(|mode| mode == "transport");
+        let refusal = match self.perform(method, utf8(&body)?, true).await {
+            Ok(Performed::Json(result)) if !answers::is_large(result.len()) => {
+                return Ok(answers::json([br#"{"result":"#, &*result, b"}"].concat()));
+            }
+            Ok(performed) => {
+                return Ok(Box::pin(AnswerSink::respond(async move |mut sink| {
+                    self.write_result("{\"result\":", performed, &mut sink)
+                        .await;
+                    drop(body);
+                    sink
+                }))
+                .await);
+            }
+            Err(Invalid::Method) => return Err(Problem::unknown_route(head.uri.path())),
+            Err(Invalid::Json(why)) => return Err(bad(why)),
+            Err(refusal) => self.error(method, refusal),
+        };
+        Ok(match wants_status {
+            true => (status(&refusal), answers::json(text(&refusal))).into_response(),
+            false => answers::json(text(&Said::<()>::Error(refusal))),
+        })
     }
 
-    fn authenticate(&self, head: &Parts) -> Result<(), Problem> {
+    fn authenticate(&self, settings: &Settings, head: &Parts) -> Result<(), Problem> {
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let in_scheme = header(AUTHORIZATION.as_str())
             .and_then(|value| value.split_once(' '))
@@ -118,7 +156,7 @@ impl Api<'_> {
             .or(in_scheme.map(|(_, key)| key.trim()))
             .map(str::to_owned)
             .or_else(|| parameter(&head.uri, "api_key"));
-        let (reason, code, message) = match (shown, &self.settings.api_key) {
+        let (reason, code, message) = match (shown, &settings.api_key) {
             // Digests, so that the time of the comparison says nothing about the key.
             (Some(shown), Some(key)) if Sha256::digest(&shown) == Sha256::digest(key.expose()) => {
                 return Ok(());
@@ -140,123 +178,198 @@ impl Api<'_> {
             ),
         };
         self.context.metrics.count_auth_failure(reason);
-        self.context
-            .metrics
-            .outcomes
-            .count(Some(&self.app.id), Operation::Publish, code.into());
-        let problem = Problem::new(code, message);
-        self.context.record_request(self.app, None, &problem);
-        Err(problem)
+        Err(Problem::new(code, message))
     }
 
     /// Performs the commands in order, also after an error.
-    async fn batch(&self, body: &str) -> Result<String, Problem> {
-        let mut replies = Vec::new();
-        for (method, request) in
-            api::batch(body).map_err(|invalid| bad(as_error(invalid).message))?
-        {
-            replies.push(match self.call(&method, &request).await {
-                Ok(result) => format!(r#"{{"{method}":{result}}}"#),
-                Err(invalid) => text(&Said::<()>::Error(as_error(invalid))),
-            });
-        }
-        Ok(format!(r#"{{"replies":[{}]}}"#, replies.join(",")))
+    async fn batch(self, body: RequestBody) -> Result<Response, Problem> {
+        let bytes = body.text().len();
+        let read = move || {
+            api::batch(utf8(&body)?)
+                .map(|list| (list, body.into_reservation()))
+                .map_err(|why| bad(error::BAD_REQUEST.because(why).message))
+        };
+        let (list, reservation) = answers::compute(bytes, read).await?;
+        Ok(AnswerSink::respond(async move |mut sink| {
+            sink.push(r#"{"replies":["#);
+            for (at, (method, request)) in api::commands(&list).enumerate() {
+                sink.push(if at == 0 { "" } else { "," });
+                self.write_command(&method, request, ["{", &method], &mut sink)
+                    .await;
+            }
+            sink.push("]}");
+            drop(reservation);
+            sink
+        })
+        .await)
     }
 
     /// The commands of older clients: one in each line, and an answer for each.
-    async fn lines(&self, body: &str) -> Result<String, Problem> {
-        #[derive(Serialize)]
-        struct Answer {
-            #[serde(skip_serializing_if = "Option::is_none")]
-            id: Option<u32>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            result: Option<Json>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            error: Option<Error>,
-        }
-        let mut answers = Vec::new();
-        for Line { id, method, params } in
-            api::lines(body).map_err(|error| bad(error.to_string()))?
-        {
-            let (result, error) = match self
-                .call(&method, params.as_ref().map_or("{}", |params| params.get()))
-                .await
+    async fn lines(self, body: RequestBody) -> Result<Response, Problem> {
+        let bytes = body.text().len();
+        let check = move || {
+            let count =
+                api::lines(utf8(&body)?).try_fold(0_usize, |count, line| line.map(|_| count + 1));
+            match count {
+                Ok(0) => Err(bad("the body is empty")),
+                Ok(_) => Ok(body),
+                Err(error) => Err(bad(error.to_string())),
+            }
+        };
+        let body = answers::compute(bytes, check).await?;
+        Ok(AnswerSink::respond(async move |mut sink| {
+            sink.remove_line_breaks();
+            for (at, Line { id, method, params }) in api::lines(utf8(&body).unwrap_or_default())
+                .flatten()
+                .enumerate()
             {
-                Ok(result) => (Some(result), None),
-                Err(invalid) => (None, Some(as_error(invalid))),
-            };
-            answers.push(text(&Answer { id, result, error }).replace(['\n', '\r'], ""));
-        }
-        (!answers.is_empty())
-            .then(|| answers.join("\n"))
-            .ok_or_else(|| bad("the body is empty"))
+                sink.push(if at == 0 { "" } else { "\n" });
+                let head = id.map_or("{".into(), |id| format!(r#"{{"id":{id},"#));
+                let request = params.as_ref().map_or("{}", |params| params.get());
+                self.write_command(&method, request, [&head, "result"], &mut sink)
+                    .await;
+            }
+            sink
+        })
+        .await)
     }
 
-    async fn call(&self, method: &str, body: &str) -> Result<Json, Invalid> {
-        let Self {
-            context,
-            app,
-            settings,
-        } = *self;
-        Ok(
-            match api::call(method, body, app, settings, &context.config.namespaces)? {
-                Call::Publish(publish) => raw(&self.publish(vec![publish]).await.remove(0)?),
-                Call::Broadcast(all) => raw(&json!({ "responses": self.broadcast(all).await })),
-                Call::Order(key, content) => {
-                    let order = Publish {
-                        key,
-                        content,
-                        idempotency_key: String::new(),
-                    };
-                    owners::publish(context, app, vec![order]).await.remove(0)?;
-                    raw(&json!({}))
-                }
-                Call::Presence(key) => raw(&owners::presence(context, &key).await?),
-                Call::PresenceStats(key) => raw(&owners::presence_stats(context, &key).await?),
-                Call::History(key, request) => {
-                    raw(&owners::history(context, &key, &request, usize::MAX, false).await?)
-                }
-                Call::RemoveHistory(key) => context
-                    .histories
-                    .clear(key)
+    /// Performs a command of several. Its answer begins with `head`, and its result has this name.
+    async fn write_command(
+        &self,
+        method: &str,
+        request: &str,
+        [head, name]: [&str; 2],
+        sink: &mut AnswerSink,
+    ) {
+        match self.perform(method, request, sink.has_reader()).await {
+            Ok(performed) => {
+                self.write_result(&format!("{head}\"{name}\":"), performed, sink)
                     .await
-                    .map(|_| raw(&json!({})))?,
-                Call::Channels(pattern) => {
-                    let channels = Box::pin(owners::channels(context, app, &pattern))
-                        .await?
-                        .into_iter();
-                    let channels = channels
-                        .map(|(name, count)| (name.to_string(), json!({ "num_clients": count })));
-                    raw(&json!({ "channels": serde_json::Map::from_iter(channels) }))
-                }
-                Call::Info => raw(&self.info()),
-            },
-        )
+            }
+            Err(invalid) => {
+                sink.write(
+                    format!("{head}\"error\":{}}}", text(&self.error(method, invalid))).into(),
+                )
+                .await
+            }
+        }
+    }
+
+    async fn write_result(&self, head: &str, performed: Performed, sink: &mut AnswerSink) {
+        sink.push(head);
+        match performed {
+            Performed::Json(result) => sink.write(result).await,
+            Performed::Broadcast(broadcast) => self.broadcast(&broadcast, sink).await,
+        }
+        sink.push("}");
+    }
+
+    /// Records a refusal, and returns the error for the backend.
+    fn error(&self, method: &str, invalid: Invalid) -> Error {
+        let refusal: Refusal = match invalid {
+            Invalid::Method => error::METHOD_NOT_FOUND.into(),
+            Invalid::Json(why) => error::BAD_REQUEST.because(why).into(),
+            Invalid::Refused(refusal) => refusal,
+        };
+        self.context.record_refusal(
+            Some(&self.app),
+            None,
+            refusal.describe(operation(method), None),
+        );
+        refusal.into_error()
+    }
+
+    fn caller(&self) -> Caller<'_> {
+        self.context.caller(&self.app, Principal::ApiKey)
+    }
+
+    /// Without a reader of the response, nothing is read from owners.
+    async fn perform(
+        &self,
+        method: &str,
+        request: &str,
+        has_reader: bool,
+    ) -> Result<Performed, Invalid> {
+        let call = if answers::is_large(request.len()) {
+            let (api, method, request) = (self.clone(), method.to_owned(), request.to_owned());
+            answers::compute(request.len(), move || {
+                api::call(&method, &request, api.caller())
+            })
+            .await?
+        } else {
+            api::call(method, request, self.caller())?
+        };
+        let Self { context, app } = self;
+        let json = match call {
+            Call::Broadcast(broadcast) => return Ok(Performed::Broadcast(broadcast.into())),
+            Call::Publish(message) => text(&self.publish(vec![message]).await.remove(0)?).into(),
+            Call::Order(order) => owners::publish(context, Party::Backend, vec![order])
+                .await
+                .remove(0)
+                .map(|_| "{}".into())?,
+            Call::RemoveHistory(authorization) => context
+                .histories
+                .clear(authorization)
+                .await
+                .map(|_| "{}".into())?,
+            _ if !has_reader => "{}".into(),
+            call => Box::pin(self.read(call)).await?,
+        };
+        context.accept(operation(method), app);
+        Ok(Performed::Json(json))
+    }
+
+    async fn read(&self, call: Call) -> Result<Bytes, Refusal> {
+        let Self { context, app } = self;
+        let mut room = AnswerRoom::new(&context.answers, &app.id, Party::Backend);
+        Ok(match call {
+            Call::Presence(authorization) => {
+                let members = owners::presence(context, &authorization, &mut room).await?;
+                room.encode(move || text(&members)).await
+            }
+            Call::History(authorization, request) => {
+                let history = owners::history(
+                    context,
+                    &authorization,
+                    &request,
+                    usize::MAX,
+                    false,
+                    &mut room,
+                )
+                .await?;
+                room.encode(move || text(&history)).await
+            }
+            Call::Channels(pattern) => {
+                let channels = owners::channels(context, app, &pattern, &mut room).await?;
+                room.encode(move || text(&BTreeMap::from([("channels", channels)])))
+                    .await
+            }
+            Call::PresenceStats(authorization) => {
+                text(&owners::presence_stats(context, &authorization).await?).into()
+            }
+            _ => text(&self.info()).into(),
+        })
     }
 
     /// Publishes for the backend. A position is only shown for a publication in a history.
-    async fn publish(&self, all: Vec<Publish>) -> Vec<Result<StreamPosition, Error>> {
-        let Self { context, app, .. } = *self;
-        if let Err(problem) = check_rate(context, app, all.len()) {
-            context.record_publish(Some(app), None, &problem);
-            context
-                .metrics
-                .outcomes
-                .count(Some(&app.id), Operation::Publish, problem.code.into());
+    async fn publish(&self, all: Vec<Message>) -> Vec<Result<StreamPosition, Refusal>> {
+        let Self { context, app } = self;
+        if let Err(problem) = check_rate(context, app, Party::Backend, all.len()) {
             return vec![Err(problem.code.into()); all.len()];
         }
-        let is_kept = |publish: &Publish| {
+        let is_kept = |message: &Message| {
             context
                 .config
                 .namespaces
-                .rules(&publish.key)
+                .rules(message.authorization.key())
                 .history
                 .publications
                 > 0
-                && !publish.content.keeping().is_transient
+                && !message.content.keeping().is_transient
         };
         let are_kept: Vec<_> = all.iter().map(is_kept).collect();
-        let results = owners::publish(context, app, all).await;
+        let results = owners::publish(context, Party::Backend, all).await;
         context
             .metrics
             .requests
@@ -275,33 +388,42 @@ impl Api<'_> {
         shown.collect()
     }
 
-    async fn broadcast(&self, all: Vec<Result<Publish, Error>>) -> Vec<Said<StreamPosition>> {
-        let bytes = all
-            .iter()
-            .flatten()
-            .next()
-            .map_or(1, |publish| publish.content.bytes());
-        let slice = (SLICE_BYTES / bytes.max(1)).clamp(1, SLICE);
-        let refusals: Vec<_> = all
-            .iter()
-            .map(|publish| publish.as_ref().err().cloned())
-            .collect();
-        let (mut valid, mut results) = (all.into_iter().flatten().peekable(), Vec::new());
-        while valid.peek().is_some() {
-            results.extend(self.publish(valid.by_ref().take(slice).collect()).await);
+    async fn broadcast(&self, broadcast: &Broadcast, sink: &mut AnswerSink) {
+        let slice = (SLICE_BYTES / broadcast.content.bytes().max(1)).clamp(1, SLICE);
+        let (mut messages, mut separator) = (broadcast.messages(self.caller()).peekable(), "");
+        sink.push(r#"{"responses":["#);
+        while messages.peek().is_some() {
+            let (mut valid, mut refusals) = (Vec::new(), Vec::new());
+            for message in messages.by_ref().take(slice) {
+                refusals.push(message.map(|message| valid.push(message)).err());
+            }
+            let mut results = if valid.is_empty() {
+                Vec::new()
+            } else {
+                self.publish(valid).await
+            }
+            .into_iter();
+            for result in refusals
+                .into_iter()
+                .filter_map(|refusal| refusal.map(Err).or_else(|| results.next()))
+            {
+                let said = match result {
+                    Ok(position) => {
+                        self.context.accept(Operation::Publish, &self.app);
+                        Said::Result(position)
+                    }
+                    Err(refusal) => Said::Error(self.error("broadcast", refusal.into())),
+                };
+                sink.push(std::mem::replace(&mut separator, ","));
+                sink.write(text(&said).into()).await;
+            }
         }
-        let mut results = results.into_iter();
-        let merged = refusals
-            .into_iter()
-            .filter_map(|refusal| refusal.map(Err).or_else(|| results.next()));
-        merged
-            .map(|result| result.map_or_else(Said::Error, Said::Result))
-            .collect()
+        sink.push("]}");
     }
 
     /// Only this gateway. No gateway asks the others; `dunlin status` shows the cluster.
     fn info(&self) -> serde_json::Value {
-        let context = self.context;
+        let context = &self.context;
         let (id, subscriptions) = (&context.config.gateway.id, &context.metrics.subscriptions);
         json!({ "nodes": [{
             "uid": id,
@@ -315,11 +437,10 @@ impl Api<'_> {
     }
 }
 
-fn as_error(invalid: Invalid) -> Error {
-    match invalid {
-        Invalid::Method => error::METHOD_NOT_FOUND.into(),
-        Invalid::Json(why) => error::BAD_REQUEST.because(why),
-        Invalid::Refused(error) => error,
+fn operation(method: &str) -> Operation {
+    match method {
+        "publish" | "broadcast" | "batch" => Operation::Publish,
+        _ => Operation::Request,
     }
 }
 
@@ -338,10 +459,10 @@ fn bad(why: impl Into<String>) -> Problem {
     Problem::new(ErrorCode::BadRequest, why)
 }
 
-fn raw(value: &impl Serialize) -> Json {
-    to_raw_value(value).expect("texts and numbers always encode into memory")
+fn utf8(body: &RequestBody) -> Result<&str, Problem> {
+    std::str::from_utf8(body.text()).map_err(|_| bad("the body is not UTF-8"))
 }
 
 fn text(value: &impl Serialize) -> String {
-    Box::<str>::from(raw(value)).into()
+    serde_json::to_string(value).expect("texts and numbers always encode into memory")
 }

@@ -1,6 +1,6 @@
 //! The transports of clients, and emulation.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
@@ -10,22 +10,27 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use gateway_core::protocol::centrifuge::Order;
-use gateway_core::protocol::centrifuge::api::Publish;
+use gateway_core::protocol::centrifuge::api::Message;
 use hmac::Mac;
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::app::centrifuge::Settings;
-use proto::channel::ChannelName;
 use proto::error::ErrorCode;
+use proto::outcome::Operation;
+use proto::time::Timestamp;
 
 use super::messages::EmulationRequest;
-use super::{Form, Opening, Route, check_format, owners, session};
+use super::{Form, Opening, Route, Shell, check_format, owners, session};
 use crate::admission::Denial;
 use crate::body::read_body;
 use crate::connect::{Attempt, RefusalCause, event_source, websocket};
 use crate::context::Context;
+use crate::core::access::Authorization;
+use crate::core::address::Origin;
+use crate::core::limits::Limiter;
 use crate::core::token::keyed;
 use crate::core::websocket::MESSAGE_BYTES_MAX;
+use crate::core::work::Party;
 use crate::core::worker::Transport;
 use crate::cors::{allow_origin, preflight};
 use crate::problem::{Problem, refused};
@@ -66,7 +71,12 @@ pub(super) async fn connect(
     let (form, app, settings) = match (form, route.app(&context, &head)) {
         (Some(form), Ok((app, settings))) => (form, app, settings),
         (_, Err(problem)) if route.key.is_some() => {
-            context.record_connect(&head, &problem);
+            context.refuse(
+                Operation::Connect,
+                route.named_app(&context).as_deref(),
+                Some(&head),
+                &problem,
+            );
             return refused(problem, !body.is_end_stream());
         }
         _ => return pusher::unknown_path(State(context), Request::from_parts(head, body)).await,
@@ -94,8 +104,12 @@ pub(super) async fn connect(
         },
     };
     opened.unwrap_or_else(|problem| {
-        attempt.count_refusal(Some(&app), RefusalCause::of(problem.code));
-        attempt.record_refusal(Some(&app), problem.code.as_str(), &problem.message);
+        attempt.refuse(
+            Some(&app),
+            RefusalCause::of(problem.code),
+            problem.code.as_str(),
+            &problem.message,
+        );
         let mut response = problem.closing().into_response();
         allow_origin(
             response.headers_mut(),
@@ -190,7 +204,7 @@ async fn open_stream(
         &request.headers,
         body,
         MESSAGE_BYTES_MAX,
-        context.bodies.permit(&app.id),
+        context.bodies.reservation(&app.id, Party::Clients),
     )
     .await?;
     let connect = Some(Bytes::copy_from_slice(body.text())).filter(|body| !body.is_empty());
@@ -227,27 +241,35 @@ async fn open_stream(
 
 /// Passes commands to the session that a request names, at whichever gateway it is.
 pub(super) async fn emulate(
-    State(context): State<Context>,
+    State(shell): State<Arc<Shell>>,
     Path(route): Path<Route>,
     request: Request,
 ) -> Response {
+    let context = &shell.context;
     let (head, body) = request.into_parts();
-    let app = match route.app(&context, &head) {
+    let app = match route.app(context, &head) {
         Ok((app, _)) => app,
         Err(problem) => return refused(problem, !body.is_end_stream()),
     };
     if head.method == Method::OPTIONS {
         return preflight(Some(&app), &head.headers, "POST", "content-type");
     }
-    let mut response = match forward(&context, &app, &head, body).await {
+    let mut response = match forward(&shell, &app, &head, body).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(problem) => problem.closing().into_response(),
+        Err(problem) => {
+            context.refuse(Operation::Request, Some(&app), Some(&head), &problem);
+            problem.closing().into_response()
+        }
     };
     allow_origin(response.headers_mut(), &app, origin(&head.headers));
     response
 }
 
-async fn forward(context: &Context, app: &App, head: &Parts, body: Body) -> Result<(), Problem> {
+async fn forward(shell: &Shell, app: &App, head: &Parts, body: Body) -> Result<(), Problem> {
+    let context = &shell.context;
+    if !app.enabled {
+        return Err(Problem::new(ErrorCode::AppDisabled, "the app is disabled"));
+    }
     if head.method != Method::POST {
         return Err(Problem::method_not_allowed("POST, OPTIONS"));
     }
@@ -255,27 +277,49 @@ async fn forward(context: &Context, app: &App, head: &Parts, body: Body) -> Resu
         &head.headers,
         body,
         MESSAGE_BYTES_MAX,
-        context.bodies.permit(&app.id),
+        context.bodies.reservation(&app.id, Party::Clients),
     )
     .await?;
     let request = EmulationRequest::parse(body.text(), has_octets(head));
     let request = request
         .ok_or_else(|| Problem::new(ErrorCode::BadRequest, "expected session, node and data"))?;
     // An invented session must not make an owner create a channel.
-    let Some(channel) =
-        ChannelName::of_session(&request.session).filter(|_| is_session(app, &request.session))
+    let Some(authorization) = Authorization::of_session(app, &request.session)
+        .filter(|_| is_session(app, &request.session))
     else {
         return Ok(());
     };
-    let publish = Publish {
-        key: app.channel(channel),
+    let from = context.counted_address(head).map(Origin::of);
+    let admitted = shell
+        .emulation
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .admit(
+            &app.id,
+            &request.session,
+            from,
+            request.data.len(),
+            Timestamp::now(),
+        );
+    admitted.map_err(|(limit, wait)| {
+        context.metrics.count_limited(Limiter::Messages, 1);
+        Problem::new(
+            ErrorCode::RateLimited,
+            format!("the commands exceed {limit}"),
+        )
+        .after(wait)
+    })?;
+    let message = Message {
+        authorization,
         content: Order::Commands(request.data).content(),
         idempotency_key: String::new(),
     };
-    let published = owners::publish(context, app, vec![publish]).await.remove(0);
+    let published = owners::publish(context, Party::Clients, vec![message])
+        .await
+        .remove(0);
     published
         .map(drop)
-        .map_err(|error| Problem::new(ErrorCode::Unavailable, error.message))
+        .map_err(|refusal| Problem::new(ErrorCode::Unavailable, refusal.into_error().message))
 }
 
 fn has_octets(request: &Parts) -> bool {

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use gateway_core::protocol::centrifuge::api::Publish;
-use gateway_core::protocol::centrifuge::convert;
+use gateway_core::protocol::centrifuge::api::Message;
+use gateway_core::protocol::centrifuge::{Refusal, convert};
 use proto::app::App;
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::ConnectionId;
-use proto::message::{Digest, PAGE_MESSAGES_MAX, QueryAnswer, QueryKind, Read, ReadFrom};
+use proto::message::{Digest, PAGE_MESSAGES_MAX, QueryAnswer, QueryKind, ReadFrom};
 use proto::namespace::matches;
-use proto::outcome::{Operation, Outcome};
 use proto::position::{GapReason, Offset, Position};
 use proto::presence::MembersPage;
 use proto::shard::ShardId;
@@ -19,71 +18,69 @@ use proto::time::UnixTime;
 
 use super::codes::error;
 use super::messages::{
-    Error, HistoryRequest, HistoryResult, PresenceEntry, PresenceResult, PresenceStatsResult,
+    HistoryRequest, HistoryResult, PresenceEntry, PresenceResult, PresenceStatsResult,
 };
+use crate::answers::AnswerRoom;
 use crate::context::Context;
+use crate::core::access::{Authorization, ReadHistory, ReadMembers};
 use crate::core::idempotency::Key;
-use crate::core::uplink::{Action, Order};
+use crate::core::limits::Limiter;
+use crate::core::uplink::Order;
+use crate::core::work::Party;
+use crate::listing::{self, QUERIES_MAX};
+use crate::work::NoRoom;
 
 /// Most bytes of messages in the answer about a history.
 const HISTORY_BYTES_MAX: usize = 64 * 1_024 * 1_024;
-/// Owners that are asked for their channels at once.
-const QUERIES_MAX: usize = 64;
+
+/// The memory of a message or a member in an answer, without its texts.
+const ITEM_BYTES: usize = 128;
+
+impl From<NoRoom> for Refusal {
+    fn from(NoRoom(resource): NoRoom) -> Self {
+        Self::limited(error::TOO_MANY_REQUESTS, Limiter::Work, resource.limit())
+    }
+}
 
 /// Publishes in order. Each result is the position of its publication.
 pub(super) async fn publish(
     context: &Context,
-    app: &App,
-    all: Vec<Publish>,
-) -> Vec<Result<Position, Error>> {
-    let accepted_at = UnixTime::now();
-    let order = |Publish {
-                     key,
+    party: Party,
+    all: Vec<Message>,
+) -> Vec<Result<Position, Refusal>> {
+    let (accepted_at, count) = (UnixTime::now(), all.len());
+    let order = |Message {
+                     authorization,
                      content,
                      idempotency_key,
                  }| Order {
         // A repetition gets the first result, even with other data.
-        idempotency: Key::any(&idempotency_key).map(|own| own.in_channel(&key, Digest(0))),
-        key,
-        action: Action::Publish(content),
-        accepted_at,
+        idempotency: Key::any(&idempotency_key)
+            .map(|own| own.in_channel(authorization.key(), Digest(0))),
+        ..authorization.order(content, accepted_at)
     };
-    let results = context.mesh.publish_all(all.into_iter().map(order)).await;
-    let counted = results.into_iter().map(|result| {
-        let outcome = result.map_or_else(Outcome::from, |_| Outcome::ACCEPTED);
-        context
-            .metrics
-            .outcomes
-            .count(Some(&app.id), Operation::Publish, outcome);
-        if let Err(code) = result {
-            context.record_publish(
-                Some(app),
-                None,
-                &crate::problem::Problem::new(code, code.to_string()),
-            );
-        }
-        Ok(result?.position)
-    });
-    counted.collect()
-}
-
-pub(super) async fn position(context: &Context, key: &ChannelKey) -> Result<Position, Error> {
-    let read = Read {
-        key: key.clone(),
-        from: ReadFrom::Newest,
-        limit: 0,
-    };
-    Ok(context.histories.read(read).await?.position)
+    match context
+        .mesh
+        .publish_all(party, all.into_iter().map(order).collect())
+        .await
+    {
+        Ok(results) => results
+            .into_iter()
+            .map(|result| Ok(result?.position))
+            .collect(),
+        Err(no_room) => vec![Err(no_room.into()); count],
+    }
 }
 
 /// Reads at most `most` messages, page by page. Those that are no longer kept are skipped.
 pub(super) async fn history(
     context: &Context,
-    key: &ChannelKey,
+    authorization: &Authorization<ReadHistory>,
     request: &HistoryRequest,
     most: usize,
     is_protobuf: bool,
-) -> Result<HistoryResult, Error> {
+    room: &mut AnswerRoom,
+) -> Result<HistoryResult, Refusal> {
     let wanted = usize::try_from(request.limit).map_or(most, |limit| limit.min(most));
     let turn = if request.reverse {
         ReadFrom::Before
@@ -99,7 +96,7 @@ pub(super) async fn history(
         Some(since) => turn(Position {
             offset: Offset(since.offset),
             epoch: match &*since.epoch {
-                "" => position(context, key).await?.epoch,
+                "" => context.histories.position(authorization).await?.epoch,
                 epoch => epoch.parse().map_err(|_| error::UNRECOVERABLE)?,
             },
         }),
@@ -107,14 +104,8 @@ pub(super) async fn history(
     let (mut result, mut bytes) = (HistoryResult::default(), 0);
     loop {
         let limit = (wanted - result.publications.len()).min(PAGE_MESSAGES_MAX.into()) as u16;
-        let page = context
-            .histories
-            .read(Read {
-                key: key.clone(),
-                from,
-                limit,
-            })
-            .await?;
+        room.reserve_page().await?;
+        let page = context.histories.read(authorization, from, limit).await?;
         (result.epoch, result.offset) = (page.position.epoch.to_string(), page.position.offset.0);
         match page.gap {
             Some(GapReason::NewEpoch | GapReason::Forgotten) => {
@@ -123,9 +114,11 @@ pub(super) async fn history(
             Some(GapReason::Ahead) => return Ok(result),
             Some(GapReason::Expired) | None => {}
         }
+        let of_page: usize = page.iter().map(|(_, message)| message.bytes()).sum();
+        bytes += of_page;
+        room.add(of_page + page.messages.len() * ITEM_BYTES).await?;
         let messages = page.iter().filter_map(|(_, message)| {
-            bytes += message.bytes();
-            convert::publication(&key.channel, message, is_protobuf, true)
+            convert::publication(authorization.channel(), message, is_protobuf, true)
         });
         if request.reverse {
             result.publications.extend(messages.rev());
@@ -135,7 +128,8 @@ pub(super) async fn history(
         match page.next.filter(|_| result.publications.len() < wanted) {
             Some(_) if bytes > HISTORY_BYTES_MAX => {
                 return Err(error::LIMIT_EXCEEDED
-                    .because("the answer would exceed 64 MiB; use limit and since"));
+                    .because("the answer would exceed 64 MiB; use limit and since")
+                    .into());
             }
             Some(next) => from = turn(next),
             None => return Ok(result),
@@ -143,10 +137,22 @@ pub(super) async fn history(
     }
 }
 
-pub(super) async fn presence(context: &Context, key: &ChannelKey) -> Result<PresenceResult, Error> {
+pub(super) async fn presence(
+    context: &Context,
+    authorization: &Authorization<ReadMembers>,
+    room: &mut AnswerRoom,
+) -> Result<PresenceResult, Refusal> {
+    let key = authorization.key();
     let (mut presence, mut after) = (Vec::new(), None);
     loop {
+        room.reserve_page().await?;
         let page = members(context, key, after).await?;
+        let texts = page
+            .members
+            .iter()
+            .map(|member| member.user.id.len() + member.user.info.as_deref().map_or(0, str::len));
+        room.add(texts.map(|bytes| bytes + ITEM_BYTES).sum())
+            .await?;
         for member in &page.members {
             let (user, connection) = (&member.user, Some(member.connection));
             let info =
@@ -162,8 +168,9 @@ pub(super) async fn presence(context: &Context, key: &ChannelKey) -> Result<Pres
 
 pub(super) async fn presence_stats(
     context: &Context,
-    key: &ChannelKey,
-) -> Result<PresenceStatsResult, Error> {
+    authorization: &Authorization<ReadMembers>,
+) -> Result<PresenceStatsResult, Refusal> {
+    let key = authorization.key();
     let after_all = ConnectionId {
         gateway: u64::MAX,
         number: u64::MAX,
@@ -180,49 +187,49 @@ pub(super) async fn presence_stats(
     }
 }
 
+/// A channel in the list of the server API.
+#[derive(serde::Serialize)]
+pub(super) struct Occupancy {
+    num_clients: u32,
+}
+
 /// The occupied channels that match a pattern, each with its subscribers as far as they are counted.
 pub(super) async fn channels(
     context: &Context,
     app: &App,
     pattern: &str,
-) -> Result<BTreeMap<ChannelName, u32>, Error> {
+    room: &mut AnswerRoom,
+) -> Result<BTreeMap<ChannelName, Occupancy>, Refusal> {
     let prefix = pattern.split('*').next().unwrap_or_default();
-    let of_shard = |shard| async move {
-        let mut found: Vec<(ChannelName, u32)> = Vec::new();
-        loop {
-            let after = found.last().map(|(name, _)| name.clone());
-            let what = QueryKind::Channels {
-                app: app.id.clone(),
-                prefix: prefix.into(),
-                after,
-            };
-            let page = match context.mesh.query(Some(ShardId(shard)), what).await {
-                Ok(QueryAnswer::Channels(page)) => page,
-                other => return Err(unanswered(other)),
-            };
-            let counts = page.subscribers.into_iter().chain(std::iter::repeat(0));
-            found.extend(
-                page.channels
-                    .into_iter()
-                    .zip(counts)
-                    .map(|((name, users), count)| (name, count.max(users))),
-            );
-            if !page.more {
-                return Ok(found);
-            }
-        }
+    let of_shard = |shard| {
+        listing::of_shard(
+            &context.mesh,
+            (&app.id, prefix),
+            ShardId(shard),
+            None,
+            usize::MAX,
+        )
     };
     let mut answers = stream::iter(0..context.mesh.shards())
         .map(of_shard)
         .buffer_unordered(QUERIES_MAX);
     let mut all = BTreeMap::new();
     while let Some(found) = answers.next().await {
-        let is_listed = |(name, count): &(ChannelName, u32)| {
-            *count > 0
-                && name.user().is_none()
-                && (pattern.is_empty() || matches(pattern, name.as_str()))
-        };
-        all.extend(found?.into_iter().filter(is_listed));
+        let (mut found, _) = found?;
+        found.retain(|channel| {
+            channel.name.user().is_none()
+                && (pattern.is_empty() || matches(pattern, channel.name.as_str()))
+        });
+        room.add(listing::bytes_of(&found)).await?;
+        let counted = found.into_iter().map(|channel| {
+            (
+                channel.name,
+                Occupancy {
+                    num_clients: channel.subscribers.max(channel.users),
+                },
+            )
+        });
+        all.extend(counted.filter(|(_, occupancy)| occupancy.num_clients > 0));
     }
     Ok(all)
 }
@@ -231,7 +238,7 @@ async fn members(
     context: &Context,
     key: &ChannelKey,
     after: Option<ConnectionId>,
-) -> Result<MembersPage, Error> {
+) -> Result<MembersPage, Refusal> {
     match context
         .mesh
         .query(
@@ -248,6 +255,6 @@ async fn members(
     }
 }
 
-fn unanswered(answer: Result<QueryAnswer, ErrorCode>) -> Error {
+fn unanswered(answer: Result<QueryAnswer, ErrorCode>) -> Refusal {
     answer.err().unwrap_or(ErrorCode::Unavailable).into()
 }

@@ -265,9 +265,8 @@ impl Call {
             Refusal::FULL => RefusalCause::Capacity,
             _ => RefusalCause::Request(Outcome::of_status(refusal.status, refusal.text)),
         };
-        self.attempt.count_refusal(Some(&self.instance.app), cause);
         self.attempt
-            .record_refusal(Some(&self.instance.app), refusal.text, "");
+            .refuse(Some(&self.instance.app), cause, refusal.text, "");
     }
 }
 

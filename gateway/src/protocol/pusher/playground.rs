@@ -24,7 +24,9 @@ use super::api::events;
 use super::{health, refuse_path};
 use crate::body::read_body;
 use crate::context::Context;
+use crate::core::access::Principal;
 use crate::core::token;
+use crate::core::work::Party;
 use crate::problem::Problem;
 use crate::protocol::pusher::{auth, event};
 use crate::publishing::publish_unlimited;
@@ -151,12 +153,14 @@ async fn publish(State(context): State<Context>, request: Request) -> Response {
 async fn try_publish(context: &Context, request: Request) -> Result<(), Problem> {
     let app = &app_of_page(context, &request)?;
     let (head, body) = request.into_parts();
-    let permit = context.bodies.permit(&app.id);
+    let permit = context.bodies.reservation(&app.id, Party::Backend);
     let body = read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
     let event = event::parse(body.text(), app)
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
-    let orders = events::orders(app, &event, None);
-    let receipt = publish_unlimited(context, orders, SOURCE).await;
+    // The page of `dunlin dev` stands for the backend.
+    let caller = context.caller(app, Principal::Backend);
+    let orders = events::orders(context, caller, &event, UnixTime::now()).await?;
+    let receipt = publish_unlimited(context, Party::Backend, orders, SOURCE).await;
     events::copies(&receipt, false).map(drop)
 }
 
@@ -173,7 +177,7 @@ async fn sign(State(context): State<Context>, request: Request) -> Result<Respon
     }
     let app = app_of_page(&context, &request)?;
     let (head, body) = request.into_parts();
-    let permit = context.bodies.permit(&app.id);
+    let permit = context.bodies.reservation(&app.id, Party::Backend);
     let body = read_body(&head.headers, body, BODY_BYTES_MAX, permit).await?;
     let invalid = |why: String| Problem::new(ErrorCode::BadRequest, why);
     let asked: Subscription =

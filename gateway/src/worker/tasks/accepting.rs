@@ -34,7 +34,7 @@ impl Worker {
         self.flush();
     }
 
-    fn holds_input(&self, client: ConnectionIndex) -> bool {
+    pub(super) fn holds_input(&self, client: ConnectionIndex) -> bool {
         let core = &mut self.state().core;
         core.socket(client)
             .is_some_and(|socket| socket.holds_input())
@@ -60,6 +60,7 @@ impl Worker {
                 tls,
                 reader: None,
                 writer: None,
+                lookup: None,
                 permit: client.permit,
                 _pending: pending,
             },

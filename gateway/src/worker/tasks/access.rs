@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use proto::console::Connection;
+use proto::console::{Connection, Subject};
 use proto::time::{Timestamp, UnixTime};
 
 use super::Worker;
@@ -38,13 +38,27 @@ impl Access {
         .await
     }
 
+    pub(crate) async fn disconnect(&self, subject: Subject) -> Option<usize> {
+        self.run(move |worker| {
+            let closed = worker.call(|state| {
+                state
+                    .core
+                    .disconnect(Timestamp::now(), &subject, &mut state.effects)
+            });
+            worker.send_to_mesh();
+            worker.flush();
+            closed
+        })
+        .await
+    }
+
     pub(crate) async fn update_traces(&self) {
-        self.run(Worker::update_traces).await;
+        self.run(|worker| worker.update_traces()).await;
     }
 
     async fn run<T: Send + 'static>(
         &self,
-        task: impl FnOnce(&Worker) -> T + Send + 'static,
+        task: impl FnOnce(&Arc<Worker>) -> T + Send + 'static,
     ) -> Option<T> {
         let worker = self.0.upgrade()?;
         let runtime = worker.runtime.clone();

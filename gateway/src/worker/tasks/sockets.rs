@@ -5,16 +5,44 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use proto::time::Timestamp;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::{Worker, lock};
 use crate::core::hub::ConnectionIndex;
+use crate::worker::TICK;
 
 pub(super) async fn read(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
     while stream.readable().await.is_ok() && worker.guarded(client, || worker.on_readable(client)) {
         // A client that never stops sending takes turns with all others.
         tokio::task::yield_now().await;
     }
+}
+
+/// Reads a socket that was paused. TLS may hold input, for which the socket does not become readable.
+pub(super) async fn resume(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
+    while worker.holds_input(client) && worker.guarded(client, || worker.on_readable(client)) {
+        tokio::task::yield_now().await;
+    }
+    read(worker, client, stream).await;
+}
+
+/// Notices the end of a socket that is not read.
+pub(super) async fn watch_end(
+    worker: Arc<Worker>,
+    client: ConnectionIndex,
+    stream: Arc<TcpStream>,
+) {
+    while stream
+        .ready(Interest::READABLE)
+        .await
+        .is_ok_and(|ready| !ready.is_read_closed())
+    {
+        tokio::time::sleep(TICK).await;
+    }
+    worker.lose(client);
+    worker.send_to_mesh();
+    worker.flush();
 }
 
 pub(super) async fn write(worker: Arc<Worker>, client: ConnectionIndex, stream: Arc<TcpStream>) {
@@ -25,25 +53,33 @@ impl Worker {
     /// The socket has input. Returns whether to go on reading.
     pub(super) fn on_readable(self: &Arc<Self>, client: ConnectionIndex) -> bool {
         let mut buffer = lock(&self.read_buffer);
-        let read = match self.state().core.socket(client) {
-            Some(socket) => socket.read(&mut buffer),
-            None => return false,
+        let read = {
+            let core = &mut self.state().core;
+            let is_paused = core.is_paused(client);
+            match core.socket(client) {
+                Some(socket) if !is_paused => socket.read(&mut buffer),
+                _ => return false,
+            }
         };
         let alive = match read {
             Ok(count @ 1..) => self.receive(client, &buffer[..count]),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => true,
             // With TLS, an end without `close_notify` is an error.
             Ok(0) | Err(_) => {
-                self.call(|state| {
-                    state.core.advance(Timestamp::now());
-                    state.core.lost(client, &mut state.effects);
-                });
+                self.lose(client);
                 false
             }
         };
         self.send_to_mesh();
         self.flush();
         alive
+    }
+
+    fn lose(self: &Arc<Self>, client: ConnectionIndex) {
+        self.call(|state| {
+            state.core.advance(Timestamp::now());
+            state.core.lost(client, &mut state.effects);
+        });
     }
 
     pub(super) fn receive(self: &Arc<Self>, client: ConnectionIndex, bytes: &[u8]) -> bool {

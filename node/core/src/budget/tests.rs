@@ -29,6 +29,15 @@ fn the_largest_users_are_refused_first() {
 }
 
 #[test]
+fn the_clients_of_an_app_are_refused_before_its_backend() {
+    let refused = [599, 600, 800].map(|bytes| {
+        let pressure = Budget::new(Some(1_000)).report(0, usage(Kind::Channels, &[("a", bytes)]));
+        [pressure.of_clients, pressure.refused].map(|refused| refused.contains(&app("a")))
+    });
+    assert_eq!(refused, [[false, false], [true, false], [true, true]]);
+}
+
+#[test]
 fn evictable_bytes_cause_no_refusal() {
     let pressure = Budget::new(Some(1_000)).report(0, usage(Kind::History, &[("a", 5_000)]));
     assert_eq!(pressure.refused, Refused::None);

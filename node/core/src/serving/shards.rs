@@ -115,6 +115,8 @@ pub enum Input {
     DiskFull(bool),
     /// The apps for which this node has no more memory.
     Refuse(Refused),
+    /// The apps for whose clients it has no more.
+    RefuseClients(Refused),
     /// The size of messages that the bus takes.
     PayloadLimit(PayloadLimit),
     /// Where webhooks go.
@@ -308,6 +310,14 @@ impl Shards {
             }
             Input::Feed(fed) => effects.push(Effect::Worker(ToWorker::Dropped(fed))),
             Input::Refuse(refused) => self.refuse(now, None, refused, effects),
+            Input::RefuseClients(of_clients) => self.set_refusals(
+                now,
+                Refusals {
+                    of_clients,
+                    ..Refusals::clone(&self.refusals)
+                },
+                effects,
+            ),
             Input::PayloadLimit(limit) => {
                 self.payload_limit = limit;
                 self.served

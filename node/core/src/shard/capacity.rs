@@ -25,13 +25,21 @@ impl Capacity {
     pub(super) fn check_memory(
         &self,
         app: &AppId,
+        is_of_client: bool,
         replication: &Replication,
         decisions: &mut Vec<Decision>,
     ) -> Result<(), Refusal> {
-        let Refusals { own, by_standby } = &*self.refusals;
+        let Refusals {
+            own,
+            of_clients,
+            by_standby,
+        } = &*self.refusals;
         let standbys = replication.standbys();
         let mut of_standbys = standbys.filter_map(|(node, _)| by_standby.get(node));
-        if own.contains(app) || of_standbys.any(|refused| refused.contains(app)) {
+        if own.contains(app)
+            || is_of_client && of_clients.contains(app)
+            || of_standbys.any(|refused| refused.contains(app))
+        {
             decisions.push(Decision::Count(Count::MemoryRefused(app.clone())));
             return Err(Refusal::Overloaded);
         }

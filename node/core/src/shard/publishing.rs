@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use proto::channel::ChannelKey;
+use proto::channel::{ChannelKey, is_session_channel};
 use proto::content::Content;
 use proto::message::{Idempotency, Publish, Refusal};
 use proto::namespace::Standby;
@@ -82,10 +82,16 @@ impl<'a> Publishing<'a> {
             decisions,
             ..
         } = &mut self.appender;
-        self.capacity
-            .check_memory(&key.app, replication, decisions)?;
-
         let is_of_client = has_client_connection(&content);
+        if !(key.channel.user().is_some() && content.is_ending_order()) {
+            let is_command = is_session_channel(key.channel.as_str());
+            self.capacity.check_memory(
+                &key.app,
+                is_of_client || is_command,
+                replication,
+                decisions,
+            )?;
+        }
         let appended = self.append(key, Body::Message(content), accepted_at)?;
         if is_of_client {
             let change = ChangeKind::ClientPublished(Arc::clone(&appended.publication));

@@ -208,7 +208,7 @@ impl Shard {
             && self.channels.get(&read.key).is_none()
         {
             self.capacity
-                .check_memory(&read.key.app, &self.replication, decisions)?;
+                .check_memory(&read.key.app, true, &self.replication, decisions)?;
             self.channels
                 .open(&read.key, &self.tenure, &mut self.replication)?;
             self.channels.schedule(now, &read.key);
@@ -230,7 +230,7 @@ impl Shard {
         if !matches!(join.since, Since::Delivered(_)) {
             if self.channels.get(key).is_none() {
                 self.capacity
-                    .check_memory(&key.app, &self.replication, decisions)?;
+                    .check_memory(&key.app, true, &self.replication, decisions)?;
             }
             Appender::new(self, now, decisions).branch_before_join(key, from)?;
         }

@@ -27,6 +27,14 @@ kinds! {
         "Many requests exceed a limit",
         "Raise the limit, or find the caller that exceeds it.",
     );
+    /// No request of one kind succeeds.
+    REQUESTS_ALL_REFUSED = Kind::new(
+        "requests_all_refused",
+        Impact::Outage,
+        "All recent requests of one kind are refused",
+        "`dunlin inspect errors` has the reasons. Check the app's secrets, tokens and proxies.",
+    )
+    .depth(Depth::Symptom);
     /// Many requests are wrong.
     REQUESTS_REFUSED = Kind::new(
         "requests_refused",

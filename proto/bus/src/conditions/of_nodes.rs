@@ -121,6 +121,13 @@ kinds! {
         "Raise --memory-budget or add nodes.",
     )
     .alert("DunlinMemoryFull");
+    /// What clients create has used up its share of the budget.
+    MEMORY_FULL_FOR_CLIENTS = Kind::new(
+        "memory_full_for_clients",
+        Impact::Outage,
+        "A node refuses new channels, members and messages of clients, for lack of memory",
+        "`dunlin inspect largest` lists the connections with the most channels. End them, or raise --memory-budget. Backends still publish.",
+    );
     /// History was evicted lately.
     MEMORY_EVICTING = Kind::new(
         "memory_evicting",

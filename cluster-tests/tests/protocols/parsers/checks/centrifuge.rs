@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gateway_core::access::{Caller, Principal};
 use gateway_core::protocol::centrifuge::api::{self, Call};
 use gateway_core::protocol::centrifuge::messages::EmulationRequest;
 use gateway_core::protocol::centrifuge::questions::{self, Answer, Ask, Failure, Found, Question};
@@ -99,7 +100,9 @@ fn app() -> App {
         pong_timeout: Duration::from_secs(8),
         connect_timeout: Duration::from_secs(10),
         expiry_grace: Duration::from_secs(1),
-        channels_max: 4,
+        channels_max: Some(4),
+        client_concurrency: None,
+        refresh_outage: Duration::from_secs(3_600),
         history_limit: 10,
         namespace_boundary: ':',
         personal_prefix: Some(String::new()),
@@ -131,7 +134,7 @@ fn shell(question: &Opaque) -> Option<Opaque> {
                 .map_err(Failure::Token)
         }
         Ask::Position(_) => Ok(Found::Position(POSITION)),
-        _ => Ok(Found::Reply(Box::default())),
+        _ => Ok(Found::Reply(Default::default())),
     };
     Some(Opaque::new(Answer { now: NOW, result }))
 }
@@ -245,21 +248,30 @@ pub(super) fn bodies(bytes: &[u8]) {
         presence_stats history history_remove channels info";
     let _ = questions::parse_proxy_answer(bytes);
     let _ = EmulationRequest::parse(bytes, false);
-    let _ = api::lines(&String::from_utf8_lossy(bytes));
+    api::lines(&String::from_utf8_lossy(bytes))
+        .take_while(Result::is_ok)
+        .for_each(drop);
     let (body, app) = (String::from_utf8_lossy(bytes), app());
-    let settings = app.centrifuge.as_deref().unwrap();
-    let calls = METHODS
-        .split(' ')
-        .map(|method| (method.to_owned(), body.to_string()));
-    for (method, body) in calls.chain(api::batch(&body).unwrap_or_default()) {
-        let (key, content) = match api::call(&method, &body, &app, settings, &Default::default()) {
-            Ok(Call::Publish(publish)) => (publish.key, publish.content),
-            Ok(Call::Order(key, content)) => (key, content),
-            _ => continue,
+    let (namespaces, batch) = (Default::default(), api::batch(&body).unwrap_or_default());
+    let caller = Caller::new(&app, &namespaces, Principal::ApiKey);
+    let calls = METHODS.split(' ').map(|method| (method.to_owned(), &*body));
+    for (method, body) in calls.chain(api::commands(&batch)) {
+        let message = match api::call(&method, body, caller) {
+            Ok(Call::Publish(message) | Call::Order(message)) => Some(message),
+            Ok(Call::Broadcast(broadcast)) => broadcast.messages(caller).flatten().last(),
+            _ => None,
+        };
+        let Some(api::Message {
+            authorization,
+            content,
+            ..
+        }) = message
+        else {
+            continue;
         };
         let request = br#"{"token":"{\"sub\":\"u\",\"channels\":[\"a\"]}"}"#;
         let mut driver = connect(Form::UniStream, request);
-        driver.publish(key, content);
+        driver.publish(authorization.key().clone(), content);
         let received = driver.end();
         assert!(contains(&received, r#""connect":"#));
         assert_json_lines(&received);

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use gateway_core::access::{Caller, Principal, ReadHistory};
 use gateway_core::token::key_set::KeySet;
 use gateway_core::token::{self, Error, Grant};
 use proto::app::issuer::{Issuer, Key, Keys};
 use proto::app::template::Template;
 use proto::app::{App, Secret};
+use proto::channel::ChannelName;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -88,10 +90,22 @@ pub(super) fn tokens(bytes: &[u8]) {
         grant.to_json()["user"].is_string(),
         grant.user_channel().is_some()
     );
-    if grant.may_subscribe(&"private-t.blue.x.y".parse().unwrap()) {
+    if may_read(&grant, &"private-t.blue.x.y".parse().unwrap()) {
         let reasons = ["\"blue\"", "\"key\"", "\\u"];
         assert!(reasons.iter().any(|reason| text.contains(reason)));
     }
+}
+
+/// Whether a claim of the token opens a channel.
+fn may_read(grant: &Grant, channel: &ChannelName) -> bool {
+    let (app, namespaces) = (super::app(), Default::default());
+    let anybody = Caller::new(&app, &namespaces, Principal::Client);
+    let may_read = |caller: Caller<'_>| caller.require::<ReadHistory>(channel).is_ok();
+    !may_read(anybody)
+        && may_read(Caller {
+            grant: Some(grant),
+            ..anybody
+        })
 }
 
 /// No key of a set accepts a token that was signed with a secret.
@@ -129,6 +143,6 @@ pub(super) fn patterns(bytes: &[u8]) {
         && let Some(filled) = other.to_json()["subscribe"][0].as_str()
         && let Ok(channel) = filled.replace('*', "x").parse()
     {
-        assert!(!one.may_subscribe(&channel), "{channel}");
+        assert!(!may_read(&one, &channel), "{channel}");
     }
 }

@@ -11,7 +11,8 @@ pub struct Unanswered {
     pub why: String,
 }
 
-/// `/admin/inspect/user`, `/admin/inspect/connection` and `/admin/inspect/lagging`.
+/// `/admin/inspect/user`, `/admin/inspect/connection`, `/admin/inspect/lagging` and
+/// `/admin/inspect/largest`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clients {
     /// Those with the longest queues first.
@@ -82,4 +83,15 @@ pub struct Publication {
     /// Milliseconds since 1970.
     pub at: u64,
     pub event: String,
+}
+
+/// `/admin/users/disconnect`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disconnected {
+    /// The connections that were closed at the gateways that have answered.
+    pub connections: u64,
+    /// These gateways close the signed-in connections of the user when they get the order, but not those
+    /// that are only members with its id.
+    pub unanswered: Vec<Unanswered>,
 }

@@ -11,6 +11,7 @@ use super::{Answer, State};
 use crate::journal::GatewayEvent;
 use crate::messages::{Clients, GatewayVitals};
 use crate::meter::PERIOD;
+use crate::outcomes;
 use crate::seen::{ClusterView, Members};
 use crate::words::{ago, counted, names_or_count, omitted_names};
 
@@ -167,4 +168,16 @@ pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) 
     let mut names: Vec<_> = unheard.map(|gateway| gateway.name.as_str()).collect();
     names.retain(|name| !has_stopped(name));
     (!names.is_empty()).then(|| Answer::without_vitals(seen, &names))
+}
+
+/// An app whose recent requests all gateways together have refused. That is no reason against a restart.
+pub(super) fn all_refused(seen: &ClusterView<'_>) -> Option<Answer> {
+    let gateways = seen
+        .board
+        .gateways
+        .values()
+        .filter_map(|heard| Some(&*heard.fresh()?.requests));
+    let (app, cause) = outcomes::all_refused_in(gateways).pop_first()?;
+    let answer = Answer::new(State::Bad, "No", format!("In the app {app}, {cause}."));
+    Some(answer.step("`dunlin inspect errors` has the reasons."))
 }

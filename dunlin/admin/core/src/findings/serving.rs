@@ -7,6 +7,7 @@ use proto::inspection::NodeInfo;
 use proto::node_state::Liveness;
 
 use super::{Answer, State, alerts};
+
 use crate::seen::{ClusterView, Members, votes};
 use crate::words::{are, have, list, names_or_count, shards};
 

@@ -128,6 +128,9 @@ pub(super) fn convert(
         "connections_scope": if is_reverb { "gateway" } else { "cluster" },
         "payload_bytes_max": if server == Server::Sockudo { PAYLOAD_BYTES_LIMIT } else { PAYLOAD_BYTES_DEFAULT },
     });
+    if is_reverb {
+        app["members_are_users"] = true.into();
+    }
     for (field, (name, value)) in fields {
         if let Some((verdict, why)) = explain(server, field) {
             import.note(name, verdict, why);

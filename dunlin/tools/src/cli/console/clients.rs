@@ -1,4 +1,4 @@
-//! `dunlin inspect user`, `connection`, `lagging` and `errors`.
+//! `dunlin inspect user`, `connection`, `lagging`, `largest` and `errors`.
 
 use admin_core::api::console::{Clients, Errors};
 use clap::Args;
@@ -41,6 +41,39 @@ fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
             ""
         };
         heading.to_owned() + &text::evidence(&found.connections, &found.events)
+    })?;
+    note_left_out(found.left_out);
+    note_unanswered(&found.unanswered);
+    Ok(())
+}
+
+pub(super) fn largest(AppFilter { app, at }: &AppFilter) -> Result<(), Failure> {
+    let found: Clients = Route::new("inspect/largest")
+        .with_optional("app", app.as_ref())
+        .get(at)?;
+    let mut table = Table::new(&[
+        "connection",
+        "app",
+        "user",
+        "gateway",
+        "address",
+        "channels",
+        "for example",
+    ]);
+    for client in &found.connections {
+        let example = client.channels.first().map(|channel| &channel.name);
+        table.row([
+            &client.id,
+            &client.app,
+            &word(&client.users),
+            &client.gateway,
+            &word(&client.address),
+            &client.subscriptions(),
+            &word(&example),
+        ]);
+    }
+    show(at, &found, |_| {
+        table.or("no connection with ten or more channels was found")
     })?;
     note_left_out(found.left_out);
     note_unanswered(&found.unanswered);

@@ -50,6 +50,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
                 report["app"] = app.id.as_str().into();
                 report["accepted_by"] = uses.into();
                 println!("{}", json(&report));
+                grant.warnings().for_each(note);
                 return Ok(());
             }
             Err(why) => refusals.push((app, why)),

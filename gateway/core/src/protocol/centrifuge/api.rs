@@ -1,48 +1,80 @@
 //! The requests of the server API, checked against the settings of an app.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use proto::app::App;
-use proto::app::centrifuge::Settings;
-use proto::channel::{ChannelKey, ChannelName};
+use proto::app::{App, Bounds};
+use proto::channel::ChannelName;
 use proto::content::Content;
-use proto::namespace::Namespaces;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::backend_json::{FLAT, REQUEST, normalize};
 use super::codes::error;
-use super::messages::{ChannelRequest, Error, HistoryRequest, nullable};
+use super::messages::{ChannelRequest, HistoryRequest, nullable};
 use super::orders::Target;
-use super::{Order, Terms, access, convert};
+use super::{Order, Refusal, Terms, convert, refusal};
+use crate::access;
+use crate::access::{Authorization, Caller, Manage, ReadHistory, ReadMembers};
 
 /// Most bytes of a request that goes to the connections of a user.
 const ORDER_BYTES_MAX: usize = 64 * 1_024;
 
+/// Most bytes of a command, without its data and without the channels of a broadcast.
+const COMMAND_BYTES_MAX: usize = 1_024 * 1_024;
+/// JSON can escape one byte as six.
+const ESCAPED: usize = 6;
+
 /// What a method asks for.
 #[derive(Debug)]
 pub enum Call {
-    Publish(Publish),
-    /// One result for each channel.
-    Broadcast(Vec<Result<Publish, Error>>),
+    Publish(Message),
+    Broadcast(Broadcast),
     /// A message for the connections of a user.
-    Order(ChannelKey, Content),
-    Presence(ChannelKey),
-    PresenceStats(ChannelKey),
-    History(ChannelKey, HistoryRequest),
-    RemoveHistory(ChannelKey),
+    Order(Message),
+    Presence(Authorization<ReadMembers>),
+    PresenceStats(Authorization<ReadMembers>),
+    History(Authorization<ReadHistory>, HistoryRequest),
+    RemoveHistory(Authorization<Manage>),
     /// The occupied channels that match a pattern.
     Channels(String),
     Info,
 }
 
+/// A message for one channel.
 #[derive(Debug)]
-pub struct Publish {
-    pub key: ChannelKey,
+pub struct Message {
+    pub authorization: Authorization<access::Publish>,
     pub content: Content,
     /// Empty: there is none.
     pub idempotency_key: String,
+}
+
+/// A message for many channels.
+#[derive(Debug)]
+pub struct Broadcast {
+    /// The JSON of their names. A list of texts would need ten times the memory.
+    channels: String,
+    pub content: Content,
+    idempotency_key: String,
+}
+
+impl Broadcast {
+    /// The message for each channel.
+    pub fn messages<'a>(
+        &'a self,
+        caller: Caller<'a>,
+    ) -> impl Iterator<Item = Result<Message, Refusal>> + Send + 'a {
+        elements(&self.channels).map(move |json| {
+            let name: String = serde_json::from_str(json).unwrap_or_default();
+            let authorization = caller.require(&refusal::channel(&name)?)?;
+            Ok(Message {
+                authorization,
+                content: self.content.clone(),
+                idempotency_key: self.idempotency_key.clone(),
+            })
+        })
+    }
 }
 
 /// Why a request is not performed.
@@ -52,37 +84,58 @@ pub enum Invalid {
     Method,
     /// The body is not the JSON of this method.
     Json(String),
-    Refused(Error),
+    Refused(Refusal),
 }
 
-impl<E: Into<Error>> From<E> for Invalid {
+impl<E: Into<Refusal>> From<E> for Invalid {
     fn from(error: E) -> Self {
         Self::Refused(error.into())
     }
 }
 
-/// The method and the parameters of each command in a batch.
+/// The JSON of the list of commands in a batch, for [`commands`].
 ///
 /// # Errors
 /// The body is no batch.
-pub fn batch(body: &str) -> Result<Vec<(String, String)>, Invalid> {
+pub fn batch(body: &str) -> Result<String, String> {
     #[derive(Deserialize)]
     struct Batch<'a> {
         #[serde(default, borrow)]
-        commands: Option<Vec<BTreeMap<String, Option<&'a RawValue>>>>,
+        commands: Option<&'a RawValue>,
     }
     let body = normalize(body, FLAT);
-    let batch: Batch<'_> =
-        serde_json::from_str(&body).map_err(|error| Invalid::Json(error.to_string()))?;
-    let command = |members: BTreeMap<String, Option<&RawValue>>| {
+    let batch: Batch<'_> = serde_json::from_str(&body).map_err(|error| error.to_string())?;
+    let list = batch.commands.map_or("[]", RawValue::get);
+    let is_valid = list.starts_with('[') && elements(list).all(|command| command.starts_with('{'));
+    is_valid
+        .then(|| list.into())
+        .ok_or_else(|| "commands: expected a list of objects".into())
+}
+
+/// The method and the parameters of each command in such a list.
+pub fn commands(list: &str) -> impl Iterator<Item = (String, &str)> + Send {
+    elements(list).map(|command| {
+        let members: BTreeMap<String, &RawValue> =
+            serde_json::from_str(command).unwrap_or_default();
         let mut requests = members
             .into_iter()
-            .filter_map(|(name, json)| Some((name.to_ascii_lowercase(), json?.get().to_owned())));
+            .map(|(name, json)| (name.to_ascii_lowercase(), json.get()));
         requests
             .find(|(_, json)| json.starts_with('{'))
             .unwrap_or_default()
-    };
-    Ok(batch.commands.into_iter().flatten().map(command).collect())
+    })
+}
+
+/// The elements of a valid list in JSON, one after the other.
+fn elements(list: &str) -> impl Iterator<Item = &str> + Send {
+    let mut rest = list;
+    std::iter::from_fn(move || {
+        rest = rest.trim_ascii_start().strip_prefix(['[', ','])?;
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>();
+        let element = values.next()?.ok()?;
+        rest = &rest[values.byte_offset()..];
+        Some(element.get())
+    })
 }
 
 /// A command of the older route `/api`.
@@ -95,83 +148,46 @@ pub struct Line {
 }
 
 /// The commands of older clients, one in each line.
-///
-/// # Errors
-/// The body has anything else.
-pub fn lines(body: &str) -> Result<Vec<Line>, serde_json::Error> {
+pub fn lines(body: &str) -> impl Iterator<Item = Result<Line, serde_json::Error>> + Send {
     let line = |json: Result<&RawValue, _>| {
         let mut line: Line = serde_json::from_str(&normalize(json?.get(), FLAT))?;
         line.method.make_ascii_lowercase();
         Ok(line)
     };
-    let values = serde_json::Deserializer::from_str(body).into_iter();
-    values.map(line).collect()
+    serde_json::Deserializer::from_str(body)
+        .into_iter()
+        .map(line)
 }
 
 /// Reads the request of a method.
 ///
 /// # Errors
 /// It is not valid, or not available.
-pub fn call(
-    method: &str,
-    body: &str,
-    app: &App,
-    settings: &Settings,
-    namespaces: &Namespaces,
-) -> Result<Call, Invalid> {
-    let body = &*normalize(body, REQUEST);
-    let publish = |name: &str, terms: &Terms, content: Content| {
-        let (channel, _) = access::channel(settings, name)?;
-        Ok::<_, Error>(Publish {
-            key: app.channel(channel),
-            content,
-            idempotency_key: terms.idempotency_key.clone(),
-        })
-    };
-    let with = |name: &str, is_available: fn(&proto::rules::ChannelRules<'_>, bool) -> bool| {
-        let (channel, options) = access::channel(settings, name)?;
-        let key = app.channel(channel);
-        is_available(&namespaces.rules(&key), options.presence)
-            .then_some(key)
-            .ok_or_else(|| Error::from(error::NOT_AVAILABLE))
-    };
-    let with_members = || {
-        Ok::<_, Invalid>(with(
-            &parse::<ChannelRequest>(body)?.channel,
-            access::has_members,
-        )?)
-    };
-    let with_history = |name: &str| with(name, |rules, _| rules.history.publications > 0);
+pub fn call(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> {
+    if method == "broadcast" {
+        return broadcast(&normalize(body, FLAT), caller.app).map(Call::Broadcast);
+    }
+    let body = &*normalized(body, caller.app)?;
+    let channel = || Ok::<_, Invalid>(refusal::channel(&parse::<ChannelRequest>(body)?.channel)?);
     Ok(match method {
-        "publish" | "broadcast" => {
+        "publish" => {
             let terms: Terms = parse(body)?;
-            let content = convert::content(app, terms.data(), &terms, None)?;
-            match (method, &*terms.channels) {
-                ("publish", _) => Call::Publish(publish(&terms.channel, &terms, content)?),
-                (_, []) => {
-                    return Err(error::BAD_REQUEST
-                        .because("channels: name at least one")
-                        .into());
-                }
-                (_, names) => Call::Broadcast(
-                    names
-                        .iter()
-                        .map(|name| publish(name, &terms, content.clone()))
-                        .collect(),
-                ),
-            }
+            let content = convert::content(caller.app, terms.data(), &terms, None)?;
+            let authorization = caller.require(&refusal::channel(&terms.channel)?)?;
+            Call::Publish(Message {
+                authorization,
+                content,
+                idempotency_key: terms.idempotency_key,
+            })
         }
-        "subscribe" | "unsubscribe" | "disconnect" | "refresh" => {
-            order(method, body, app, settings)?
-        }
-        "presence" => Call::Presence(with_members()?),
-        "presence_stats" => Call::PresenceStats(with_members()?),
-        "history" => {
-            let request: HistoryRequest = parse(body)?;
-            Call::History(with_history(&request.channel)?, request)
-        }
+        "subscribe" | "unsubscribe" | "disconnect" | "refresh" => order(method, body, caller)?,
+        "presence" => Call::Presence(caller.require(&channel()?)?),
+        "presence_stats" => Call::PresenceStats(caller.require(&channel()?)?),
+        "history" => Call::History(caller.require(&channel()?)?, parse(body)?),
         "history_remove" => {
-            Call::RemoveHistory(with_history(&parse::<ChannelRequest>(body)?.channel)?)
+            let channel = channel()?;
+            caller.require::<ReadHistory>(&channel)?;
+            Call::RemoveHistory(caller.require(&channel)?)
         }
         "channels" => {
             #[derive(Deserialize)]
@@ -193,7 +209,62 @@ pub fn call(
     })
 }
 
-fn order(method: &str, body: &str, app: &App, settings: &Settings) -> Result<Call, Invalid> {
+/// A command with its fields in lower case.
+fn normalized<'a>(body: &'a str, app: &App) -> Result<Cow<'a, str>, Invalid> {
+    let most = app.payload_bytes_max;
+    if body.len() > most * ESCAPED + COMMAND_BYTES_MAX {
+        let why = format!(
+            "the command has {} bytes; this app allows {most} for its data (payload_bytes_max), and 1 MiB for the rest",
+            body.len()
+        );
+        return Err(error::BAD_REQUEST.because(why).into());
+    }
+    Ok(normalize(body, REQUEST))
+}
+
+fn broadcast(body: &str, app: &App) -> Result<Broadcast, Invalid> {
+    #[derive(Deserialize)]
+    struct Channels<'a> {
+        #[serde(default, borrow)]
+        channels: Option<&'a RawValue>,
+    }
+    let channels = parse::<Channels<'_>>(body)?
+        .channels
+        .map_or(&body[..0], RawValue::get);
+    if !channels.is_empty()
+        && (!channels.starts_with('[') || elements(channels).any(|name| !name.starts_with('"')))
+    {
+        return Err(Invalid::Json("channels: expected a list of names".into()));
+    }
+    let at = channels.as_ptr().addr() - body.as_ptr().addr();
+    let rest = [
+        &body[..at],
+        if channels.is_empty() { "" } else { "[]" },
+        &body[at + channels.len()..],
+    ]
+    .concat();
+    let terms: Terms = parse(&normalized(&rest, app)?)?;
+    let content = convert::content(app, terms.data(), &terms, None)?;
+    // Only a limit below the default binds, because Centrifugo has none.
+    let most = Some(app.bounds.event_channels_max)
+        .filter(|most| *most < Bounds::default().event_channels_max);
+    let why = match (elements(channels).next(), most) {
+        (None, _) => "channels: name at least one".into(),
+        (_, Some(most)) if elements(channels).nth(most).is_some() => {
+            format!("channels: this app allows {most} (event_channels_max)")
+        }
+        _ => {
+            return Ok(Broadcast {
+                channels: channels.into(),
+                content,
+                idempotency_key: terms.idempotency_key,
+            });
+        }
+    };
+    Err(error::BAD_REQUEST.because(why).into())
+}
+
+fn order(method: &str, body: &str, caller: Caller<'_>) -> Result<Call, Invalid> {
     let (terms, target): (Terms, Target) = (parse(body)?, parse(body)?);
     let why = match ChannelName::of_user(&terms.user) {
         _ if terms.user.is_empty() => {
@@ -208,18 +279,23 @@ fn order(method: &str, body: &str, app: &App, settings: &Settings) -> Result<Cal
         Err(invalid) => invalid.to_string(),
         Ok(user) => {
             if method == "subscribe" || !terms.channel.is_empty() {
-                access::channel(settings, &terms.channel)?;
+                caller.require::<access::Publish>(&refusal::channel(&terms.channel)?)?;
             }
-            return Ok(Call::Order(
-                app.channel(user),
+            let (authorization, content) = (
+                caller.require::<Manage>(&user)?.into(),
                 Order::Api(method, body).content(),
-            ));
+            );
+            return Ok(Call::Order(Message {
+                authorization,
+                content,
+                idempotency_key: String::new(),
+            }));
         }
     };
     Err(error::BAD_REQUEST.because(why).into())
 }
 
-fn parse<T: DeserializeOwned>(body: &str) -> Result<T, Invalid> {
+fn parse<'a, T: Deserialize<'a>>(body: &'a str) -> Result<T, Invalid> {
     if !body.trim_ascii_start().starts_with('{') {
         return Err(Invalid::Json("expected an object".into()));
     }

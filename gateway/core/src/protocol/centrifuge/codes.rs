@@ -1,7 +1,6 @@
 //! The codes of errors, disconnects and unsubscribes, with the words that Centrifugo uses.
 
 use proto::error::ErrorCode;
-use proto::outcome::Outcome;
 use proto::payload::TOO_LARGE;
 
 use super::messages::{Disconnect, Error};
@@ -62,15 +61,6 @@ pub mod unsubscribe {
     pub const EXPIRED: Code = Code(2501, "subscription expired");
 }
 
-/// Why a command is not performed.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Refusal {
-    /// The client gets an error.
-    Error(Error),
-    /// Its connection ends.
-    Disconnect(Disconnect),
-}
-
 impl Code {
     /// This code with the exact reason after its words.
     pub fn because(self, why: impl std::fmt::Display) -> Error {
@@ -98,21 +88,6 @@ impl From<Code> for Disconnect {
     }
 }
 
-impl From<Code> for Refusal {
-    fn from(code: Code) -> Self {
-        match code.0 {
-            3_000.. => Self::Disconnect(code.into()),
-            _ => Self::Error(code.into()),
-        }
-    }
-}
-
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Self {
-        Self::Error(error)
-    }
-}
-
 impl From<ErrorCode> for Error {
     fn from(code: ErrorCode) -> Self {
         match code {
@@ -126,35 +101,6 @@ impl From<ErrorCode> for Error {
             _ => error::INTERNAL,
         }
         .because(code)
-    }
-}
-
-impl Refusal {
-    /// What status counts.
-    pub fn outcome(&self) -> Outcome {
-        let (Self::Error(Error { code, .. }) | Self::Disconnect(Disconnect { code, .. })) = self;
-        match code {
-            100 | 3_004 => ErrorCode::Unavailable,
-            106 | 111 => ErrorCode::RateLimited,
-            109 | 110 => ErrorCode::ExpiredToken,
-            3_500 => ErrorCode::BadToken,
-            101 | 103 | 400.. => ErrorCode::ForbiddenChannel,
-            _ => ErrorCode::BadRequest,
-        }
-        .into()
-    }
-
-    /// The end of a connection that cannot get an error.
-    pub fn into_disconnect(self) -> Disconnect {
-        match self {
-            Self::Disconnect(disconnect) => disconnect,
-            Self::Error(Error {
-                code: 109 | 110, ..
-            }) => disconnect::CONNECTION_EXPIRED.into(),
-            Self::Error(Error { code: 111, .. }) => disconnect::TOO_MANY_REQUESTS.into(),
-            Self::Error(Error { code: 103, .. }) => disconnect::PERMISSION_DENIED.into(),
-            Self::Error(_) => disconnect::SERVER_ERROR.into(),
-        }
     }
 }
 
@@ -178,6 +124,7 @@ pub fn of_close(reason: CloseReason) -> Code {
         Reason::TooManyMessages | Reason::Full => disconnect::TOO_MANY_REQUESTS,
         Reason::Restarting | Reason::GoingAway => disconnect::SHUTDOWN,
         Reason::Unacknowledged | Reason::KeysUnavailable => disconnect::SERVER_ERROR,
+        Reason::OrdersMissed => disconnect::INSUFFICIENT_STATE,
         Reason::Rebalanced => disconnect::FORCE_RECONNECT,
         Reason::PongMissing => disconnect::NO_PONG,
     }

@@ -2,6 +2,8 @@
 //! could fill several. Everything after this module sees exactly one, so no check can look at another
 //! request than the one that is performed.
 
+use proto::outcome::Operation;
+
 use super::messages::{
     Command, ConnectRequest, HistoryRequest, PublishRequest, RpcRequest, SubRefreshRequest,
     SubscribeRequest,
@@ -87,6 +89,16 @@ impl Request {
             Self::Shell(ShellRequest::History(_)) => "history",
             Self::Shell(ShellRequest::Presence(_) | ShellRequest::PresenceStats(_)) => "presence",
             Self::Shell(ShellRequest::Rpc(_)) => "rpc",
+        }
+    }
+
+    /// What status and the console call it.
+    pub(super) fn operation(&self) -> Operation {
+        match self {
+            Self::Subscribe(_) => Operation::Subscribe,
+            Self::Refresh(_) | Self::RefreshSubscription(_) => Operation::SignIn,
+            Self::Shell(ShellRequest::Publish(_)) => Operation::Publish,
+            _ => Operation::Request,
         }
     }
 

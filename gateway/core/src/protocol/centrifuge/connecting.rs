@@ -12,17 +12,19 @@ use proto::channel::ChannelName;
 use proto::console::Operation;
 use proto::presence::INFO_BYTES_MAX;
 
-use super::Terms;
-use super::access::{self, Verdict};
 use super::broadcasts::CHOSEN;
-use super::codes::{Refusal, disconnect, error};
+use super::codes::{disconnect, error};
 use super::expiry::Expiry;
 use super::messages::{ConnectRequest, ConnectResult, Push, Reply, SubscribeRequest};
 use super::questions::{Answer, Ask, Found, Then};
 use super::requests::ProxyRequest;
-use super::session::{Centrifuge, Stage, Wait, ask};
+use super::session::{Centrifuge, Stage, Wait};
+use super::subscribing::reserve;
 use super::subscription::Origin;
-use crate::protocol::{Action, Context, Metric, Recover, RequestId, Subscription};
+use super::{Refusal, Terms};
+use crate::access;
+use crate::access::{Authorization, Proof};
+use crate::protocol::{Action, Context, Recover, RequestId, Subscription};
 use crate::token::{Grant, Purpose};
 
 /// Most bytes of pushes that wait for the reply.
@@ -35,9 +37,19 @@ pub(super) struct Connecting {
     wishes: BTreeMap<String, SubscribeRequest>,
     pub(super) result: ConnectResult,
     /// The channels of its user and its session that are not acknowledged yet.
-    unreached: usize,
+    unreached: Vec<ChannelName>,
     held: Vec<Bytes>,
     held_bytes: usize,
+}
+
+impl Connecting {
+    /// The memory of what the client has asked for.
+    pub(super) fn bytes(&self) -> usize {
+        self.wishes
+            .iter()
+            .map(|(name, request)| name.len() + request.bytes())
+            .sum()
+    }
 }
 
 impl Centrifuge {
@@ -56,7 +68,7 @@ impl Centrifuge {
             id,
             wishes: request.subs,
             result: ConnectResult::default(),
-            unreached: 0,
+            unreached: Vec::new(),
             held: Vec::new(),
             held_bytes: 0,
         }));
@@ -68,6 +80,13 @@ impl Centrifuge {
             .filter(|(name, _)| settings.emulated_headers.contains(name))
             .collect();
         if !emulated.is_empty() {
+            reserve(
+                emulated
+                    .iter()
+                    .map(|(name, value)| name.len() + value.len())
+                    .sum(),
+                context,
+            )?;
             self.extras.get_or_insert_default().emulated = emulated;
         }
         let question = match &settings.connect_proxy {
@@ -91,7 +110,7 @@ impl Centrifuge {
             }
             None => return Err(disconnect::BAD_REQUEST.into()),
         };
-        ask(question, Then::Connect, Some(id), context);
+        self.ask(question, Then::Connect, Some(id), context);
         Ok(())
     }
 
@@ -163,38 +182,48 @@ impl Centrifuge {
         };
         connecting.result.data = terms.data().clone();
         let mut wishes = std::mem::take(&mut connecting.wishes);
-        for channel in user.into_iter().chain(session) {
-            connecting.unreached += 1;
+        connecting
+            .unreached
+            .extend(user.iter().chain(&session).cloned());
+        if let Some(user) = user {
+            context.act(Action::Identify(user));
+        }
+        if let Some(session) = session {
+            let authorization = Authorization::by_server(context.connection.key(session));
             context.act(Action::Subscribe(Subscription {
                 is_filtered: true,
                 recover: Recover::OptIn,
-                ..Subscription::new(channel, CHOSEN)
+                ..Subscription::new(authorization, CHOSEN)
             }));
         }
         let mut granted = self.granted(terms, settings, context);
         for name in wishes.keys().filter(|_| may_wish) {
-            let is_allowed =
-                access::channel_of_client(settings, name).is_ok_and(|(channel, options)| {
-                    self.is_named(&channel)
-                        || access::subscription(settings, options, &channel, &self.user)
-                            == Verdict::Allowed
-                });
-            if is_allowed {
+            if self.authorize(name, Proof::None, context).is_ok() {
                 granted
                     .entry(name.clone())
                     .or_insert((Origin::Wish, Terms::default()));
             }
         }
-        if granted.len() > settings.channels_max {
+        if granted.len() > access::subscriptions_max(settings, context.limits) {
             return Err(disconnect::CHANNEL_LIMIT.into());
         }
-        let channels = granted.keys().map(|name| access::channel(settings, name));
-        let channels: Vec<_> = channels.collect::<Result<_, _>>()?;
-        for ((channel, options), (name, (origin, terms))) in channels.into_iter().zip(granted) {
+        let authorize = |(name, (origin, _)): (&String, &(Origin, Terms))| {
+            self.authorize(
+                name,
+                if *origin == Origin::Wish {
+                    Proof::None
+                } else {
+                    Proof::Order
+                },
+                context,
+            )
+        };
+        let authorizations: Vec<_> = granted.iter().map(authorize).collect::<Result<_, _>>()?;
+        for (authorization, (name, (origin, terms))) in authorizations.into_iter().zip(granted) {
             let request = wishes.remove(&name).unwrap_or_default();
             self.subscriptions
-                .insert(channel.clone(), origin, None, request);
-            self.start(&channel, options, &terms, None, context)?;
+                .insert(authorization.channel().clone(), origin, None, request);
+            self.start(authorization, &terms, None, settings, context)?;
         }
         self.reply_if_ready(settings, context);
         Ok(())
@@ -236,20 +265,15 @@ impl Centrifuge {
         let prefix = settings.personal_prefix.as_ref();
         let prefix = prefix.filter(|_| !self.user.is_empty())?;
         let name = format!("{prefix}#{}", self.user);
-        let Err(mut error) = access::channel(settings, &name) else {
+        let Err(refusal) = self.authorize(&name, Proof::Order, context) else {
             return Some(name);
         };
-        error.message = format!("the user gets no personal channel: {}", error.message);
-        let refusal = Refusal::Error(error);
-        context.count(Metric::SubscriptionRefused(refusal.outcome()));
-        refusal.note(Operation::Subscribe, None, context);
+        let mut refused = refusal.describe(Operation::Subscribe, None);
+        refused
+            .message
+            .insert_str(0, "the user gets no personal channel: ");
+        context.refuse(refused, Bytes::new());
         None
-    }
-
-    /// Whether the patterns of its token open a channel.
-    pub(super) fn is_named(&self, channel: &ChannelName) -> bool {
-        self.grant()
-            .is_some_and(|grant| grant.may_subscribe(channel))
     }
 
     /// The token of the connection, if an issuer of the app has signed it.
@@ -260,8 +284,8 @@ impl Centrifuge {
     /// A channel is acknowledged.
     pub(super) fn finish_connecting(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
         if let Stage::Connecting(connecting) = &mut self.stage {
-            connecting.unreached -= usize::from(channel.user().is_some());
-            self.attempt(None, context, |session, settings, context| {
+            connecting.unreached.retain(|other| other != channel);
+            self.attempt(context, |session, settings, context| {
                 session.reply_if_ready(settings, context);
                 Ok(())
             });
@@ -283,7 +307,7 @@ impl Centrifuge {
 
     fn reply_if_ready(&mut self, settings: &Settings, context: &mut Context<'_>) {
         let is_reached =
-            matches!(&self.stage, Stage::Connecting(connecting) if connecting.unreached == 0);
+            matches!(&self.stage, Stage::Connecting(connecting) if connecting.unreached.is_empty());
         if !is_reached || self.subscriptions.has_pending() {
             return;
         }
@@ -312,6 +336,7 @@ impl Centrifuge {
                 .unwrap_or_default(),
             ..result
         });
+        context.act(Action::Accept(Operation::Connect));
         if self.form.is_unidirectional() {
             context.send_answer(self.form.push(Push {
                 connect,

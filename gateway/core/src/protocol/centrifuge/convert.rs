@@ -174,7 +174,7 @@ pub fn client_info(
     }
 }
 
-fn as_json(bytes: &[u8]) -> Option<&str> {
+pub(super) fn as_json(bytes: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(bytes).ok()?;
     serde_json::from_str::<IgnoredAny>(text).ok().map(|_| text)
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use proto::channel::ChannelName;
+use proto::outcome::Operation;
 use proto::publication::Body;
 
 use super::codes::{disconnect, error, unsubscribe};
@@ -74,7 +75,12 @@ impl Centrifuge {
         match (id, &mut self.stage) {
             (Some(_), _) if is_rejected => {
                 self.unsubscribe(channel.as_str(), context);
-                self.refuse(id, error::UNRECOVERABLE.into(), context);
+                self.refuse(
+                    id,
+                    Some((Operation::Subscribe, Some(channel.as_str()))),
+                    error::UNRECOVERABLE.into(),
+                    context,
+                );
                 return missed.len();
             }
             (Some(id), _) => self.reply(

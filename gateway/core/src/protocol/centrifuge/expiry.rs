@@ -4,31 +4,35 @@ use std::time::Duration;
 
 use proto::app::centrifuge::{Options, Settings};
 use proto::channel::ChannelName;
+use proto::outcome::Operation;
 use proto::time::{Timestamp, UnixTime};
 
-use super::codes::{Refusal, disconnect, error, unsubscribe};
+use super::codes::{disconnect, error, unsubscribe};
 use super::messages::{Error, Lifetime, RefreshResult, Reply, SubRefreshRequest};
 use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::refusal::{Cause, Rejection};
 use super::requests::ProxyRequest;
-use super::session::{Centrifuge, Wait, ask};
+use super::session::{Centrifuge, Wait};
 use super::subscription::Origin;
-use super::{Terms, access};
-use crate::protocol::{Context, RequestId};
+use super::{Refusal, Terms};
+use crate::access;
+use crate::access::{Basis, Proof, Rule};
+use crate::protocol::{Action, Context, RequestId};
 use crate::token::Purpose;
 
 /// The longest `ttl`. The timers of JavaScript end at about 25 days; SDKs know that.
 const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
-/// By how much an end is put off if its proxy fails.
+/// By how much an end is put off at a time, while its proxy fails.
 const POSTPONED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Expiry {
     /// The client should show a new token at the first time, and must have by the second.
     ByClient(Timestamp, Timestamp),
-    /// The proxy is asked at this time.
-    ByProxy(Timestamp),
+    /// The proxy is asked at this time. Its failures have put the end off by so many seconds.
+    ByProxy(Timestamp, u32),
     /// The proxy has been asked. The shell answers by its timeout.
-    Asked,
+    Asked(u32),
 }
 
 impl Expiry {
@@ -40,7 +44,7 @@ impl Expiry {
     ) -> Option<Self> {
         let at = now + valid_for?;
         Some(if has_proxy {
-            Self::ByProxy(at)
+            Self::ByProxy(at, 0)
         } else {
             Self::ByClient(at, at + settings.expiry_grace)
         })
@@ -66,9 +70,22 @@ impl Expiry {
 
     pub(super) fn due(self) -> Timestamp {
         match self {
-            Self::ByClient(_, at) | Self::ByProxy(at) => at,
-            Self::Asked => Timestamp(u64::MAX),
+            Self::ByClient(_, at) | Self::ByProxy(at, _) => at,
+            Self::Asked(_) => Timestamp(u64::MAX),
         }
+    }
+
+    /// The next attempt after a failure of the proxy. `None`: it has failed for too long.
+    fn postponed(expiry: Option<Self>, settings: &Settings, now: Timestamp) -> Option<Self> {
+        let Some(Self::Asked(secs)) = expiry else {
+            return expiry;
+        };
+        let step = POSTPONED.min(
+            settings
+                .refresh_outage
+                .saturating_sub(Duration::from_secs(secs.into())),
+        );
+        (!step.is_zero()).then(|| Self::ByProxy(now + step, secs + step.as_secs() as u32))
     }
 
     /// What the client learns. Python fails on a `ttl` of zero.
@@ -109,7 +126,7 @@ impl Centrifuge {
             return Err(disconnect::BAD_REQUEST.into());
         }
         self.wait = Wait::Answer;
-        ask(
+        self.ask(
             Ask::Token(Purpose::Connection, token),
             Then::Refresh,
             Some(id),
@@ -128,9 +145,9 @@ impl Centrifuge {
             &settings.refresh_proxy,
         ) {
             (None, _) => {}
-            (Some(Expiry::ByProxy(_)), Some(proxy)) => {
-                self.expiry = Some(Expiry::Asked);
-                ask(
+            (Some(Expiry::ByProxy(_, secs)), Some(proxy)) => {
+                self.expiry = Some(Expiry::Asked(secs));
+                self.ask(
                     self.ask_proxy(proxy, ProxyRequest::default(), context),
                     Then::Refresh,
                     None,
@@ -156,21 +173,28 @@ impl Centrifuge {
         let found = match &answer.result {
             Ok(found) => found,
             Err(Failure::Backend) => {
-                self.expiry = Some(Expiry::ByProxy(context.now + POSTPONED));
+                if self.expiry.is_some() {
+                    self.expiry = Some(
+                        Expiry::postponed(self.expiry, settings, context.now)
+                            .ok_or(disconnect::CONNECTION_EXPIRED)?,
+                    );
+                }
                 return Ok(());
             }
-            Err(Failure::Token(crate::token::Error::Expired)) => {
-                return Err(disconnect::CONNECTION_EXPIRED.into());
+            Err(Failure::Token(expired @ crate::token::Error::Expired)) => {
+                return Err(Refusal::from(disconnect::CONNECTION_EXPIRED)
+                    .caused_by(Cause::Token(expired.clone().into())));
             }
             Err(failure) => return Err(failure.refusal(disconnect::INVALID_TOKEN)),
         };
         let terms = found.terms().ok_or(disconnect::CONNECTION_EXPIRED)?;
         if let Found::Grant(_) = found {
             self.keep_grant(found);
-            self.check_token(&terms, settings, context)?;
+            self.check_token(&terms, context)?;
         }
         self.extend(&terms, answer.now, settings, context)?;
         if let Some(id) = id {
+            context.act(Action::Accept(Operation::SignIn));
             let Lifetime { expires, ttl } = Expiry::lifetime(self.expiry, context.now);
             self.reply(
                 id,
@@ -202,28 +226,18 @@ impl Centrifuge {
     }
 
     /// A new token must have the same user, and ends what only the last one has allowed.
-    fn check_token(
-        &mut self,
-        terms: &Terms,
-        settings: &Settings,
-        context: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
+    fn check_token(&mut self, terms: &Terms, context: &mut Context<'_>) -> Result<(), Refusal> {
         if terms.user != *self.user {
             return Err(disconnect::INVALID_TOKEN.into());
         }
         let names: Vec<_> = terms.subscriptions().map(|(name, _)| name).collect();
         let is_withdrawn = |known: &super::subscription::Subscription| match known.origin {
             Origin::Terms => !names.iter().any(|name| *name == known.channel.as_str()),
-            Origin::Wish => {
-                let is_open = |(options, _)| {
-                    access::subscription(settings, options, &known.channel, &self.user)
-                        == access::Verdict::Allowed
-                };
-                !self.is_named(&known.channel)
-                    && !settings.options(&known.channel).is_some_and(is_open)
-            }
-            Origin::Client | Origin::Personal | Origin::Api => {
-                known.is_named && !self.is_named(&known.channel)
+            origin => {
+                (origin == Origin::Wish || known.basis == Some(Basis::Token))
+                    && self
+                        .authorize(known.channel.as_str(), Proof::None, context)
+                        .is_err()
             }
         };
         let withdrawn: Vec<_> = self
@@ -258,14 +272,13 @@ impl Centrifuge {
         let subscription = self
             .subscriptions
             .authorized(&request.channel)
-            .ok_or(error::PERMISSION_DENIED)?
-            .subscription();
+            .ok_or(Rule::NotSubscribed)?;
         if request.token.is_empty() {
             return Err(error::BAD_REQUEST.into());
         }
         let then = Then::RefreshSubscription(subscription.channel.clone(), subscription.number);
         self.wait = Wait::Answer;
-        ask(
+        self.ask(
             Ask::Token(Purpose::Subscription, request.token),
             then,
             Some(id),
@@ -296,9 +309,9 @@ impl Centrifuge {
                 .and_then(|(options, _)| options.sub_refresh_proxy.as_ref());
             match (expiry, proxy) {
                 _ if is_pending => self.time_out(&channel, context),
-                (Some(Expiry::ByProxy(_)), Some(proxy)) => {
+                (Some(Expiry::ByProxy(_, secs)), Some(proxy)) => {
                     if let Some(subscription) = self.subscriptions.get_mut(&channel) {
-                        subscription.expiry = Some(Expiry::Asked);
+                        subscription.expiry = Some(Expiry::Asked(secs));
                     }
                     let question = self.ask_proxy(
                         proxy,
@@ -308,7 +321,7 @@ impl Centrifuge {
                         },
                         context,
                     );
-                    ask(
+                    self.ask(
                         question,
                         Then::RefreshSubscription(channel, number),
                         None,
@@ -333,18 +346,24 @@ impl Centrifuge {
         if id.is_some() {
             self.wait = Wait::Nothing;
         }
-        let (_, options) = access::channel(settings, channel.as_str())?;
+        let options = access::options(settings, channel)?;
+        let expiry = self
+            .subscriptions
+            .get(channel.as_str())
+            .and_then(|known| known.expiry);
         let renewed = match &answer.result {
-            Err(Failure::Backend) => Ok((
-                Some(Expiry::ByProxy(context.now + POSTPONED)),
-                Terms::default(),
-            )),
+            Err(Failure::Backend) => match Expiry::postponed(expiry, settings, context.now) {
+                None if expiry.is_some() => Err(error::EXPIRED.into()),
+                later => Ok((later, Terms::default())),
+            },
             // SDKs get another token, and the subscription keeps its end.
-            Err(Failure::Token(crate::token::Error::Expired)) => Err(Error {
-                temporary: true,
-                ..error::TOKEN_EXPIRED.into()
+            Err(Failure::Token(expired @ crate::token::Error::Expired)) => {
+                Err(Refusal::from(Error {
+                    temporary: true,
+                    ..error::TOKEN_EXPIRED.into()
+                })
+                .caused_by(Cause::Token(expired.clone().into())))
             }
-            .into()),
             Err(failure) => Err(failure.refusal(disconnect::INVALID_TOKEN)),
             Ok(Found::Terms(terms)) if terms.as_ref().is_none_or(|terms| terms.expired) => {
                 Err(error::EXPIRED.into())
@@ -363,7 +382,14 @@ impl Centrifuge {
         match (renewed, known, id) {
             (_, None, None) => {}
             (_, None, Some(_)) => return Err(error::PERMISSION_DENIED.into()),
-            (Err(Refusal::Error(_)), Some(_), None) => self.expire(channel, context),
+            (
+                Err(Refusal {
+                    rejection: Rejection::Error(_),
+                    ..
+                }),
+                Some(_),
+                None,
+            ) => self.expire(channel, context),
             (Err(refusal), ..) => return Err(refusal),
             (Ok((expiry, terms)), Some(subscription), _) => {
                 subscription.expiry = expiry;
@@ -375,6 +401,7 @@ impl Centrifuge {
                     ..Reply::default()
                 };
                 if let Some(id) = id {
+                    context.act(Action::Accept(Operation::SignIn));
                     self.reply(id, reply, context);
                 }
             }

@@ -2,17 +2,36 @@
 
 use std::cmp::Ordering;
 
+use prost::Message;
 use proto::content::Content;
 
+use super::codes::error;
 use super::convert::event_tag;
-use super::messages::FilterNode;
+use super::messages::{Error, FilterNode, SubscribeRequest};
 
 /// Most nodes and values of a filter. It is evaluated for each delivery.
 const SIZE_MAX: usize = 256;
 
 impl FilterNode {
-    pub(super) fn is_valid(&self) -> bool {
-        self.size().is_some_and(|size| size <= SIZE_MAX)
+    pub(super) fn check(&self) -> Result<(), Error> {
+        match self.size() {
+            Some(..=SIZE_MAX) => Ok(()),
+            Some(_) => Err(error::BAD_REQUEST.because(format_args!(
+                "a filter has at most {SIZE_MAX} nodes and values"
+            ))),
+            None => Err(error::BAD_REQUEST.into()),
+        }
+    }
+
+    /// Its memory.
+    pub(super) fn bytes(&self) -> usize {
+        let texts = [&self.op, &self.key, &self.cmp, &self.val]
+            .into_iter()
+            .chain(&self.vals);
+        let own = size_of::<Self>()
+            + self.vals.len() * size_of::<String>()
+            + texts.map(String::len).sum::<usize>();
+        own + self.nodes.iter().map(Self::bytes).sum::<usize>()
     }
 
     pub(super) fn matches(&self, content: &Content) -> bool {
@@ -74,4 +93,11 @@ fn order(left: &str, right: &str) -> Option<Ordering> {
     }
     let number = |text: &str| text.parse::<f64>().ok().filter(|number| number.is_finite());
     number(left)?.partial_cmp(&number(right)?)
+}
+
+impl SubscribeRequest {
+    /// Its memory.
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.encoded_len() + self.tf.as_ref().map_or(0, FilterNode::bytes)
+    }
 }

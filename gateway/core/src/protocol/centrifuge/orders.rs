@@ -4,22 +4,21 @@
 
 use bytes::Bytes;
 use proto::app::centrifuge::Settings;
-use proto::content::{Content, Keeping, Payload};
+use proto::content::{Content, Keeping, ORDER_METHOD, Payload};
 use proto::time::UnixTime;
 use serde::Deserialize;
 
 use super::backend_json::{REQUEST, normalize};
-use super::codes::{Refusal, disconnect, unsubscribe};
+use super::codes::{disconnect, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::{Disconnect, Push, StreamPosition, SubscribeRequest, nullable};
 use super::session::{Centrifuge, Stage};
 use super::subscription::Origin;
-use super::{Terms, access};
+use super::{Refusal, Terms};
+use crate::access;
+use crate::access::Proof;
 use crate::broadcast::{self, Broadcast, ORDER};
-use crate::protocol::{Action, Context};
-
-/// The method of the server API that an order has come from.
-const METHOD: &str = "method";
+use crate::protocol::{Action, CloseReason, Context};
 
 /// A message for sessions.
 #[derive(Debug)]
@@ -44,12 +43,35 @@ pub(super) struct Target {
     recover_since: Option<StreamPosition>,
 }
 
+impl Target {
+    fn end(self) -> Disconnect {
+        self.disconnect
+            .unwrap_or_else(|| disconnect::FORCE_DISCONNECT.into())
+    }
+}
+
+/// Why an order ends the connections of its user in all protocols: it is a `disconnect` that selects
+/// no single ones.
+pub(in crate::protocol) fn ends_user(order: &Content) -> Option<CloseReason> {
+    let (Payload::Text(json), "disconnect") = (&order.data, &**order.tags().get(ORDER_METHOD)?)
+    else {
+        return None;
+    };
+    let target: Target = serde_json::from_str(&normalize(json, REQUEST)).ok()?;
+    let is_for_all =
+        target.client.is_empty() && target.session.is_empty() && target.whitelist.is_empty();
+    is_for_all.then(|| match target.end().code {
+        3_000..3_500 | 4_000..4_500 => CloseReason::GoingAway,
+        _ => CloseReason::Terminated,
+    })
+}
+
 impl Order<'_> {
     /// The message.
     pub fn content(self) -> Content {
         let content = match self {
             Self::Api(method, json) => {
-                Content::new(ORDER, json).with_tags([(METHOD.into(), method.into())].into())
+                Content::new(ORDER, json).with_tags([(ORDER_METHOD.into(), method.into())].into())
             }
             Self::Commands(bytes) => Content::new(ORDER, bytes),
         };
@@ -65,7 +87,7 @@ impl Centrifuge {
     pub(super) fn obey(&mut self, broadcast: &Broadcast, context: &mut Context<'_>) {
         let publication = match &broadcast.content {
             broadcast::Content::Publication(publication) => publication,
-            // An order or a command may be lost.
+            // This client alone has fallen behind, and an order or a command may be lost.
             broadcast::Content::Gap(_) => {
                 return self.disconnect(disconnect::INSUFFICIENT_STATE.into(), context);
             }
@@ -77,12 +99,12 @@ impl Centrifuge {
         else {
             return;
         };
-        match (&content.data, content.tags().get(METHOD)) {
+        match (&content.data, content.tags().get(ORDER_METHOD)) {
             (Payload::Binary(commands), _) => context.act(Action::Receive(Bytes::clone(commands))),
             (Payload::Text(json), Some(method)) => {
                 // A gateway of 0.2.0 passes the request on as the backend wrote it.
                 let json = &normalize(json, REQUEST);
-                self.attempt(None, context, |session, settings, context| {
+                self.attempt(context, |session, settings, context| {
                     match (serde_json::from_str(json), serde_json::from_str(json)) {
                         (Ok(target), Ok(terms)) => session.perform(
                             method,
@@ -122,11 +144,7 @@ impl Centrifuge {
             return Ok(());
         }
         match method {
-            "disconnect" => Err(Refusal::Disconnect(
-                target
-                    .disconnect
-                    .unwrap_or_else(|| disconnect::FORCE_DISCONNECT.into()),
-            )),
+            "disconnect" => Err(target.end().into()),
             "refresh" => {
                 self.extend(terms, wall, settings, context)?;
                 let refresh = Some(Expiry::lifetime(self.expiry, context.now));
@@ -140,10 +158,11 @@ impl Centrifuge {
                 Ok(())
             }
             "subscribe" if self.subscriptions.get(&terms.channel).is_none() => {
-                if self.subscriptions.len() >= settings.channels_max {
+                if self.subscriptions.len() >= access::subscriptions_max(settings, context.limits) {
                     return Err(disconnect::CHANNEL_LIMIT.into());
                 }
-                let (channel, options) = access::channel(settings, &terms.channel)?;
+                let authorization = self.authorize(&terms.channel, Proof::Order, context)?;
+                let options = access::options(settings, authorization.channel())?;
                 let expiry = Expiry::of_subscription(terms, wall, options, settings, context.now)?;
                 let request = target
                     .recover_since
@@ -154,12 +173,12 @@ impl Centrifuge {
                         ..SubscribeRequest::default()
                     });
                 self.subscriptions.insert(
-                    channel.clone(),
+                    authorization.channel().clone(),
                     Origin::Api,
                     None,
                     request.unwrap_or_default(),
                 );
-                self.start(&channel, options, terms, expiry, context)
+                self.start(authorization, terms, expiry, settings, context)
             }
             "unsubscribe" => {
                 let ended = self.subscriptions.iter().filter(|known| {
@@ -171,7 +190,7 @@ impl Centrifuge {
                     if is_pending {
                         self.fail(
                             &channel,
-                            &super::codes::error::PERMISSION_DENIED.into(),
+                            super::codes::error::PERMISSION_DENIED.into(),
                             context,
                         );
                     } else {

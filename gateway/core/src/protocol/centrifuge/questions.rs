@@ -6,18 +6,27 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::app::App;
-use proto::app::centrifuge::Proxy;
-use proto::channel::{ChannelKey, ChannelName};
+use proto::app::centrifuge::{Proxy, Settings};
+use proto::channel::ChannelName;
 use proto::content::Content;
+use proto::outcome::Operation;
 use proto::position::Position;
 use proto::time::UnixTime;
 use serde::Deserialize;
 
-use super::Terms;
 use super::backend_json::{PROXY_ANSWER, normalize};
-use super::codes::{Refusal, error};
+use super::codes::error;
 use super::messages::{Disconnect, Error, HistoryRequest, Reply};
+use super::refusal::Cause;
+use super::{Form, Refusal, Terms};
+use crate::access;
+use crate::access::{Authorization, ReadHistory, ReadMembers, Subscribe};
+use crate::protocol::RequestId;
 use crate::token::{Grant, Purpose};
+use crate::work::{Kind, Work};
+
+/// By default, a connection may use the `requests_max` of a proxy divided by this.
+const PROXY_SHARE: usize = 8;
 
 /// A question, and what the session does with its answer.
 #[derive(Debug)]
@@ -25,6 +34,8 @@ pub struct Question {
     pub app: Arc<App>,
     pub ask: Ask,
     pub(super) then: Then,
+    /// How the client gets a reply.
+    pub(super) reply_to: (Form, Option<RequestId>),
 }
 
 /// What the shell does.
@@ -34,14 +45,55 @@ pub enum Ask {
     /// Sends this body and these headers to the backend. Answers [`Found::Terms`].
     Proxy(Arc<Proxy>, Bytes, Vec<(String, String)>),
     /// Reads the position of a channel. Answers [`Found::Position`].
-    Position(ChannelKey),
+    Position(Authorization<Subscribe>),
     /// Publishes, once for this idempotency key unless it is empty. This and the rest answer
     /// [`Found::Reply`].
-    Publish(ChannelKey, Content, String),
-    /// Reads at most this many messages, for Protobuf or for JSON.
-    History(ChannelKey, HistoryRequest, usize, bool),
-    Presence(ChannelKey),
-    PresenceStats(ChannelKey),
+    Publish(Authorization<access::Publish>, Content, String),
+    /// Reads at most this many messages.
+    History(Authorization<ReadHistory>, HistoryRequest, usize),
+    Presence(Authorization<ReadMembers>),
+    PresenceStats(Authorization<ReadMembers>),
+}
+
+impl Question {
+    /// Whether a proxy is asked to extend a connection or a subscription.
+    pub fn is_refresh(&self) -> bool {
+        matches!(self.then, Then::Refresh | Then::RefreshSubscription(..))
+    }
+
+    pub fn is_protobuf(&self) -> bool {
+        self.reply_to.0.is_protobuf()
+    }
+
+    /// The bytes of the reply for the client.
+    pub fn encode(&self, reply: Reply) -> Bytes {
+        let (form, id) = self.reply_to;
+        form.encode(&Reply {
+            id: id.map_or(0, |RequestId(id)| id),
+            ..reply
+        })
+    }
+}
+
+impl Ask {
+    /// What it costs the connection.
+    pub(super) fn work(&self, settings: Option<&Settings>) -> Work {
+        let (kind, bytes) = match self {
+            Self::Token(_, token) => (Kind::Request, token.len()),
+            Self::Proxy(proxy, body, _) => {
+                let share = u16::try_from(proxy.requests_max / PROXY_SHARE)
+                    .unwrap_or(u16::MAX)
+                    .max(1);
+                let most = settings.and_then(|settings| settings.client_concurrency);
+                // A publish keeps its data beside the body.
+                (Kind::ProxyCall(most.unwrap_or(share)), 2 * body.len())
+            }
+            Self::Publish(_, content, _) => (Kind::Request, content.bytes()),
+            Self::History(..) | Self::Presence(_) => (Kind::Read, 0),
+            Self::Position(_) | Self::PresenceStats(_) => (Kind::Request, 0),
+        };
+        Work { kind, bytes }
+    }
 }
 
 /// Without tokens and cookies.
@@ -61,7 +113,8 @@ pub(super) enum Then {
     RefreshSubscription(ChannelName, u32),
     Publish(ChannelName, Bytes),
     Rpc,
-    Reply,
+    /// With the channel.
+    Reply(Operation, ChannelName),
 }
 
 /// The answer of the shell.
@@ -78,7 +131,8 @@ pub enum Found {
     /// `None`: the answer has no `result`.
     Terms(Option<Box<Terms>>),
     Position(Position),
-    Reply(Box<Reply>),
+    /// From [`Question::encode`].
+    Reply(Bytes),
 }
 
 #[derive(Debug, Clone)]
@@ -89,9 +143,9 @@ pub enum Failure {
     Refused(Refusal),
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Refused(error.into())
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
     }
 }
 
@@ -99,11 +153,15 @@ impl Failure {
     /// What the client gets. `invalid`: for an invalid token.
     pub(super) fn refusal(&self, invalid: impl Into<Refusal>) -> Refusal {
         match self {
-            Self::Token(crate::token::Error::Expired) => error::TOKEN_EXPIRED.into(),
-            Self::Token(crate::token::Error::KeysUnavailable) | Self::Backend => {
-                error::INTERNAL.into()
+            Self::Token(error) => {
+                let refusal: Refusal = match error {
+                    crate::token::Error::Expired => error::TOKEN_EXPIRED.into(),
+                    crate::token::Error::KeysUnavailable => error::INTERNAL.into(),
+                    _ => invalid.into(),
+                };
+                refusal.caused_by(Cause::Token(error.clone().into()))
             }
-            Self::Token(_) => invalid.into(),
+            Self::Backend => Refusal::from(error::INTERNAL).caused_by(Cause::Proxy),
             Self::Refused(refusal) => refusal.clone(),
         }
     }
@@ -156,8 +214,8 @@ pub fn parse_proxy_answer(json: &[u8]) -> Result<Result<Found, Failure>, String>
         (Some(disconnect), _) if !disconnect.is_valid() => {
             return Err("the code of a disconnect must be 3000 to 4999".into());
         }
-        (Some(disconnect), _) => Err(Failure::Refused(Refusal::Disconnect(disconnect))),
-        (None, Some(error)) => Err(error.into()),
+        (Some(disconnect), _) => Err(Failure::Refused(disconnect.into())),
+        (None, Some(error)) => Err(Failure::Refused(error.into())),
         (None, None) => Ok(Found::Terms(said.result)),
     })
 }
@@ -166,5 +224,22 @@ impl Disconnect {
     /// Whether a backend may choose it.
     pub(super) fn is_valid(&self) -> bool {
         (3_000..5_000).contains(&self.code)
+    }
+}
+
+impl Then {
+    /// What the client has asked for, and in which channel.
+    pub(super) fn topic(&self) -> (Operation, Option<&str>) {
+        match self {
+            Self::Connect => (Operation::Connect, None),
+            Self::Refresh => (Operation::SignIn, None),
+            Self::RefreshSubscription(channel, _) => (Operation::SignIn, Some(channel.as_str())),
+            Self::Authorize(channel, _) | Self::Locate(channel, _) => {
+                (Operation::Subscribe, Some(channel.as_str()))
+            }
+            Self::Publish(channel, _) => (Operation::Publish, Some(channel.as_str())),
+            Self::Reply(operation, channel) => (*operation, Some(channel.as_str())),
+            Self::Rpc => (Operation::Request, None),
+        }
     }
 }

@@ -8,21 +8,23 @@ use bytes::Bytes;
 use proto::app::centrifuge::{ANY_NAMESPACE, Proxy, Settings};
 use proto::channel::ChannelName;
 use proto::content::Publisher;
-use proto::namespace::ClientHistory;
+use proto::error::ErrorCode;
+use proto::outcome::Operation;
 use serde::Serialize;
 
-use super::codes::{Refusal, error};
+use super::codes::{disconnect, error};
 use super::command::ShellRequest;
 use super::messages::{PublishRequest, Reply, RpcRequest, RpcResult, raw};
-use super::questions::{Answer, Ask, Found, Then};
-use super::session::{Centrifuge, Wait, ask};
-use super::subscription::{Authorized, Origin};
-use super::{Terms, access, convert};
-use crate::limits::Limiter;
-use crate::protocol::{Context, Metric, RequestId};
+use super::questions::{Answer, Ask, Failure, Found, Then};
+use super::refusal::{self, Cause};
+use super::session::{Centrifuge, Wait};
+use crate::work::NO_PROXY_CALL;
 
-/// Most unanswered requests of one client.
-const REQUESTS_MAX: u16 = 256;
+use super::{Refusal, Terms, convert};
+use crate::access;
+use crate::access::{Authorization, Denial, Proof, PublishAnswer, PublishQuestion};
+use crate::limits::Limiter;
+use crate::protocol::{Action, Context, RequestId};
 
 /// The body of a request to a proxy. Each kind has only some of the fields.
 #[derive(Default, Serialize)]
@@ -57,6 +59,80 @@ pub(super) struct ProxyRequest<'a> {
     pub(super) meta: Bytes,
 }
 
+impl ProxyRequest<'_> {
+    fn encode(mut self, proxy: &Proxy) -> Bytes {
+        self.encoding = if proxy.binary_encoding {
+            "binary"
+        } else {
+            "json"
+        };
+        if proxy.binary_encoding {
+            self.b64data = BASE64_STANDARD.encode(std::mem::take(&mut self.data));
+        }
+        serde_json::to_vec(&self)
+            .expect("texts always encode into memory")
+            .into()
+    }
+}
+
+/// The body for a publish proxy, about a message that comes by another protocol.
+pub fn publish_request(question: &PublishQuestion) -> Bytes {
+    let PublishQuestion {
+        proxy,
+        key,
+        connection,
+        user,
+        data,
+    } = question;
+    let is_raw = proxy.binary_encoding || convert::as_json(data.as_bytes()).is_some();
+    let request = ProxyRequest {
+        client: connection.map(|id| id.to_string()).unwrap_or_default(),
+        transport: connection.map_or("http", |_| "websocket"),
+        protocol: "json",
+        user: Some(user.as_ref().map_or("", |user| &user.id)),
+        channel: key.channel.as_str(),
+        data: if is_raw {
+            data.to_string()
+        } else {
+            serde_json::Value::from(&**data).to_string()
+        }
+        .into(),
+        ..ProxyRequest::default()
+    };
+    request.encode(proxy)
+}
+
+/// What the answer of the proxy means for that message.
+///
+/// # Errors
+/// The proxy has refused it, or has failed.
+pub fn publish_answer(question: &PublishQuestion, answer: Result<Found, Failure>) -> PublishAnswer {
+    let terms = answer.map_err(|failure| {
+        let refusal = failure.refusal(error::INTERNAL);
+        let code = if refusal.cause == Cause::Request {
+            ErrorCode::ForbiddenChannel
+        } else {
+            ErrorCode::Unavailable
+        };
+        (
+            code,
+            format!(
+                "the publish proxy has not admitted it: {}",
+                refusal.describe(Operation::Publish, None).message
+            ),
+        )
+    })?;
+    Ok(match terms.terms().unwrap_or_default().data() {
+        data if data.is_empty() => Arc::clone(&question.data),
+        data => String::from_utf8_lossy(data).into(),
+    })
+}
+
+pub(super) fn check_proxy_room(context: &Context<'_>) -> Result<(), Refusal> {
+    let is_full = || Refusal::limited(error::TOO_MANY_REQUESTS, Limiter::Work, NO_PROXY_CALL);
+    context.may_call_proxy.then_some(()).ok_or_else(is_full)
+}
+
 impl Centrifuge {
     pub(super) fn request(
         &mut self,
@@ -65,52 +141,42 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        if self.requests >= REQUESTS_MAX {
-            return Err(error::TOO_MANY_REQUESTS.into());
-        }
-        let with_members = |name: &str| {
-            let (channel, options) = access::channel_of_client(settings, name)?;
-            let is_allowed = access::has_right(
-                options.read_presence,
-                (settings, options),
-                &channel,
-                &self.user,
-                self.subscriptions.authorized(name),
-            );
-            check(
-                access::has_members(&context.rules(&channel), options.presence),
-                is_allowed,
-            )?;
-            Ok::<_, Refusal>(context.connection.key(channel))
-        };
-        let (question, then) = match request {
-            ShellRequest::Presence(name) => (Ask::Presence(with_members(&name)?), Then::Reply),
-            ShellRequest::PresenceStats(name) => {
-                (Ask::PresenceStats(with_members(&name)?), Then::Reply)
+        let channel = request.channel().map(refusal::channel).transpose()?;
+        let (question, channel) = match (request, channel) {
+            (ShellRequest::Rpc(request), _) => {
+                check_proxy_room(context)?;
+                self.ask(
+                    self.rpc(request, settings, context)?,
+                    Then::Rpc,
+                    Some(id),
+                    context,
+                );
+                return Ok(());
             }
-            ShellRequest::Publish(request) => self.publish(request, settings, context)?,
-            ShellRequest::Rpc(request) => (self.rpc(request, settings, context)?, Then::Rpc),
-            ShellRequest::History(request) => {
-                let (channel, options) = access::channel_of_client(settings, &request.channel)?;
-                let rules = context.rules(&channel);
-                let is_allowed = access::has_right(
-                    options.history,
-                    (settings, options),
-                    &channel,
-                    &self.user,
-                    self.subscriptions.authorized(&request.channel),
-                ) || self.is_named(&channel);
-                check(
-                    rules.history.publications > 0,
-                    is_allowed && rules.client_history == ClientHistory::All,
-                )?;
-                let (key, most) = (context.connection.key(channel), settings.history_limit);
-                let question = Ask::History(key, request, most, self.form.is_protobuf());
-                (question, Then::Reply)
+            (_, None) => return Err(disconnect::BAD_REQUEST.into()),
+            (ShellRequest::Publish(request), Some(channel)) => {
+                return self.publish(id, channel, request, context);
+            }
+            (request, Some(channel)) => {
+                let caller = self.caller(&channel, Proof::None, context);
+                (
+                    match request {
+                        ShellRequest::History(request) => {
+                            Ask::History(caller.require(&channel)?, request, settings.history_limit)
+                        }
+                        ShellRequest::Presence(_) => Ask::Presence(caller.require(&channel)?),
+                        _ => Ask::PresenceStats(caller.require(&channel)?),
+                    },
+                    channel,
+                )
             }
         };
-        self.requests += 1;
-        ask(question, then, Some(id), context);
+        self.ask(
+            question,
+            Then::Reply(Operation::Request, channel),
+            Some(id),
+            context,
+        );
         Ok(())
     }
 
@@ -121,7 +187,6 @@ impl Centrifuge {
         answer: &Answer,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        self.requests -= 1;
         if let Then::Publish(..) = then {
             self.wait = Wait::Nothing;
         }
@@ -129,31 +194,31 @@ impl Centrifuge {
             .result
             .as_ref()
             .map_err(|failure| failure.refusal(error::INTERNAL))?;
-        let reply = match (found, then) {
-            (Found::Reply(reply), _) => Reply::clone(reply),
+        match (found, then) {
+            (Found::Reply(reply), _) => context.send_answer(reply.clone()),
             (_, Then::Publish(channel, data)) => {
                 let terms = found.terms().unwrap_or_default();
                 let data = Some(terms.data())
                     .filter(|other| !other.is_empty())
                     .unwrap_or(data);
-                ask(
-                    self.publication(channel.clone(), data, &terms, context)?,
-                    Then::Reply,
-                    Some(id),
-                    context,
-                );
-                self.requests += 1;
-                return Ok(());
+                let authorization = self
+                    .caller(channel, Proof::Approval, context)
+                    .require(channel)?;
+                return self.send_publication(id, authorization, data, &terms, context);
             }
             _ => {
                 let data = found.terms().unwrap_or_default().data().clone();
-                Reply {
-                    rpc: Some(RpcResult { data }),
-                    ..Reply::default()
-                }
+                self.reply(
+                    id,
+                    Reply {
+                        rpc: Some(RpcResult { data }),
+                        ..Reply::default()
+                    },
+                    context,
+                );
             }
-        };
-        self.reply(id, reply, context);
+        }
+        context.act(Action::Accept(then.topic().0));
         Ok(())
     }
 
@@ -161,13 +226,10 @@ impl Centrifuge {
     pub(super) fn ask_proxy(
         &self,
         proxy: &Arc<Proxy>,
-        mut request: ProxyRequest<'_>,
+        request: ProxyRequest<'_>,
         context: &Context<'_>,
     ) -> Ask {
         let extras = self.extras.as_deref();
-        if proxy.binary_encoding {
-            request.b64data = BASE64_STANDARD.encode(std::mem::take(&mut request.data));
-        }
         let meta = extras
             .filter(|_| proxy.include_connection_meta)
             .map(|extras| extras.meta.clone());
@@ -176,11 +238,6 @@ impl Centrifuge {
             transport: self.form.name(),
             protocol: if self.form.is_protobuf() {
                 "protobuf"
-            } else {
-                "json"
-            },
-            encoding: if proxy.binary_encoding {
-                "binary"
             } else {
                 "json"
             },
@@ -203,85 +260,87 @@ impl Centrifuge {
                 headers.push((name.clone(), value.clone()));
             }
         }
-        let body = serde_json::to_vec(&request).expect("texts always encode into memory");
-        Ask::Proxy(Arc::clone(proxy), body.into(), headers)
+        Ask::Proxy(Arc::clone(proxy), request.encode(proxy), headers)
     }
 
     fn publish(
         &mut self,
+        id: RequestId,
+        channel: ChannelName,
         request: PublishRequest,
-        settings: &Settings,
         context: &mut Context<'_>,
-    ) -> Result<(Ask, Then), Refusal> {
-        let (channel, options) = access::channel_of_client(settings, &request.channel)?;
-        let (subscription, data) = (
-            self.subscriptions.authorized(channel.as_str()),
-            request.data,
-        );
-        let is_granted = self.grant().is_some_and(|grant| {
-            grant.may_publish(&channel) || subscription.is_some() && grant.may_send_events(&channel)
-        });
-        let may_send = (subscription.map(Authorized::subscription))
-            .is_some_and(|known| is_granted || !known.is_named && known.origin != Origin::Wish);
-        let is_allowed = options.publish_proxy.is_some()
-            || access::has_right(
-                options.publish,
-                (settings, options),
-                &channel,
-                &self.user,
-                subscription,
-            )
-            || is_granted;
-        check(
-            request.r#type == 0,
-            is_allowed
-                && access::others_allow_publishing(context.connection.app(), &channel, may_send),
-        )?;
-        if context.connection.admit_publish(context.now).is_err() {
-            context.count(Metric::Limited(Limiter::ClientEvents));
-            return Err(error::TOO_MANY_REQUESTS.into());
-        }
-        let Some(proxy) = &options.publish_proxy else {
-            return Ok((
-                self.publication(channel, &data, &Terms::default(), context)?,
-                Then::Reply,
+    ) -> Result<(), Refusal> {
+        let decision = match self.caller(&channel, Proof::None, context).decide(&channel) {
+            Err(Denial::Refused(rule)) if rule.is_about_name() || request.r#type == 0 => {
+                return Err(rule.into());
+            }
+            _ if request.r#type != 0 => return Err(error::NOT_AVAILABLE.into()),
+            decision => decision,
+        };
+        if let Err(per_s) = context.connection.admit_publish(context.now) {
+            let why =
+                format_args!("a client may publish {per_s} times per second (client_events_per_s)");
+            return Err(Refusal::limited(
+                error::TOO_MANY_REQUESTS,
+                Limiter::ClientEvents,
+                why,
             ));
-        };
-        // The publications of a client keep their order.
-        self.wait = Wait::Answer;
-        let request = ProxyRequest {
-            channel: channel.as_str(),
-            data: data.clone(),
-            ..ProxyRequest::default()
-        };
-        Ok((
-            self.ask_proxy(proxy, request, context),
-            Then::Publish(channel, data),
-        ))
+        }
+        let data = request.data;
+        match decision {
+            Ok(authorization) => {
+                self.send_publication(id, authorization, &data, &Terms::default(), context)
+            }
+            Err(Denial::Refused(rule)) => Err(rule.into()),
+            Err(Denial::AskProxy(proxy)) => {
+                check_proxy_room(context)?;
+                // The publications of a client keep their order.
+                self.wait = Wait::Answer;
+                let request = ProxyRequest {
+                    channel: channel.as_str(),
+                    data: data.clone(),
+                    ..ProxyRequest::default()
+                };
+                self.ask(
+                    self.ask_proxy(&proxy, request, context),
+                    Then::Publish(channel, data),
+                    Some(id),
+                    context,
+                );
+                Ok(())
+            }
+        }
     }
 
-    fn publication(
+    fn send_publication(
         &self,
-        channel: ChannelName,
+        id: RequestId,
+        authorization: Authorization<access::Publish>,
         data: &Bytes,
         options: &Terms,
-        context: &Context<'_>,
-    ) -> Result<Ask, Refusal> {
+        context: &mut Context<'_>,
+    ) -> Result<(), Refusal> {
+        let (app, channel) = (context.connection.app(), authorization.channel().clone());
         let of_channel = self
             .subscriptions
             .authorized(channel.as_str())
-            .map(|known| known.subscription().info.clone());
+            .map(|known| known.info.clone())
+            .unwrap_or_default();
+        access::check_info(app, self.info.len().max(of_channel.len()))?;
         let publisher = Publisher {
             connection: Some(context.connection.id()),
             user: (!self.user.is_empty()).then(|| (*self.user).into()),
-            info: convert::member_info(&channel, &self.info, &of_channel.unwrap_or_default()),
+            info: convert::member_info(&channel, &self.info, &of_channel),
         };
-        let content = convert::content(context.connection.app(), data, options, Some(publisher))?;
-        Ok(Ask::Publish(
-            context.connection.key(channel),
-            content,
-            options.idempotency_key.clone(),
-        ))
+        let content = convert::content(app, data, options, Some(publisher))?;
+        let question = Ask::Publish(authorization, content, options.idempotency_key.clone());
+        self.ask(
+            question,
+            Then::Reply(Operation::Publish, channel),
+            Some(id),
+            context,
+        );
+        Ok(())
     }
 
     fn rpc(
@@ -310,13 +369,5 @@ impl Centrifuge {
             },
             context,
         ))
-    }
-}
-
-fn check(is_available: bool, is_allowed: bool) -> Result<(), Refusal> {
-    match (is_available, is_allowed) {
-        (false, _) => Err(error::NOT_AVAILABLE.into()),
-        (true, false) => Err(error::PERMISSION_DENIED.into()),
-        (true, true) => Ok(()),
     }
 }

@@ -9,14 +9,16 @@ use proto::channel::ChannelName;
 use proto::console::Operation;
 use proto::time::Timestamp;
 
-use super::Form;
-use super::codes::{self, Refusal, disconnect};
-use super::command::{Request, ShellRequest};
+use super::codes::{self, disconnect};
+use super::command::Request;
 use super::connecting::Connecting;
 use super::expiry::Expiry;
 use super::messages::{Disconnect, Push, Reply};
-use super::questions::{Answer, Ask, Failure, Question, Then};
+use super::questions::{Answer, Ask, Question, Then};
+use super::refusal::Rejection;
 use super::subscription::{Origin, Subscriptions};
+use super::{Form, Refusal};
+use crate::access::{Caller, Principal, Proof};
 use crate::broadcast::Broadcast;
 use crate::protocol::{
     Acknowledgement, Action, Activity, Close, Context, Farewell, Frame, Metric, Notice, Opaque,
@@ -49,8 +51,7 @@ pub(super) struct Centrifuge {
     /// The parts that few connections have.
     pub(super) extras: Option<Box<Extras>>,
     pub(super) wait: Wait,
-    /// The number of unanswered requests.
-    pub(super) requests: u16,
+
     /// Whether its SDK subscribes again after an unsubscribe push that asks for it.
     pub(super) resubscribes: bool,
     /// When the next ping is sent. Until the client is connected, when it is stale.
@@ -108,7 +109,7 @@ pub fn session(form: Form, opening: Opening) -> Box<dyn Session> {
             })
         }),
         wait: Wait::Nothing,
-        requests: 0,
+
         resubscribes: true,
         ping_at: Timestamp(0),
         pong_until: None,
@@ -131,13 +132,15 @@ impl Session for Centrifuge {
             transport: self.form.transport(),
             accepts_binary: true,
             retries_after_refusal: self.form != Form::UniEvents,
+            has_handshake: true,
+            delays_commands: true,
             ..Profile::WEBSOCKET
         }
     }
 
     fn open(&mut self, context: &mut Context<'_>) {
         context.release_head();
-        self.attempt(None, context, |session, settings, context| {
+        self.attempt(context, |session, settings, context| {
             session.ping_at = context.now + settings.connect_timeout;
             let connect = session
                 .extras
@@ -171,9 +174,17 @@ impl Session for Centrifuge {
             self.wait = Wait::Subscription(channel.clone());
             return Some(frame);
         }
-        self.attempt(Some(id), context, |session, settings, context| {
-            session.handle(id, request, settings, context)
-        });
+        let (operation, channel) = (request.operation(), request.channel().map(str::to_owned));
+        if let Err(refusal) =
+            settings(context).and_then(|settings| self.handle(id, request, &settings, context))
+        {
+            self.refuse(
+                Some(id),
+                Some((operation, channel.as_deref())),
+                refusal,
+                context,
+            );
+        }
         (rest > 0).then(|| frame.after(bytes.len() - rest))
     }
 
@@ -192,20 +203,21 @@ impl Session for Centrifuge {
                 answer,
                 request,
             } => {
-                if let (Some(question), Some(answer)) = (question.get(), answer.get()) {
-                    self.attempt(request, context, |session, settings, context| {
-                        session.answered(question, answer, request, settings, context)
-                    });
+                if let (Some(question), Some(answer)) = (question.get::<Question>(), answer.get())
+                    && let Err(refusal) = settings(context).and_then(|settings| {
+                        self.answered(question, answer, request, &settings, context)
+                    })
+                {
+                    self.refuse(
+                        request,
+                        request.map(|_| question.then.topic()),
+                        refusal,
+                        context,
+                    );
                 }
             }
             Notice::Entered(channel) => self.entered(channel, context),
-            Notice::NotJoined { channel, code, .. } => {
-                self.fail(channel, &Refusal::Error(code.into()), context)
-            }
-            // Commands were dropped, so the client would wait for their replies.
-            Notice::RateLimited(_) => {
-                self.disconnect(disconnect::TOO_MANY_REQUESTS.into(), context)
-            }
+            Notice::NotJoined { channel, code, .. } => self.fail(channel, code.into(), context),
             _ => {}
         }
     }
@@ -224,8 +236,10 @@ impl Session for Centrifuge {
 
     fn filter(&mut self, broadcast: &Broadcast, context: &mut Context<'_>) {
         match broadcast.key.channel.user() {
-            Some(_) => self.obey(broadcast, context),
-            None => self.deliver(broadcast, context),
+            Some(_) if broadcast.is_silent() || broadcast.body().is_none() => {
+                self.obey(broadcast, context)
+            }
+            _ => self.deliver(broadcast, context),
         }
     }
 
@@ -243,7 +257,7 @@ impl Session for Centrifuge {
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
-        self.attempt(None, context, |session, settings, context| {
+        self.attempt(context, |session, settings, context| {
             session.check_subscriptions(settings, context);
             session.check_expiry(settings, context)?;
             session.ping(settings, context)
@@ -283,44 +297,107 @@ impl Session for Centrifuge {
 }
 
 impl Centrifuge {
-    /// Performs a step with the present settings. The client gets its refusal.
+    /// Performs a step that answers no command, with the present settings. A refusal ends the connection.
     pub(super) fn attempt(
         &mut self,
-        request: Option<RequestId>,
         context: &mut Context<'_>,
         step: impl FnOnce(&mut Self, &Settings, &mut Context<'_>) -> Result<(), Refusal>,
     ) {
-        let settings = context.connection.app().centrifuge.clone();
-        let settings = settings.ok_or_else(|| disconnect::NOT_AVAILABLE.into());
-        if let Err(refusal) = settings.and_then(|settings| step(self, &settings, context)) {
-            self.refuse(request, refusal, context);
+        if let Err(refusal) = settings(context).and_then(|settings| step(self, &settings, context))
+        {
+            self.refuse(None, None, refusal, context);
         }
     }
 
-    /// Sends an error, or ends the connection if there is no command to answer.
+    /// Sends an error, or ends the connection if there is no command to answer. `topic`: what the client has
+    /// asked for, and in which channel. Until it is connected, every refusal is that of its connect.
     pub(super) fn refuse(
         &mut self,
-        request: Option<RequestId>,
+        id: Option<RequestId>,
+        topic: Option<(Operation, Option<&str>)>,
         refusal: Refusal,
         context: &mut Context<'_>,
     ) {
-        match (refusal, request.filter(|_| !self.form.is_unidirectional())) {
-            (Refusal::Error(error), Some(request)) => {
-                if !matches!(self.stage, Stage::Connected) {
-                    Refusal::Error(error.clone()).note(Operation::Connect, None, context);
-                    (self.stage, self.wait) = (Stage::Refused, Wait::Nothing);
-                }
-                self.reply(
-                    request,
-                    Reply {
-                        error: Some(error),
-                        ..Reply::default()
-                    },
-                    context,
-                );
-            }
-            (refusal, _) => self.disconnect(refusal.into_disconnect(), context),
+        let is_connected = matches!(self.stage, Stage::Connected);
+        let topic = match self.stage {
+            Stage::Connected => topic,
+            Stage::New | Stage::Connecting(_) => Some((Operation::Connect, None)),
+            Stage::Refused => None,
+        };
+        let refused = topic.map(|(operation, channel)| refusal.describe(operation, channel));
+        let (reply, end) = match (refusal, id.filter(|_| !self.form.is_unidirectional())) {
+            (
+                Refusal {
+                    rejection: Rejection::Error(error),
+                    ..
+                },
+                Some(RequestId(id)),
+            ) => (
+                self.form.encode(&Reply {
+                    id,
+                    error: Some(error),
+                    ..Reply::default()
+                }),
+                None,
+            ),
+            (refusal, _) => (Bytes::new(), Some(refusal.into_disconnect())),
+        };
+        if let Some(refused) = refused {
+            context.refuse(refused, reply);
         }
+        match end {
+            Some(end) => self.disconnect(end, context),
+            None if is_connected => {}
+            None => (self.stage, self.wait) = (Stage::Refused, Wait::Nothing),
+        }
+    }
+
+    /// The client for a decision about a channel.
+    pub(super) fn caller<'c>(
+        &'c self,
+        channel: &ChannelName,
+        proof: Proof,
+        context: &'c Context<'_>,
+    ) -> Caller<'c> {
+        let subscription = self
+            .subscriptions
+            .authorized(channel.as_str())
+            .and_then(|known| known.basis);
+        Caller {
+            grant: self.grant(),
+            proof,
+            subscription,
+            ..context.caller(Principal::Connected(&self.user))
+        }
+    }
+
+    /// Asks the shell.
+    pub(super) fn ask(
+        &self,
+        ask: Ask,
+        then: Then,
+        request: Option<RequestId>,
+        context: &mut Context<'_>,
+    ) {
+        let app = Arc::clone(context.connection.app());
+        let mut work = ask.work(app.centrifuge.as_deref());
+        if let (Stage::Connecting(connecting), Then::Connect) = (&self.stage, &then) {
+            work.bytes += connecting.bytes();
+        }
+        if let Then::Authorize(channel, _) = &then {
+            work.bytes += self.subscriptions.requested_bytes(channel);
+        }
+        let question = Opaque::new(Question {
+            app,
+            ask,
+            then,
+            reply_to: (self.form, request),
+        });
+        context.act(Action::Lookup {
+            question,
+            request,
+            work,
+        });
     }
 
     pub(super) fn reply(&self, RequestId(id): RequestId, reply: Reply, context: &mut Context<'_>) {
@@ -370,15 +447,7 @@ impl Centrifuge {
             Request::RefreshSubscription(request) => {
                 self.refresh_subscription(id, request, context)
             }
-            Request::Shell(request) => {
-                let channel = request.channel().map(str::to_owned);
-                let operation = match request {
-                    ShellRequest::Publish(_) => Operation::Publish,
-                    _ => Operation::Request,
-                };
-                self.request(id, request, settings, context)
-                    .inspect_err(|refusal| refusal.note(operation, channel.as_deref(), context))
-            }
+            Request::Shell(request) => self.request(id, request, settings, context),
         }
     }
 
@@ -390,18 +459,6 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        if let Err(Failure::Token(error)) = &answer.result {
-            context.count(Metric::AuthFailed(error.reason()));
-            // The words that the client gets, which are noted too, name no cause except expiry.
-            if *error != crate::token::Error::Expired {
-                context.note_refusal(
-                    Operation::SignIn,
-                    None,
-                    error.code().as_str(),
-                    &error.to_string(),
-                );
-            }
-        }
         match &question.then {
             Then::Connect => self.authenticated(answer, settings, context),
             Then::Refresh => self.refreshed(request, answer, settings, context),
@@ -414,7 +471,6 @@ impl Centrifuge {
             }
             then => request.map_or(Ok(()), |id| {
                 self.request_answered(id, then, answer, context)
-                    .inspect_err(|refusal| refusal.note(Operation::Request, None, context))
             }),
         }
     }
@@ -423,7 +479,7 @@ impl Centrifuge {
     fn ping(&mut self, settings: &Settings, context: &mut Context<'_>) -> Result<(), Refusal> {
         let now = context.now;
         if self.pong_until.is_some_and(|until| until <= now) {
-            if !self.is_waiting() {
+            if !self.is_waiting() && !context.has_held_input {
                 return Err(disconnect::NO_PONG.into());
             }
             // The pong may be among the commands that wait.
@@ -451,9 +507,7 @@ impl Centrifuge {
     }
 }
 
-/// Asks the shell.
-pub(super) fn ask(ask: Ask, then: Then, request: Option<RequestId>, context: &mut Context<'_>) {
-    let app = Arc::clone(context.connection.app());
-    let question = Opaque::new(Question { app, ask, then });
-    context.act(Action::Lookup { question, request });
+fn settings(context: &Context<'_>) -> Result<Arc<Settings>, Refusal> {
+    let settings = context.connection.app().centrifuge.clone();
+    settings.ok_or_else(|| disconnect::NOT_AVAILABLE.into())
 }

@@ -5,27 +5,31 @@
 
 use std::time::Duration;
 
-use proto::app::centrifuge::{Options, Settings};
-use proto::channel::{ChannelKind, ChannelName};
+use bytes::Bytes;
+use proto::app::centrifuge::Settings;
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
-use proto::namespace::ClientHistory;
+use proto::outcome::Operation;
 use proto::position::{Offset, Position};
 use proto::presence::{INFO_BYTES_MAX, User};
 
-use super::access::{self, Verdict};
 use super::broadcasts::{CHOSEN, JSON, PROTOBUF};
-use super::codes::{Code, Refusal, disconnect, error, unsubscribe};
+use super::codes::{Code, disconnect, error, unsubscribe};
 use super::expiry::Expiry;
 use super::messages::{Push, SubscribeRequest, SubscribeResult, UnsubscribePush};
 use super::questions::{Answer, Ask, Found, Then};
-use super::requests::ProxyRequest;
-use super::session::{self, Centrifuge, ask};
+use super::refusal::{self, Cause};
+use super::requests::{ProxyRequest, check_proxy_room};
+use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Stage, Subscription};
-use super::{Form, Terms, convert};
+use super::{Form, Refusal, Terms, convert};
+use crate::access;
+use crate::access::{Authorization, Denial, Proof, Rule, Subscribe};
 use crate::history::Rewind;
 use crate::limits::Limiter;
-use crate::protocol::{self, Action, Context, Metric, Recover, RequestId};
+use crate::protocol::{self, Action, Context, Recover, RequestId};
 use crate::token::Purpose;
+use crate::work::Resource;
 
 /// How long a subscription waits for the owner of its channel. SDKs reconnect after 5 s, and a timer
 /// can be a second late.
@@ -39,11 +43,26 @@ impl Centrifuge {
         settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        let admitted = self.admit_subscription(&request, settings, context);
-        let (channel, options) = admitted.inspect_err(|refusal| {
-            context.count(Metric::SubscriptionRefused(refusal.outcome()));
-            refusal.note_subscribe(&request.channel, context);
-        })?;
+        if let Err(per_s) = context.connection.admit_subscribe(context.now) {
+            let why = format_args!(
+                "a connection may subscribe {per_s} times per second (subscribes_per_s)"
+            );
+            return Err(Refusal::limited(
+                error::TOO_MANY_REQUESTS,
+                Limiter::Subscribe,
+                why,
+            ));
+        }
+        let channel = refusal::channel(&request.channel)?;
+        let decision = match self.caller(&channel, Proof::None, context).decide(&channel) {
+            Err(Denial::Refused(rule)) if rule.is_about_name() => return Err(rule.into()),
+            Err(Denial::AskProxy(proxy)) if request.token.is_empty() => {
+                check_proxy_room(context)?;
+                Err(Denial::AskProxy(proxy))
+            }
+            decision => decision,
+        };
+        self.admit_subscription(&channel, &request, settings, context)?;
         let (token, data) = (
             std::mem::take(&mut request.token),
             std::mem::take(&mut request.data),
@@ -51,45 +70,46 @@ impl Centrifuge {
         let number = self
             .subscriptions
             .insert(channel.clone(), Origin::Client, Some(id), request);
-        let question = match access::subscription(settings, options, &channel, &self.user) {
-            _ if !token.is_empty() => Ask::Token(Purpose::Subscription, token),
-            Verdict::Ask(proxy) if !self.is_named(&channel) => self.ask_proxy(
-                proxy,
-                ProxyRequest {
+        let started = match decision {
+            _ if !token.is_empty() => {
+                self.ask(
+                    Ask::Token(Purpose::Subscription, token),
+                    Then::Authorize(channel, number),
+                    None,
+                    context,
+                );
+                return Ok(());
+            }
+            Err(Denial::AskProxy(proxy)) => {
+                let request = ProxyRequest {
                     channel: channel.as_str(),
                     data,
                     ..ProxyRequest::default()
-                },
-                context,
-            ),
-            verdict => {
-                let is_allowed = verdict == Verdict::Allowed || self.is_named(&channel);
-                let started = match is_allowed {
-                    true => self.start(&channel, options, &Terms::default(), None, context),
-                    false => Err(error::PERMISSION_DENIED.into()),
                 };
-                if let Some(subscription) = self.subscriptions.get_mut(&channel) {
-                    subscription.is_named = verdict != Verdict::Allowed;
-                }
-                started.unwrap_or_else(|refusal| self.fail(&channel, &refusal, context));
+                self.ask(
+                    self.ask_proxy(&proxy, request, context),
+                    Then::Authorize(channel, number),
+                    None,
+                    context,
+                );
                 return Ok(());
             }
+            Err(Denial::Refused(rule)) => Err(rule.into()),
+            Ok(authorization) => {
+                self.start(authorization, &Terms::default(), None, settings, context)
+            }
         };
-        ask(question, Then::Authorize(channel, number), None, context);
+        started.unwrap_or_else(|refusal| self.fail(&channel, refusal, context));
         Ok(())
     }
 
-    fn admit_subscription<'a>(
+    fn admit_subscription(
         &self,
+        channel: &ChannelName,
         request: &SubscribeRequest,
-        settings: &'a Settings,
-        context: &mut Context<'_>,
-    ) -> Result<(ChannelName, &'a Options), Refusal> {
-        if context.connection.admit_subscribe(context.now).is_err() {
-            context.count(Metric::Limited(Limiter::Subscribe));
-            return Err(error::TOO_MANY_REQUESTS.into());
-        }
-        let (channel, options) = access::channel_of_client(settings, &request.channel)?;
+        settings: &Settings,
+        context: &Context<'_>,
+    ) -> Result<(), Refusal> {
         if request.r#type != 0 {
             return Err(error::NOT_AVAILABLE
                 .because("Dunlin has no map or shared-poll subscriptions")
@@ -98,11 +118,29 @@ impl Centrifuge {
         if self.subscriptions.get(channel.as_str()).is_some() {
             return Err(error::ALREADY_SUBSCRIBED.into());
         }
-        if self.subscriptions.len() >= settings.channels_max {
-            context.count(Metric::Limited(Limiter::Subscriptions));
-            return Err(error::LIMIT_EXCEEDED.into());
+        let most = access::subscriptions_max(settings, context.limits);
+        if self.subscriptions.len() >= most {
+            let why = format_args!(
+                "a connection may have {most} subscriptions (channels_max, or else subscriptions_max)"
+            );
+            return Err(Refusal::limited(
+                error::LIMIT_EXCEEDED,
+                Limiter::Subscriptions,
+                why,
+            ));
         }
-        Ok((channel, options))
+        Ok(())
+    }
+
+    /// The right to subscribe to a channel, without asking a proxy.
+    pub(super) fn authorize(
+        &self,
+        name: &str,
+        proof: Proof,
+        context: &Context<'_>,
+    ) -> Result<Authorization<Subscribe>, Refusal> {
+        let channel = refusal::channel(name)?;
+        Ok(self.caller(&channel, proof, context).require(&channel)?)
     }
 
     /// The token is verified, the proxy has answered, or the position is known.
@@ -132,13 +170,14 @@ impl Centrifuge {
                 Ok(())
             }
             (Ok(found), _) => self.check_terms(channel, found).and_then(|terms| {
-                let (_, options) = access::channel(settings, channel.as_str())?;
+                let authorization = self.authorize(channel.as_str(), Proof::Approval, context)?;
+                let options = access::options(settings, channel)?;
                 let expiry =
                     Expiry::of_subscription(&terms, answer.now, options, settings, context.now)?;
-                self.start(channel, options, &terms, expiry, context)
+                self.start(authorization, &terms, expiry, settings, context)
             }),
         };
-        result.unwrap_or_else(|refusal| self.fail(channel, &refusal, context));
+        result.unwrap_or_else(|refusal| self.fail(channel, refusal, context));
     }
 
     /// The terms of a subscription, unless they are in a token for another.
@@ -159,13 +198,20 @@ impl Centrifuge {
     /// A subscription is authorized: decides what it gets.
     pub(super) fn start(
         &mut self,
-        channel: &ChannelName,
-        options: &Options,
+        authorization: Authorization<Subscribe>,
         terms: &Terms,
         expiry: Option<Expiry>,
+        settings: &Settings,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        let (rules, is_anonymous) = (context.rules(channel), self.user.is_empty());
+        let (channel, rights) = (&authorization.channel().clone(), *authorization.rights());
+        let (options, rules) = (access::options(settings, channel)?, context.rules(channel));
+        let has_history = rules.history.publications > 0 && rights.past.is_ok();
+        let has_joins = terms.option("join_leave", options.join_leave);
+        let is_member = access::has_members(
+            &rules,
+            has_joins || terms.option("presence", options.presence),
+        );
         let Some(subscription) = self.subscriptions.get_mut(channel) else {
             return Ok(());
         };
@@ -173,44 +219,42 @@ impl Centrifuge {
             return Ok(());
         };
         let request = &mut pending.request;
-        if request
-            .tf
-            .as_ref()
-            .is_some_and(|filter| !options.allow_tags_filter || !filter.is_valid())
-        {
-            return Err(error::BAD_REQUEST.into());
-        }
-        if is_anonymous && channel.kind() == ChannelKind::Presence {
-            return Err(error::PERMISSION_DENIED
-                .because("a presence- channel needs a user")
-                .into());
-        }
         if terms.info().len() > INFO_BYTES_MAX {
             return Err(error::BAD_REQUEST
                 .because(format!("info has more than {INFO_BYTES_MAX} bytes"))
                 .into());
         }
-        let has_history =
-            rules.history.publications > 0 && rules.client_history == ClientHistory::All;
-        let may_read = options.history.allows(is_anonymous, true);
+        if is_member {
+            access::check_info(
+                context.connection.app(),
+                self.info.len().max(terms.info().len()),
+            )?;
+        }
+        if let Some(filter) = &request.tf {
+            if !rights.choices.may_filter {
+                return Err(Refusal::from(error::BAD_REQUEST)
+                    .caused_by(Cause::Rule(Rule::NeedsOption("allow_tags_filter"))));
+            }
+            filter.check()?;
+            reserve(filter.bytes(), context)?;
+        }
         let has = |name, is_forced, is_wanted: bool, is_allowed| {
-            has_history && (terms.option(name, is_forced) || is_wanted && (is_allowed || may_read))
+            has_history && (terms.option(name, is_forced) || is_wanted && is_allowed)
         };
         let recoverable = has(
             "force_recovery",
             options.force_recovery,
             request.recoverable,
-            options.allow_recovery,
+            rights.choices.may_recover,
         );
         let positioned = recoverable
             || has(
                 "force_positioning",
                 options.force_positioning,
                 request.positioned,
-                options.allow_positioning,
+                rights.choices.may_position,
             );
-        let has_joins = terms.option("join_leave", options.join_leave);
-        let wants_joins = request.join_leave && options.read_presence.allows(is_anonymous, true);
+        let wants_joins = request.join_leave && rights.choices.may_see_joins;
         subscription.wants_joins = has_joins
             && (wants_joins
                 || terms.option("force_push_join_leave", options.force_push_join_leave));
@@ -244,20 +288,13 @@ impl Centrifuge {
             data: terms.data().clone(),
             ..SubscribeResult::default()
         };
-        pending.is_member = access::has_members(
-            &rules,
-            has_joins || terms.option("presence", options.presence),
-        );
+        (pending.is_member, pending.authorization) = (is_member, Some(authorization.clone()));
+        subscription.basis = Some(rights.basis);
         pending.deadline = Some(context.now + PATIENCE);
         if locates {
             pending.stage = Stage::Locating;
-            let key = context.connection.key(channel.clone());
-            ask(
-                Ask::Position(key),
-                Then::Locate(channel.clone(), subscription.number),
-                None,
-                context,
-            );
+            let then = Then::Locate(channel.clone(), subscription.number);
+            self.ask(Ask::Position(authorization), then, None, context);
         } else {
             self.advance(channel, context);
         }
@@ -287,13 +324,16 @@ impl Centrifuge {
         else {
             return;
         };
+        let Some(authorization) = pending.authorization.clone() else {
+            return;
+        };
         if pending.is_member && pending.stage != Stage::Entering {
             pending.stage = Stage::Entering;
             let user = User {
                 id: (*self.user).into(),
                 info: convert::member_info(channel, &self.info, info),
             };
-            return context.act(Action::Enter(channel.clone(), user));
+            return context.act(Action::Enter(authorization, user));
         }
         pending.stage = Stage::Subscribing;
         let is_plain =
@@ -306,7 +346,7 @@ impl Centrifuge {
         context.act(Action::Subscribe(protocol::Subscription {
             is_filtered: encoding == CHOSEN,
             recover: pending.recover,
-            ..protocol::Subscription::new(channel.clone(), encoding)
+            ..protocol::Subscription::new(authorization, encoding)
         }));
     }
 
@@ -317,6 +357,12 @@ impl Centrifuge {
         context: &mut Context<'_>,
     ) -> Option<Subscription> {
         let subscription = self.subscriptions.remove(name)?;
+        context.release(
+            subscription
+                .filter
+                .as_ref()
+                .map_or(0, |filter| filter.bytes()),
+        );
         context.act(Action::Unsubscribe(subscription.channel.clone()));
         Some(subscription)
     }
@@ -363,7 +409,7 @@ impl Centrifuge {
     pub(super) fn fail(
         &mut self,
         channel: &ChannelName,
-        refusal: &Refusal,
+        refusal: Refusal,
         context: &mut Context<'_>,
     ) {
         if self.subscriptions.pending(channel.as_str()).is_none() {
@@ -374,24 +420,36 @@ impl Centrifuge {
                 context,
             );
         }
-        context.count(Metric::SubscriptionRefused(refusal.outcome()));
-        refusal.note_subscribe(channel.as_str(), context);
+
         let id = self
             .unsubscribe(channel.as_str(), context)
             .and_then(|failed| failed.pending?.id);
         let id = match &self.stage {
-            session::Stage::Connecting(connecting) => Some(connecting.id),
+            session::Stage::Connecting(connecting) => {
+                context.refuse(
+                    refusal.describe(Operation::Subscribe, Some(channel.as_str())),
+                    Bytes::new(),
+                );
+                Some(connecting.id)
+            }
             _ => id,
         };
-        self.refuse(id, refusal.clone(), context);
+        self.refuse(
+            id,
+            Some((Operation::Subscribe, Some(channel.as_str()))),
+            refusal,
+            context,
+        );
     }
 
     /// The owner of a channel has not answered in time.
     pub(super) fn time_out(&mut self, channel: &ChannelName, context: &mut Context<'_>) {
-        self.fail(
-            channel,
-            &Refusal::Error(ErrorCode::Unavailable.into()),
-            context,
-        );
+        self.fail(channel, ErrorCode::Unavailable.into(), context);
     }
+}
+
+/// Reserves bytes that the client has chosen.
+pub(super) fn reserve(bytes: usize, context: &mut Context<'_>) -> Result<(), Refusal> {
+    let is_full = || Refusal::limited(error::LIMIT_EXCEEDED, Limiter::Work, Resource::Kept.limit());
+    context.reserve(bytes).then_some(()).ok_or_else(is_full)
 }

@@ -7,6 +7,7 @@ use proto::time::Timestamp;
 
 use super::expiry::Expiry;
 use super::messages::{FilterNode, SubscribeRequest, SubscribeResult};
+use crate::access::{Authorization, Basis, Subscribe};
 use crate::protocol::{Recover, RequestId};
 
 /// Sorted by name. Most connections have few, and a tree would reserve room for eleven.
@@ -30,21 +31,11 @@ pub(super) struct Subscription {
     pub(super) expiry: Option<Expiry>,
     pub(super) filter: Option<Box<FilterNode>>,
     pub(super) wants_joins: bool,
-    /// Whether the patterns of the connection's token have opened it.
-    pub(super) is_named: bool,
+    /// What has allowed it. `None`: nothing has yet.
+    pub(super) basis: Option<Basis>,
     pub(super) is_recoverable: bool,
     /// Whether the client will resume it with the epoch that it was given.
     pub(super) needs_epoch: bool,
-}
-
-/// A subscription that was authorized and has begun. Only such a one gives rights in its channel.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Authorized<'a>(&'a Subscription);
-
-impl<'a> Authorized<'a> {
-    pub(super) fn subscription(self) -> &'a Subscription {
-        self.0
-    }
 }
 
 /// Why a client is subscribed.
@@ -66,6 +57,8 @@ pub(super) enum Origin {
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) id: Option<RequestId>,
+    /// `None` while it waits for its token or its proxy.
+    pub(super) authorization: Option<Authorization<Subscribe>>,
     pub(super) request: SubscribeRequest,
     pub(super) result: SubscribeResult,
     pub(super) recover: Recover,
@@ -105,9 +98,17 @@ impl Subscriptions {
         self.all.get_mut(at)
     }
 
-    pub(super) fn authorized(&self, name: &str) -> Option<Authorized<'_>> {
-        let begun = self.get(name).filter(|known| known.pending.is_none());
-        begun.map(Authorized)
+    /// Only a subscription that has begun gives rights in its channel.
+    pub(super) fn authorized(&self, name: &str) -> Option<&Subscription> {
+        self.get(name).filter(|known| known.pending.is_none())
+    }
+
+    /// The memory of the request of a subscription that has not begun.
+    pub(super) fn requested_bytes(&self, channel: &ChannelName) -> usize {
+        let pending = self
+            .get(channel.as_str())
+            .and_then(|known| known.pending.as_ref());
+        pending.map_or(0, |pending| pending.request.bytes())
     }
 
     /// The channel with this name, if its subscription has not begun.
@@ -142,6 +143,7 @@ impl Subscriptions {
                 origin,
                 pending: Some(Box::new(Pending {
                     id,
+                    authorization: None,
                     request,
                     result: SubscribeResult::default(),
                     recover: Recover::No,
@@ -154,7 +156,7 @@ impl Subscriptions {
                 expiry: None,
                 filter: None,
                 wants_joins: false,
-                is_named: false,
+                basis: None,
                 is_recoverable: false,
                 needs_epoch: false,
             },

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proto::app::App;
 use proto::app::centrifuge::{Anonymous, Options, Proxy, Settings};
+use proto::channel::ChannelName;
 use proto::time::UnixTime;
 use serde_json::{Value, json};
 
@@ -48,7 +49,9 @@ fn settings(options: Options) -> Settings {
         pong_timeout: Duration::from_secs(8),
         connect_timeout: Duration::from_secs(10),
         expiry_grace: Duration::from_secs(25),
-        channels_max: 128,
+        channels_max: None,
+        client_concurrency: None,
+        refresh_outage: Duration::from_secs(3_600),
         history_limit: 300,
         namespace_boundary: ':',
         personal_prefix: None,
@@ -68,6 +71,15 @@ fn for_users() -> Options {
     Options {
         allow_subscribe_for_client: true,
         ..Options::default()
+    }
+}
+
+/// The channel that the worker acknowledges after an action.
+fn subscribed_to(action: &Action) -> Option<&ChannelName> {
+    match action {
+        Action::Subscribe(subscription) => Some(subscription.authorization.channel()),
+        Action::Identify(channel) => Some(channel),
+        _ => None,
     }
 }
 
@@ -93,7 +105,12 @@ impl Client {
         };
         client.send("connect", &json!({}));
         client.answer_as_proxy(&json!({ "result": result }));
-        while client.subscription().is_some() {
+        while client
+            .done
+            .actions
+            .iter()
+            .any(|action| subscribed_to(action).is_some())
+        {
             client.acknowledge(None, None, &[]);
         }
         let outcome = client.outcome();
@@ -150,10 +167,8 @@ impl Client {
         recovered: Option<bool>,
         missed: &[Arc<Broadcast>],
     ) -> usize {
-        let action = self.take_action(|action| matches!(action, Action::Subscribe(_)));
-        let Action::Subscribe(Subscription { channel, .. }) = &action else {
-            unreachable!("it is a subscription");
-        };
+        let action = self.take_action(|action| subscribed_to(action).is_some());
+        let channel = subscribed_to(&action).expect("it is a subscription");
         let acknowledgement = Acknowledgement {
             channel,
             position,
@@ -171,7 +186,10 @@ impl Client {
     /// Answers the first question to the shell.
     fn answer(&mut self, result: Result<Found, Failure>) {
         let action = self.take_action(|action| matches!(action, Action::Lookup { .. }));
-        let Action::Lookup { question, request } = &action else {
+        let Action::Lookup {
+            question, request, ..
+        } = &action
+        else {
             unreachable!("it is a lookup");
         };
         let now = UnixTime(START_S * 1_000_000 + self.harness.now.0 * 1_000);

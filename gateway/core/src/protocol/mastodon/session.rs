@@ -10,6 +10,7 @@ use std::time::Duration;
 use proto::channel::ChannelName;
 use proto::console::Operation;
 use proto::mastodon::{BEGINS_WITHIN, channel, is_shared, is_system};
+use proto::outcome::Outcome;
 use proto::time::Timestamp;
 use serde_json::Value;
 
@@ -17,12 +18,14 @@ use super::message::{Format, MESSAGE, Message};
 use super::request::Parameters;
 use super::stream::{Answer, Question, Stream, check_scope};
 use super::{AccountId, Refusal, Report, Revoked, Viewer, close, recheck};
+use crate::access::Authorization;
 use crate::broadcast::Broadcast;
 use crate::protocol::keepalive::Keepalive;
 use crate::protocol::{
     Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric, Note, Notice, Opaque,
-    Profile, Session, Subscription,
+    Profile, RefusedRequest, Session, Subscription,
 };
+use crate::work::Work;
 
 /// How metrics name the two channels on which each connection can be ended.
 pub const SYSTEM: &str = "system";
@@ -153,7 +156,9 @@ impl Session for MastodonSession {
     fn notify(&mut self, notice: Notice<'_>, context: &mut Context<'_>) {
         match notice {
             Notice::Subscribed(acknowledgement) => self.attached(acknowledgement.channel, context),
-            Notice::RateLimited(_) => self.refuse(Refusal::TOO_MANY, context),
+            Notice::RateLimited(_) => {
+                context.send(self.format.encode(&Refusal::TOO_MANY.message()))
+            }
             Notice::Answer {
                 question, answer, ..
             } => {
@@ -283,6 +288,7 @@ impl MastodonSession {
                     context.act(Action::Lookup {
                         question: Opaque::new(question),
                         request: None,
+                        work: Work::default(),
                     });
                 } else {
                     report(self.change(Some(&stream), true), context);
@@ -309,8 +315,12 @@ impl MastodonSession {
     }
 
     fn refuse(&self, refusal: Refusal, context: &mut Context<'_>) {
-        context.note_refusal(Operation::Subscribe, None, refusal.text, "");
-        context.send(self.format.encode(&refusal.message()));
+        let refused = RefusedRequest::new(
+            Operation::Subscribe,
+            Outcome::of_status(refusal.status, refusal.text),
+            "",
+        );
+        context.refuse(refused, self.format.encode(&refusal.message()));
     }
 
     fn subscribe(&mut self, channel: ChannelName, context: &mut Context<'_>) {
@@ -318,9 +328,10 @@ impl MastodonSession {
             self.waits_since = context.now;
         }
         self.pending += usize::from(self.format != Format::WebSocket);
+        let authorization = Authorization::by_server(context.connection.key(channel));
         context.act(Action::Subscribe(Subscription {
             is_filtered: true,
-            ..Subscription::new(channel, MESSAGE)
+            ..Subscription::new(authorization, MESSAGE)
         }));
     }
 

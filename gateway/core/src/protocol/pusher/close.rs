@@ -33,6 +33,7 @@ pub fn code(reason: CloseReason) -> u16 {
         | CloseReason::Restarting => 4100,
         CloseReason::GoingAway
         | CloseReason::Unacknowledged
+        | CloseReason::OrdersMissed
         | CloseReason::Rebalanced
         | CloseReason::TokenExpired => 4200,
         CloseReason::PongMissing => 4201,
@@ -82,10 +83,13 @@ pub fn meaning(reason: CloseReason) -> Option<&'static str> {
             "The server is shutting down, and there is no other gateway. Reconnect after a second."
         }
         CloseReason::GoingAway => {
-            "The server is shutting down, or the app has got another id. Reconnect at once."
+            "The server is shutting down, the app has got another id, or the backend asks for a new connection. Reconnect at once."
         }
         CloseReason::Unacknowledged => {
             "A subscription could not be acknowledged for 15 s, because the owner of the channel is not reachable. Reconnect at once."
+        }
+        CloseReason::OrdersMissed => {
+            "The gateway has lost messages for the client's user, and may have missed an order to disconnect. Reconnect at once."
         }
         CloseReason::Rebalanced => {
             "The gateway is full or has more than its share of the clients, and another one has room. Reconnect at once."

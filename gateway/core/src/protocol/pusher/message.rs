@@ -11,6 +11,7 @@ use proto::presence::Users;
 
 use super::encode::encode;
 use super::tokens::is_token;
+use crate::access;
 use crate::history::{InvalidRewind, Rewind};
 use crate::protocol::Recover;
 use crate::watchlist::News;
@@ -188,7 +189,7 @@ impl Command {
                 is_token(auth)
                     && !channel
                         .parse()
-                        .is_ok_and(|channel| app.is_past_open(&channel))
+                        .is_ok_and(|channel| access::needs_no_credential(app, &channel))
             }),
             Self::SignIn { auth, .. } if is_token(auth) => Some(auth),
             Self::Refresh { token } => Some(token),

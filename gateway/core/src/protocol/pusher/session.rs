@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use proto::channel::ChannelName;
 use proto::console::Operation;
-use proto::content::{Content, Publisher};
+use proto::outcome::Outcome;
 use proto::time::Timestamp;
 
 use super::broadcasts::{PLAIN, WATCHED};
@@ -15,12 +16,12 @@ use super::message::{ClientEvent, Command, Malformed, ServerMessage};
 use super::refusal::{error, not_entered, not_published};
 use super::sign_in::{self, SignIn, Started};
 use super::tokens::{Lease, Obstacle, Tokens};
-use super::{MESSAGE_REJECTED, client_event, close, decode, member, subscribing};
-use crate::limits::Limiter;
+use super::{MESSAGE_REJECTED, close, decode, member, subscribing};
+use crate::access::{Caller, Principal, Proof};
 use crate::protocol::keepalive::Keepalive;
 use crate::protocol::{
-    Acknowledgement, Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric,
-    Notice, Profile, Session, Subscription,
+    Acknowledgement, Action, Activity, Close, CloseReason, Context, Farewell, Frame, Metric, Note,
+    Notice, Profile, RefusedRequest, Session, Subscription,
 };
 use crate::token::{self, Verified};
 use crate::watchlist::WATCHED_MAX;
@@ -36,6 +37,8 @@ pub(super) struct PusherSession {
     pub(super) sign_in: SignIn,
     /// `None`: the client has shown no token.
     pub(super) tokens: Option<Box<Tokens>>,
+    /// The event about which a proxy is being asked.
+    pub(super) proposed: Option<Box<ClientEvent>>,
     keepalive: Keepalive,
     /// When the client must have shown a signature. `None`: the app did not require one when the
     /// client connected.
@@ -76,7 +79,7 @@ impl Session for PusherSession {
                 }
                 Err(Malformed(message)) => {
                     context.count(Metric::Malformed);
-                    context.note_refusal(Operation::Request, None, "malformed", &message);
+                    context.note(Note::Malformed(message.clone()));
                     context.send(error(None, message).frame());
                 }
             }
@@ -94,10 +97,15 @@ impl Session for PusherSession {
                 return self
                     .tokens
                     .iter_mut()
-                    .for_each(|tokens| tokens.reach_user());
+                    .for_each(|tokens| tokens.reach_user(acknowledgement.channel));
             }
             Notice::Advanced { channel, .. } if channel.user().is_some() => return,
-            Notice::Answer { answer, .. } => return self.verified(answer.get(), context),
+            Notice::Answer { answer, .. } => {
+                return match answer.get() {
+                    Some(answer) => self.send_approved(answer, context),
+                    None => self.verified(answer.get(), context),
+                };
+            }
             Notice::Subscribed(Acknowledgement {
                 channel,
                 position,
@@ -122,6 +130,7 @@ impl Session for PusherSession {
                 let channel = channel.clone();
                 match self.sign_in.entered(&channel) {
                     Some((signed_in, users)) => {
+                        context.act(Action::Accept(Operation::SignIn));
                         context.act(Action::Watch {
                             own: channel,
                             users,
@@ -140,7 +149,8 @@ impl Session for PusherSession {
             }
             // Nothing could end the subscriptions of this user's tokens.
             Notice::NotJoined { channel, code, .. }
-                if channel.user().is_some() && self.tokens.is_some() =>
+                if channel.user().is_some()
+                    && (self.tokens.is_some() || context.connection.app().members_are_users) =>
             {
                 let close = Close::new(CloseReason::Full, format!("signing in: {code}"));
                 return context.act(Action::Close(close));
@@ -254,18 +264,7 @@ impl PusherSession {
                     context.act(Action::Unsubscribe(channel));
                 }
             }
-            Command::Publish(event) => {
-                let channel = event.channel.clone();
-                if let Err(message) = self.publish(event, context) {
-                    context.note_refusal(
-                        Operation::Publish,
-                        Some(&channel),
-                        "client_event_rejected",
-                        &message,
-                    );
-                    context.send(error(Some(MESSAGE_REJECTED), message).frame());
-                }
-            }
+            Command::Publish(event) => self.send_event(event, context),
             Command::SignIn { auth, user_data } => match token {
                 None => self.sign_in(user_data, &auth, context),
                 Some(Ok(lease)) => self.sign_in_by_token(lease, context),
@@ -274,6 +273,7 @@ impl PusherSession {
             Command::Refresh { .. } => match token {
                 Some(Err(obstacle)) => refuse_token("refreshing", &obstacle, context),
                 _ => {
+                    context.act(Action::Accept(Operation::SignIn));
                     let exp = self.tokens.as_deref().and_then(Tokens::earliest_exp);
                     context.send(ServerMessage::TokenAccepted { exp }.frame());
                 }
@@ -297,7 +297,15 @@ impl PusherSession {
     fn verified(&mut self, verified: Option<&Verified>, context: &mut Context<'_>) {
         match (verified, &mut self.tokens) {
             (Some(Err(error @ token::Error::KeysUnavailable)), _) => {
-                context.count(Metric::AuthFailed(error.reason()));
+                let refused =
+                    RefusedRequest::new(Operation::SignIn, error.code().into(), error.to_string());
+                context.refuse(
+                    RefusedRequest {
+                        bad_credential: Some(error.reason()),
+                        ..refused
+                    },
+                    Bytes::new(),
+                );
                 let close = Close::new(CloseReason::KeysUnavailable, error.to_string());
                 context.act(Action::Close(close));
             }
@@ -339,92 +347,90 @@ impl PusherSession {
         started: Result<Started, sign_in::Refusal>,
         context: &mut Context<'_>,
     ) {
-        let unauthorized = Some(close::code(CloseReason::Unauthorized));
-        let reply = match started {
-            Ok(Started::Pending) => return,
-            Ok(Started::Done(signed_in)) => signed_in,
+        match started {
+            Ok(Started::Pending) => {}
+            Ok(Started::Done(signed_in)) => context.send(signed_in.frame()),
             Ok(Started::Enters {
                 channel,
                 user,
                 watches_too_many,
             }) => {
-                if let Some(followed) = self.tokens.as_deref_mut().and_then(Tokens::take_user) {
-                    context.act(Action::Unsubscribe(followed));
+                self.tokens
+                    .iter_mut()
+                    .for_each(|tokens| tokens.forget_user());
+                let caller = Caller {
+                    proof: Proof::Approval,
+                    ..context.caller(Principal::Client)
+                };
+                match caller.require(&channel) {
+                    Ok(authorization) => {
+                        context.act(Action::Join(Subscription::new(authorization, PLAIN), user))
+                    }
+                    Err(rule) => {
+                        refuse_credential("signing in", rule.code().as_str(), None, &rule, context)
+                    }
                 }
-                context.act(Action::Join(Subscription::new(channel, PLAIN), user));
-                if !watches_too_many {
-                    return;
+                if watches_too_many {
+                    let message = format!(
+                        "a watchlist has at most {WATCHED_MAX} users; only the first {WATCHED_MAX} are watched"
+                    );
+                    context.send(error(Some(WATCHLIST_LIMIT), message).frame());
                 }
-                let message = format!(
-                    "a watchlist has at most {WATCHED_MAX} users; only the first {WATCHED_MAX} are watched"
-                );
-                error(Some(WATCHLIST_LIMIT), message)
             }
-            Err(sign_in::Refusal::Signature(refusal)) => {
-                context.count(Metric::AuthFailed(refusal.reason()));
-                context.note_refusal(
-                    Operation::SignIn,
-                    None,
-                    refusal.reason(),
-                    &refusal.to_string(),
-                );
-                error(unauthorized, format!("signing in: {refusal}"))
-            }
-            Err(sign_in::Refusal::Data(message)) => {
-                context.note_refusal(Operation::SignIn, None, "invalid_user", &message);
-                error(unauthorized, format!("signing in: {message}"))
+            Err(sign_in::Refusal::Signature(why)) => refuse_credential(
+                "signing in",
+                why.reason(),
+                Some(why.reason()),
+                &why,
+                context,
+            ),
+            Err(sign_in::Refusal::Data(why)) => {
+                refuse_credential("signing in", "invalid_user", None, &why, context)
             }
             Err(sign_in::Refusal::OtherUser) => {
                 let message = "this connection has signed in as another user; open a new one";
-                context.note_refusal(Operation::SignIn, None, "other_user", message);
-                error(None, message.into())
+                let refused = RefusedRequest::new(
+                    Operation::SignIn,
+                    Outcome::of_status(401, "other_user"),
+                    message,
+                );
+                context.refuse(refused, error(None, message.into()).frame());
             }
-        };
-        context.send(reply.frame());
-    }
-
-    /// Returns the message for a client whose event is refused.
-    fn publish(&self, event: ClientEvent, context: &mut Context<'_>) -> Result<(), String> {
-        let is_subscribed = |channel: &ChannelName| context.is_subscribed(channel);
-        let channel = client_event::check(&event, context.connection.app(), is_subscribed)?;
-        if (self.tokens.as_ref()).is_some_and(|tokens| !tokens.may_send_events(&channel)) {
-            return Err(format!(
-                "{channel}: the token of this subscription may not send client events here"
-            ));
         }
-        if let Err(per_s) = context.connection.admit_publish(context.now) {
-            context.count(Metric::Limited(Limiter::ClientEvents));
-            return Err(format!(
-                "{channel}: the event was not published; a client may publish {per_s} events per second"
-            ));
-        }
-        let connection = Some(context.connection.id());
-        let user = self.users.get(&channel).cloned();
-        let content = Content::new(event.event, event.data)
-            .excluding(connection)
-            .with_publisher(Publisher {
-                connection,
-                user,
-                info: None,
-            });
-        context.act(Action::Publish {
-            channel,
-            content,
-            request: None,
-        });
-        Ok(())
     }
 }
 
 fn refuse_token(action: &str, obstacle: &Obstacle, context: &mut Context<'_>) {
-    let mut reason = "other_user";
-    if let Obstacle::Invalid(error) = obstacle {
-        context.count(Metric::AuthFailed(error.reason()));
-        reason = error.code().as_str();
-    }
-    context.note_refusal(Operation::SignIn, None, reason, &obstacle.to_string());
-    let unauthorized = Some(close::code(CloseReason::Unauthorized));
-    context.send(error(unauthorized, format!("{action}: {obstacle}")).frame());
+    let (reason, label) = match obstacle {
+        Obstacle::Invalid(error) => (error.code().as_str(), Some(error.reason())),
+        Obstacle::OtherUser | Obstacle::Waits => ("other_user", None),
+    };
+    refuse_credential(action, reason, label, obstacle, context);
+}
+
+fn refuse_credential(
+    action: &str,
+    reason: &'static str,
+    bad_credential: Option<&'static str>,
+    why: &dyn std::fmt::Display,
+    context: &mut Context<'_>,
+) {
+    let refused = RefusedRequest::new(
+        Operation::SignIn,
+        Outcome::of_status(401, reason),
+        why.to_string(),
+    );
+    let reply = error(
+        Some(close::code(CloseReason::Unauthorized)),
+        format!("{action}: {why}"),
+    );
+    context.refuse(
+        RefusedRequest {
+            bad_credential,
+            ..refused
+        },
+        reply.frame(),
+    );
 }
 
 fn unsupported(event: &str) -> ServerMessage {

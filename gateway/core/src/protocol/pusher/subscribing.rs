@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::channel::{ChannelKind, ChannelName};
+use proto::channel::ChannelName;
 use proto::console::Operation;
 use proto::error::ErrorCode;
 use proto::outcome::Outcome;
@@ -14,9 +14,10 @@ use super::refusal::error;
 use super::session::PusherSession;
 use super::tokens::{Lease, Obstacle};
 use super::{auth, member};
-use crate::history::{self, InvalidRewind, Rewind};
+use crate::access::{Authorization, Basis, Caller, Principal, Proof, Rule, Subscribe};
+use crate::history::{InvalidRewind, Rewind};
 use crate::limits::Limiter;
-use crate::protocol::{Action, Context, Metric, Recover, Subscription};
+use crate::protocol::{Action, Context, Recover, RefusedRequest, Subscription};
 
 /// A `pusher:subscribe`.
 pub(super) struct Request<'a> {
@@ -47,28 +48,18 @@ impl PusherSession {
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
         let channel = admit(request.channel, context)?;
-        let rules = context.rules(&channel);
-        let (access, is_presence) = (rules.access, rules.presence.is_some());
-        if access == ChannelKind::User {
+        if channel.user().is_some() {
             return self.subscribe_to_user(channel, &request, context);
         }
-        let app = context.connection.app();
-        let proof = match app.is_open(&channel) {
-            false => Some(authorize(&channel, &request, context)?),
-            true if app.is_past_open(&channel) => None,
-            // Only the past of this channel needs a signature or a token.
-            true => authorize(&channel, &request, context).ok(),
-        };
-        let (is_signed, lease) = (proof.is_some(), proof.flatten());
-        self.sign_in.is_authenticated |= is_signed;
-        let recover = match recover(&channel, &request, context)? {
-            recover if is_signed || app.is_past_open(&channel) => recover,
-            Recover::From(_) => Recover::Forbidden,
-            Recover::Rewind(_) => {
-                return Err(Refusal::Forbidden(about(&channel, history::NEEDS_TOKEN)));
-            }
-            recover => recover,
-        };
+        let is_presence = context.rules(&channel).presence.is_some();
+        let authorization = authorize(&channel, &request, context)?;
+        let rights = *authorization.rights();
+        self.sign_in.is_authenticated |= rights.basis != Basis::Settings;
+        let recover = recover(&channel, &request, &rights)?;
+        let lease = request
+            .token
+            .and_then(Result::ok)
+            .filter(|_| rights.basis == Basis::Token);
         let encoding = if recover == Recover::No {
             PLAIN
         } else {
@@ -76,7 +67,7 @@ impl PusherSession {
         };
         let subscription = Subscription {
             recover,
-            ..Subscription::new(channel.clone(), encoding)
+            ..Subscription::new(authorization, encoding)
         };
         let is_new = !context.is_subscribed(&channel);
         if !is_presence {
@@ -105,11 +96,19 @@ impl PusherSession {
         request: &Request<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), Refusal> {
-        if !self.sign_in.has(&channel) {
-            let message = about(&channel, "sign in as this user first");
-            return Err(Refusal::Unauthorized("missing", message));
-        }
-        recover(&channel, request, context)?;
+        let proof = if self.sign_in.has(&channel) {
+            Proof::Approval
+        } else {
+            Proof::None
+        };
+        let caller = Caller {
+            proof,
+            ..context.caller(Principal::Client)
+        };
+        let authorization = caller
+            .require::<Subscribe>(&channel)
+            .map_err(|rule| Refusal::Unauthorized("missing", about(&channel, rule)))?;
+        recover(&channel, request, authorization.rights())?;
         let subscribed = ServerMessage::Subscribed {
             channel,
             position: None,
@@ -146,46 +145,60 @@ fn about(channel: &ChannelName, why: impl std::fmt::Display) -> String {
     format!("subscribing to {channel}: {why}")
 }
 
-/// Checks the signature or the token. Returns the token.
+/// Verifies the signature or the token, unless the channel is open with its past.
 fn authorize(
     channel: &ChannelName,
     request: &Request<'_>,
     context: &Context<'_>,
-) -> Result<Option<Lease>, Refusal> {
-    match &request.token {
-        None => {
-            let (app, id) = (context.connection.app(), context.connection.id());
-            auth::verify_channel(app, id, channel, request.channel_data, request.auth)
-                .map(|()| None)
-                .map_err(|error| Refusal::Unauthorized(error.reason(), about(channel, error)))
-        }
-        Some(Ok(lease)) if lease.grant.may_subscribe(channel) => Ok(Some(lease.clone())),
-        Some(Ok(_)) => {
-            let why = "this token may not subscribe to this channel";
-            Err(Refusal::Forbidden(about(channel, why)))
-        }
+) -> Result<Authorization<Subscribe>, Refusal> {
+    let caller = context.caller(Principal::Client);
+    let open = caller.require::<Subscribe>(channel).ok();
+    if let Some(open) = open.clone().filter(|open| open.rights().past.is_ok()) {
+        return Ok(open);
+    }
+    let verified = match &request.token {
+        None => auth::verify_channel(
+            caller.app,
+            context.connection.id(),
+            channel,
+            request.channel_data,
+            request.auth,
+        )
+        .map(|()| Caller {
+            proof: Proof::Approval,
+            ..caller
+        })
+        .map_err(|error| Refusal::Unauthorized(error.reason(), about(channel, error))),
+        Some(Ok(lease)) => Ok(Caller {
+            grant: Some(&lease.grant),
+            ..caller
+        }),
         Some(Err(Obstacle::Invalid(error))) => {
             Err(Refusal::Unauthorized(error.reason(), about(channel, error)))
         }
         Some(Err(obstacle)) => Err(Refusal::Forbidden(about(channel, obstacle))),
-    }
+    };
+    let forbidden = |rule| Refusal::Forbidden(about(channel, rule));
+    verified
+        .and_then(|caller| caller.require(channel).map_err(forbidden))
+        .or_else(|refusal| open.ok_or(refusal))
 }
 
 /// What the client gets of the past. A cursor wins, so that a reconnect does not rewind again.
 fn recover(
     channel: &ChannelName,
     request: &Request<'_>,
-    context: &Context<'_>,
+    rights: &Subscribe,
 ) -> Result<Recover, Refusal> {
     let rewind = request.rewind.transpose();
     let rewind = rewind.map_err(|invalid| Refusal::InvalidRewind(about(channel, invalid)))?;
     let Some(rewind) = rewind.filter(|_| request.recover.cursor().is_none()) else {
         return Ok(request.recover);
     };
-    match history::check_rewind(&context.rules(channel)) {
+    match rights.past {
         Ok(()) => Ok(Recover::Rewind(rewind)),
-        Err((ErrorCode::ForbiddenHistory, why)) => Err(Refusal::Forbidden(about(channel, why))),
-        Err((_, why)) => Err(Refusal::InvalidRewind(about(channel, why))),
+        Err(rule @ Rule::UserChannelPast) => Err(Refusal::InvalidRewind(about(channel, rule))),
+        Err(rule) => Err(Refusal::Forbidden(about(channel, rule))),
     }
 }
 
@@ -207,41 +220,51 @@ fn admit(name: &str, context: &mut Context<'_>) -> Result<ChannelName, Refusal> 
 }
 
 impl Refusal {
-    /// Sends and counts the refusal. `channel`: the name as the client wrote it.
+    /// `channel`: the name as the client wrote it.
     pub(super) fn send(self, channel: String, context: &mut Context<'_>) {
-        let is_limit = matches!(self, Self::Limited(..));
-        let reason = match self {
-            Self::InvalidChannel(_) => "invalid_channel",
-            Self::InvalidUser(_) => "invalid_user",
-            Self::InvalidRewind(_) => "invalid_rewind",
-            Self::Unauthorized("missing", _) => ErrorCode::MissingSignature.as_str(),
-            Self::Unauthorized(reason, _) => reason,
-            Self::Forbidden(_) => ErrorCode::ForbiddenChannel.as_str(),
-            Self::Limited(..) => "limit_reached",
-        };
-        let (kind, status, message) = match self {
-            Self::InvalidChannel(message) => ("InvalidChannel", 400, message),
-            Self::InvalidUser(message) => ("InvalidUser", 400, message),
-            Self::InvalidRewind(message) => ("InvalidRewind", 400, message),
-            Self::Forbidden(message) => ("AuthError", 403, message),
-            Self::Unauthorized(reason, message) => {
-                context.count(Metric::AuthFailed(reason));
-                ("AuthError", 401, message)
-            }
-            Self::Limited(limiter, message) => {
-                context.count(Metric::Limited(limiter));
-                let status = if limiter == Limiter::Subscribe {
-                    429
+        let (mut bad_credential, mut limiter) = (None, None);
+        let (kind, status, reason, message) = match self {
+            Self::InvalidChannel(message) => ("InvalidChannel", 400, "invalid_channel", message),
+            Self::InvalidUser(message) => ("InvalidUser", 400, "invalid_user", message),
+            Self::InvalidRewind(message) => ("InvalidRewind", 400, "invalid_rewind", message),
+            Self::Forbidden(message) => (
+                "AuthError",
+                403,
+                ErrorCode::ForbiddenChannel.as_str(),
+                message,
+            ),
+            Self::Unauthorized(label, message) => {
+                bad_credential = Some(label);
+                let reason = if label == "missing" {
+                    ErrorCode::MissingSignature.as_str()
                 } else {
-                    400
+                    label
                 };
-                ("LimitReached", status, message)
+                ("AuthError", 401, reason, message)
+            }
+            Self::Limited(limit, message) => {
+                limiter = Some(limit);
+                (
+                    "LimitReached",
+                    if limit == Limiter::Subscribe {
+                        429
+                    } else {
+                        400
+                    },
+                    "limit_reached",
+                    message,
+                )
             }
         };
-        let outcome = Outcome::of_status(if is_limit { 429 } else { status }, kind);
-        context.count(Metric::SubscriptionRefused(outcome));
-        context.note_refusal(Operation::Subscribe, Some(&channel), reason, &message);
-        context.send(
+        let outcome = Outcome::of_status(limiter.map_or(status, |_| 429), reason);
+        let refused = RefusedRequest {
+            channel: Some(channel.clone()),
+            bad_credential,
+            limiter,
+            ..RefusedRequest::new(Operation::Subscribe, outcome, &message)
+        };
+        context.refuse(
+            refused,
             ServerMessage::SubscriptionRefused {
                 channel,
                 kind,

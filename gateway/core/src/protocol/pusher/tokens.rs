@@ -3,8 +3,8 @@
 //! A command with a new token waits until the shell has verified it, and is then handled again. The
 //! connection remembers that token, so forty subscriptions cost one verification.
 //!
-//! The first token with a user also subscribes to the user's channel, and the command waits for that
-//! too. The client receives nothing from there, but the backend can end its connection.
+//! The first token with a user also identifies the connection, and the command waits until the backend
+//! can reach it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use std::time::Duration;
 use proto::channel::{ChannelKind, ChannelName};
 use proto::time::Timestamp;
 
-use super::broadcasts::PLAIN;
 use super::message::ServerMessage;
-use crate::protocol::{Action, Close, CloseReason, Context, Opaque, Recover, Subscription};
+use crate::protocol::{Action, Close, CloseReason, Context, Opaque};
 use crate::token::{Error, Grant, Purpose, TOKEN_BYTES_MAX, Verified, Verify};
+use crate::work::Work;
 
 /// How long before an expiry the client is asked for a new token.
 const WARNING: Duration = Duration::from_secs(60);
@@ -94,7 +94,14 @@ impl Tokens {
                     purpose: Purpose::App,
                 });
                 let request = None;
-                context.act(Action::Lookup { question, request });
+                context.act(Action::Lookup {
+                    question,
+                    request,
+                    work: Work {
+                        bytes: token.len(),
+                        ..Work::default()
+                    },
+                });
                 return Err(Obstacle::Waits);
             }
         };
@@ -106,11 +113,7 @@ impl Tokens {
             Some(_) => Err(Obstacle::OtherUser),
             None => {
                 let channel = lease.grant.user_channel().ok_or(Obstacle::OtherUser)?;
-                context.act(Action::Subscribe(Subscription {
-                    is_filtered: true,
-                    recover: Recover::OptIn,
-                    ..Subscription::new(channel.clone(), PLAIN)
-                }));
+                context.act(Action::Identify(channel.clone()));
                 self.user = Some((channel, false));
                 Err(Obstacle::Waits)
             }
@@ -169,15 +172,15 @@ impl Tokens {
     }
 
     /// The subscription to the user's channel has begun.
-    pub(super) fn reach_user(&mut self) {
-        if let Some((_, is_acknowledged)) = &mut self.user {
-            *is_acknowledged = true;
+    pub(super) fn reach_user(&mut self, channel: &ChannelName) {
+        if let Some((own, is_acknowledged)) = &mut self.user {
+            *is_acknowledged |= own == channel;
         }
     }
 
-    /// Forgets the subscription to the user's channel, which a sign-in replaces.
-    pub(super) fn take_user(&mut self) -> Option<ChannelName> {
-        self.user.take().map(|(channel, _)| channel)
+    /// A sign-in names the user from now on.
+    pub(super) fn forget_user(&mut self) {
+        self.user = None;
     }
 
     /// A token has opened a channel.
@@ -190,9 +193,9 @@ impl Tokens {
         self.leases.remove(channel);
     }
 
-    pub(super) fn may_send_events(&self, channel: &ChannelName) -> bool {
-        let lease = self.leases.get(channel);
-        lease.is_none_or(|lease| lease.grant.may_send_events(channel))
+    /// The token that has opened a channel.
+    pub(super) fn grant(&self, channel: &ChannelName) -> Option<&Arc<Grant>> {
+        Some(&self.leases.get(channel)?.grant)
     }
 
     /// The `exp` at which the connection ends.

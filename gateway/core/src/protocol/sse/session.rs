@@ -9,6 +9,7 @@ use proto::time::Timestamp;
 
 use super::broadcasts::{BLOCK, BODY, ENVELOPE, is_branch};
 use super::{KEEP_ALIVE, RETRY_SOON, position_block, retry, tail};
+use crate::access::{Authorization, Subscribe};
 use crate::broadcast::Broadcast;
 use crate::history::Rewind;
 use crate::protocol::{
@@ -23,15 +24,13 @@ const QUIET_MAX: Duration = Duration::from_secs(25);
 #[derive(Debug)]
 pub struct Request {
     /// The channels, ordered by name.
-    pub channels: Vec<ChannelName>,
+    pub channels: Vec<Authorization<Subscribe>>,
     /// For each channel the position from which the client resumes.
     pub cursor: Vec<Option<Position>>,
     /// What it first receives of the channels without a position.
     pub rewind: Option<Rewind>,
-    /// The channels in which it may not resume.
-    pub forbidden: Vec<ChannelName>,
-    /// The channel of its token's user. The stream receives nothing from there, but the backend can
-    /// end it.
+
+    /// The channel of its token's user. The stream receives from there only if it is among the channels.
     pub user: Option<ChannelName>,
     /// Whether the data is the whole message, and not only its payload.
     pub envelope: bool,
@@ -53,21 +52,22 @@ struct EventStream {
     has_new_position: bool,
     valid_for: Option<Duration>,
     rewind: Option<Rewind>,
-    forbidden: Box<[ChannelName]>,
+    /// Until the stream is open.
+    authorizations: Vec<Authorization<Subscribe>>,
     user: Option<ChannelName>,
 }
 
 /// The session of a new client.
 pub fn session(request: Request) -> Box<dyn Session> {
     let Request {
-        channels,
+        channels: authorizations,
         cursor,
         rewind,
-        forbidden,
         user,
         envelope,
         valid_for,
     } = request;
+    let channels = Vec::from_iter(authorizations.iter().map(|it| it.channel().clone()));
     assert_eq!(
         channels.len(),
         cursor.len(),
@@ -78,9 +78,10 @@ pub fn session(request: Request) -> Box<dyn Session> {
         "a cursor is in the order of the names"
     );
     Box::new(EventStream {
-        pending: channels.len() + usize::from(user.is_some()),
+        pending: channels.len()
+            + usize::from(user.as_ref().is_some_and(|user| !channels.contains(user))),
         rewind,
-        forbidden: forbidden.into(),
+        authorizations,
         user,
         has_new_position: false,
         channels: channels.into(),
@@ -108,22 +109,20 @@ impl Session for EventStream {
         let is_filtered = self.is_filtered();
         let encoding = if is_filtered { self.body } else { BLOCK };
         if let Some(user) = self.user.take() {
-            context.act(Action::Subscribe(Subscription {
-                is_filtered: true,
-                recover: Recover::OptIn,
-                ..Subscription::new(user, encoding)
-            }));
+            context.act(Action::Identify(user));
         }
         let without_cursor = self.rewind.map_or(Recover::OptIn, Recover::Rewind);
-        for (channel, cursor) in self.channels.iter().zip(&self.cursor) {
+        for (authorization, cursor) in std::mem::take(&mut self.authorizations)
+            .into_iter()
+            .zip(&self.cursor)
+        {
+            if authorization.channel().user().is_some() {
+                continue;
+            }
             context.act(Action::Subscribe(Subscription {
                 is_filtered,
-                recover: match cursor {
-                    Some(_) if self.forbidden.contains(channel) => Recover::Forbidden,
-                    Some(cursor) => Recover::From(*cursor),
-                    None => without_cursor,
-                },
-                ..Subscription::new(channel.clone(), encoding)
+                recover: cursor.map_or(without_cursor, Recover::From),
+                ..Subscription::new(authorization, encoding)
             }));
         }
     }
@@ -159,7 +158,12 @@ impl Session for EventStream {
     }
 
     fn filter(&mut self, broadcast: &Broadcast, context: &mut Context<'_>) {
-        if broadcast.key.channel.user().is_some() {
+        let channel = &broadcast.key.channel;
+        if channel.user().is_some()
+            && (broadcast.is_silent()
+                || broadcast.body().is_none()
+                || !self.channels.contains(channel))
+        {
             return;
         }
         self.set(&broadcast.key.channel, Some(broadcast.position()));
@@ -213,11 +217,14 @@ impl Session for EventStream {
 impl EventStream {
     /// Whether its blocks differ from those of other streams.
     fn is_filtered(&self) -> bool {
-        self.channels.len() > 1 || self.body == ENVELOPE
+        self.channels.len() > 1
+            || self.body == ENVELOPE
+            || self.channels.iter().any(|channel| channel.user().is_some())
     }
 
+    /// The channel of the user gets no position, because no client resumes it.
     fn set(&mut self, channel: &ChannelName, position: Option<Position>) {
-        if let Ok(at) = self.channels.binary_search(channel) {
+        if let (Ok(at), None) = (self.channels.binary_search(channel), channel.user()) {
             self.has_new_position |= self.cursor[at].is_none();
             self.cursor[at] = position;
         }

@@ -4,7 +4,10 @@
 use std::io;
 use std::sync::Arc;
 
+use proto::outcome::{Operation, Outcome};
+
 use super::{Clients, Departure, Task, Turns};
+use crate::connection::Connection;
 use crate::hub::Hub;
 use crate::protocol::{Close, CloseReason, Farewell};
 use crate::worker::client::{OpenClient, Stage};
@@ -61,6 +64,13 @@ impl<S: io::Write> Clients<S> {
     /// Sets the number of workers that share the turns.
     pub(in crate::worker) fn share_turns(&mut self, workers: usize) {
         self.turns = Turns::among(workers);
+    }
+
+    /// Disconnects a client when its turn has come.
+    pub(in crate::worker) fn close_in_turn(&mut self, index: ConnectionIndex, close: Close) {
+        if let Some(id) = self.connection(index).map(Connection::id) {
+            self.turns.push(index, id, close);
+        }
     }
 
     /// Disconnects the clients whose turn has come.
@@ -173,6 +183,10 @@ impl<S: io::Write> Clients<S> {
     /// The only way from open to closing. Returns whether the client was open.
     fn end_session(&mut self, index: ConnectionIndex, label: &'static str, message: &str) -> bool {
         let since = self.now;
+        if label != SHUTDOWN {
+            // For a client that leaves before its handshake is complete.
+            self.conclude(index, Operation::Connect, Outcome::of_status(400, label));
+        }
         let (Some(ending), Some(client)) =
             (self.observe_end(index, label, message), self.get_mut(index))
         else {
@@ -182,11 +196,15 @@ impl<S: io::Write> Clients<S> {
         let Stage::Open(OpenClient {
             connection,
             session,
+            account,
             ..
         }) = std::mem::replace(&mut client.stage, Stage::Closing { since })
         else {
             unreachable!("the client is open");
         };
+        if let Some(account) = account {
+            self.close_account(index, *account);
+        }
         let (reports, has_panicked) = session.end();
         self.effects.extend(reports.into_iter().map(Effect::Report));
         if has_panicked || label == PANIC {

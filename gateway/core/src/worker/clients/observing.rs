@@ -4,6 +4,7 @@
 //! made only if the record keeps its kind, or while something is traced.
 
 use core::net::IpAddr;
+use proto::outcome::Outcome;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use proto::channel::{ChannelKey, ChannelName, is_session_channel};
 use proto::console::{Event, Kind, Operation, Subject};
 
 use super::Clients;
-use crate::protocol::{Action, Note, Notice};
-use crate::worker::Effect;
+use crate::protocol::{Action, Note, Notice, RefusedRequest};
+use crate::worker::{Count, Effect};
 use crate::workers::ConnectionIndex;
 
 /// Most users of one connection. It can be another user in each presence channel.
@@ -36,6 +37,8 @@ pub(in crate::worker) struct Identity {
     pub(in crate::worker) library: Option<Arc<str>>,
     pub(in crate::worker) users: Box<[Arc<str>]>,
     pub(in crate::worker) is_traced: bool,
+    /// Whether its attempt to connect has an outcome.
+    is_concluded: bool,
 }
 
 // Each idle connection pays for this.
@@ -191,12 +194,8 @@ impl<S: io::Write> Clients<S> {
             Action::Join(_, user) | Action::Enter(_, user) => {
                 self.identify(index, Arc::clone(&user.id))
             }
-            Action::Subscribe(subscription)
-                if !is_session_channel(subscription.channel.as_str()) =>
-            {
-                if let Some(user) = subscription.channel.user() {
-                    self.identify(index, user.into());
-                }
+            Action::Identify(channel) => {
+                self.identify(index, channel.user().unwrap_or_default().into())
             }
             _ => {}
         }
@@ -206,24 +205,75 @@ impl<S: io::Write> Clients<S> {
         match note {
             Note::User(user) => self.identify(index, user.into()),
             Note::Library(name) => self.observer.set_library(index, &name),
-            Note::Refusal(event) => self.observe(index, *event),
+            Note::Malformed(message) => self.observe(
+                index,
+                Event::refusal(Operation::Request, "malformed", &message),
+            ),
             Note::Revocation(channel, reason) => {
                 self.observer.revocations.push((index, channel, reason))
             }
         }
     }
 
+    /// The mesh has counted the outcome of such a publish.
     pub(super) fn observe_notice(&mut self, index: ConnectionIndex, notice: &Notice<'_>) {
-        let refusal = match notice {
-            Notice::NotPublished { code, .. } => {
-                Event::refusal(Operation::Publish, code.as_str(), &code.to_string())
-            }
-            Notice::RateLimited(message) => {
-                Event::refusal(Operation::Request, "rate_limited", message)
-            }
-            _ => return,
-        };
-        self.observe(index, refusal);
+        if let Notice::NotPublished { code, .. } = notice {
+            self.observe(
+                index,
+                Event::refusal(Operation::Publish, code.as_str(), &code.to_string()),
+            );
+        }
+    }
+
+    /// Records a refusal for the console, metrics and status.
+    pub(in crate::worker) fn refuse(&mut self, index: ConnectionIndex, refused: RefusedRequest) {
+        let RefusedRequest {
+            operation,
+            outcome,
+            message,
+            channel,
+            bad_credential,
+            limiter,
+        } = refused;
+        let counts = bad_credential
+            .map(Count::AuthFailed)
+            .into_iter()
+            .chain(limiter.map(Count::Limited));
+        self.effects.extend(counts.map(Effect::Count));
+        let channel = channel.map(Into::into);
+        self.observe(
+            index,
+            Event {
+                channel,
+                ..Event::refusal(operation, outcome.reason, &message)
+            },
+        );
+        self.conclude(index, operation, outcome);
+    }
+
+    /// Counts the outcome of a request. An attempt to connect has only one.
+    pub(in crate::worker) fn conclude(
+        &mut self,
+        index: ConnectionIndex,
+        operation: Operation,
+        outcome: Outcome,
+    ) {
+        if let Some(open) = self
+            .table
+            .get(index.0 as usize)
+            .and_then(|client| client.open())
+            && (operation != Operation::Connect
+                || !std::mem::replace(
+                    &mut self.observer.identities[index.0 as usize].is_concluded,
+                    true,
+                ))
+        {
+            let (app, transport) = (
+                open.connection.app().id.clone(),
+                open.session.profile().transport,
+            );
+            self.count(Count::Concluded(app, transport, operation, outcome));
+        }
     }
 
     /// Whether the session of a client may withhold messages of a channel.

@@ -3,15 +3,16 @@
 use std::io;
 
 use proto::channel::ChannelKey;
+use proto::outcome::Outcome;
 use proto::time::UnixTime;
 
 use super::{Clients, Task, Watchlist};
+use crate::access;
+use crate::access::Authorization;
 use crate::hub::Hub;
-use crate::limits::Limiter;
-use crate::protocol::{
-    Action, Close, CloseReason, Context, Frame, Metric, Notice, Session, Subscriptions,
-};
-use crate::uplink::{self, Order};
+use crate::protocol::{Action, Context, Metric, Notice, Session, Subscriptions};
+use crate::websocket::Message;
+use crate::worker::account::HeldInput;
 use crate::worker::client::Stage;
 use crate::worker::{Count, Effect, Lookup, Publisher};
 use crate::workers::ConnectionIndex;
@@ -68,6 +69,20 @@ impl<S: io::Write> Clients<S> {
             subscriptions: &HubEntry { hub, index },
             activity_timeout: self.config.activity_timeout,
             namespaces: &self.config.namespaces,
+            has_held_input: open
+                .account
+                .as_ref()
+                .is_some_and(|account| account.has_held()),
+            may_call_proxy: open
+                .account
+                .as_ref()
+                .is_none_or(|account| account.may_call_proxy()),
+            kept: (
+                open.account
+                    .as_ref()
+                    .map_or(0, |account| account.kept_bytes),
+                &self.kept,
+            ),
             output: &mut client.output,
             socket: &mut client.socket,
             deflater: client.compresses.then_some(&mut self.deflater),
@@ -75,7 +90,7 @@ impl<S: io::Write> Clients<S> {
             writes: Default::default(),
         };
         let result = open.session.call(&mut context, act);
-        let (writes, has_held) = (context.writes, open.held.is_some());
+        let writes = context.writes;
         if writes.has_queued {
             self.mark_dirty(index);
         }
@@ -87,33 +102,13 @@ impl<S: io::Write> Clients<S> {
             self.close_after_panic(index);
         } else if writes.is_gone {
             self.lose(index);
-        } else if has_held {
-            self.continue_held(index);
+        } else if self
+            .open_mut(index)
+            .is_some_and(|open| open.account.is_some())
+        {
+            self.review_account(index);
         }
         result
-    }
-
-    /// Keeps a frame for later, or disconnects a client that has sent too much.
-    pub(in crate::worker) fn hold(&mut self, index: ConnectionIndex, frame: Frame<'_>) {
-        if let Some(open) = self.open_mut(index)
-            && !open.held.get_or_insert_default().push(frame)
-        {
-            self.count(Count::Limited(Limiter::Messages));
-            let message =
-                "too many messages have arrived while an earlier one waits for its answer";
-            self.close(index, &Close::new(CloseReason::TooManyMessages, message));
-        }
-    }
-
-    /// Plans the next held command of a client, after the tasks of the earlier ones.
-    pub(in crate::worker) fn continue_held(&mut self, index: ConnectionIndex) {
-        if let Some(open) = self.open_mut(index)
-            && !open.session.is_waiting()
-            && let Some(held) = &mut open.held
-            && !std::mem::replace(&mut held.has_task, true)
-        {
-            self.queue(index, Task::HeldCommand);
-        }
     }
 
     /// What a session asks for after its close is ignored.
@@ -126,11 +121,11 @@ impl<S: io::Write> Clients<S> {
         match action {
             Action::Subscribe(subscription) => self.queue(index, Task::Subscribe(subscription)),
             Action::Join(subscription, user) => self.queue(index, Task::Join(subscription, user)),
-            Action::Enter(channel, user) => self.queue(index, Task::Enter(channel, user)),
-            Action::Receive(bytes) => {
-                self.hold(index, Frame::Binary(&bytes));
-                self.continue_held(index);
+            Action::Enter(authorization, user) => {
+                self.queue(index, Task::Enter(authorization.channel().clone(), user))
             }
+            Action::Identify(channel) => self.queue(index, Task::Identify(channel)),
+            Action::Receive(bytes) => self.hold(index, HeldInput::Plain(Message::Binary(bytes), 0)),
             Action::Unsubscribe(channel) => self.queue(index, Task::Unsubscribe(channel)),
             Action::Watch {
                 own,
@@ -145,7 +140,7 @@ impl<S: io::Write> Clients<S> {
                 }),
             ),
             Action::Publish {
-                channel,
+                authorization,
                 content,
                 request,
             } => {
@@ -157,18 +152,22 @@ impl<S: io::Write> Clients<S> {
                     event,
                     request,
                 };
-                let order = Order {
-                    key: connection.key(channel),
-                    action: uplink::Action::Publish(content),
-                    // The driver sets it.
-                    accepted_at: UnixTime(0),
-                    idempotency: None,
-                };
+                // The driver sets the time.
+                let order = Authorization::<access::Publish>::from(authorization)
+                    .order(content, UnixTime(0));
                 self.effects.push(Effect::Publish(publisher, order));
             }
-            Action::Lookup { question, request } => {
+            Action::Lookup {
+                question,
+                request,
+                work,
+            } => {
+                if let Some(account) = self.account(index) {
+                    account.begin(work);
+                }
                 self.effects.push(Effect::Lookup(Lookup {
                     question,
+                    work,
                     index,
                     connection: id,
                     request,
@@ -179,15 +178,17 @@ impl<S: io::Write> Clients<S> {
             Action::Count(metric) => self.count(match metric {
                 Metric::Received(command) => Count::Received(command),
                 Metric::Malformed => Count::Invalid("malformed"),
-                Metric::AuthFailed(reason) => Count::AuthFailed(reason),
-                Metric::Limited(limiter) => Count::Limited(limiter),
-                Metric::SubscriptionRefused(outcome) => {
-                    Count::SubscriptionRefused(connection.app().id.clone(), outcome)
-                }
             }),
+            Action::Accept(operation) => self.conclude(index, operation, Outcome::ACCEPTED),
+            Action::Refuse(refused) => self.refuse(index, *refused),
+            Action::Keep(bytes) => {
+                if let Some(account) = self.account(index) {
+                    account.kept_bytes = bytes;
+                }
+            }
             Action::Note(note) => self.observe_note(index, note),
             Action::Close(close) => self.close(index, &close),
-            Action::CloseInTurn(close) => self.turns.push(index, id, close),
+            Action::CloseInTurn(close) => self.close_in_turn(index, close),
         }
     }
 }

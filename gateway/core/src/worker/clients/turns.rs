@@ -11,8 +11,8 @@ use crate::workers::ConnectionIndex;
 /// Most connections that a gateway closes in one second.
 const PER_S: usize = 200;
 
-/// The connections of one worker that wait for their turn. A session asks only once, so they are
-/// bounded by the connections.
+/// The connections of one worker that wait for their turn. A session asks only once, and a
+/// gap of its user once more, so they are bounded by the connections and the gaps of a few seconds.
 #[derive(Debug)]
 pub(super) struct Turns {
     waiting: VecDeque<(ConnectionIndex, ConnectionId, Close)>,

@@ -27,7 +27,7 @@ fn join(bench: &mut Bench, client: ConnectionIndex, recover: Recover, id: &str) 
     let subscription = Subscription {
         recover,
         ..Subscription::new(
-            room().channel,
+            allowed(room().channel.as_str()),
             Encoding::named(if recover == Recover::No {
                 "pusher"
             } else {

@@ -9,10 +9,10 @@ impl Bench {
     /// Opens a stream without a cursor. The channels are ordered by name.
     fn stream_of(&mut self, channels: &[&str]) -> (ConnectionIndex, Socket) {
         let request = sse::Request {
-            channels: channels.iter().map(|name| name.parse().unwrap()).collect(),
+            channels: channels.iter().map(|name| allowed(name)).collect(),
             cursor: vec![None; channels.len()],
             rewind: None,
-            forbidden: Vec::new(),
+
             user: None,
             envelope: false,
             valid_for: None,

@@ -143,7 +143,9 @@ fn the_secret_of_an_emulated_session_is_no_user_and_no_channel() {
     bench.worker.set_traces(vec![Subject::All]);
     let (client, _) = bench.connect();
     let secret = Subscription::new(
-        proto::channel::ChannelName::of_session("hidden").unwrap(),
+        Authorization::by_server(
+            app().channel(proto::channel::ChannelName::of_session("hidden").unwrap()),
+        ),
         Default::default(),
     );
     let Worker {

@@ -60,10 +60,14 @@ impl Session for Faulty {
     fn open(&mut self, context: &mut Context<'_>) {
         context.act(Action::Subscribe(Subscription {
             is_filtered: true,
-            ..Subscription::new(key().channel, pusher::PLAIN)
+            ..Subscription::new(allowed("room"), pusher::PLAIN)
         }));
         let (question, request) = (Opaque::new(()), None);
-        context.act(Action::Lookup { question, request });
+        context.act(Action::Lookup {
+            question,
+            request,
+            work: Default::default(),
+        });
         // Held input reaches the session from the tasks of the worker.
         context.act(Action::Receive(Bytes::from_static(b"held")));
         self.report("open", context);

@@ -3,14 +3,21 @@
 
 use std::sync::Arc;
 
+use axum::body::{Body, HttpBody};
 use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
 use proto::app::App;
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
+use proto::outcome::Operation;
 use proto::time::UnixTime;
 
 use crate::body::RequestBody;
 use crate::context::Context;
-use crate::problem::Problem;
+use crate::core::access;
+use crate::core::access::{Authorization, Principal};
+use crate::core::work::Party;
+use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
 use crate::request::bearer;
 
@@ -28,13 +35,44 @@ pub(super) fn authenticate(
                 .message
                 .push_str("; tokens are only accepted for publishing and for reading the history");
         }
-        context.record_request(&app, Some(head), &problem);
+
         problem
     })?;
-    context
-        .admit_request(&app)
-        .inspect_err(|problem| context.record_request(&app, Some(head), problem))?;
+    context.admit_request(&app, Party::Backend)?;
     Ok((app, signed))
+}
+
+/// The right of a backend, after its request is authenticated.
+pub(super) fn of_backend<A: access::Action>(
+    context: &Context,
+    app: &App,
+    channel: &ChannelName,
+) -> Result<Authorization<A>, Problem> {
+    context
+        .caller(app, Principal::Backend)
+        .require(channel)
+        .map_err(|rule| Problem::of_rule(channel, rule))
+}
+
+/// Records the outcome of a request that does not publish, and returns its response.
+pub(super) fn conclude(
+    context: &Context,
+    id: &str,
+    head: &Parts,
+    body: &Body,
+    result: Result<impl IntoResponse, Problem>,
+) -> Response {
+    let app = context.apps().by_id(id).cloned();
+    match result {
+        Ok(response) => {
+            app.inspect(|app| context.accept(Operation::Request, app));
+            response.into_response()
+        }
+        Err(problem) => {
+            context.refuse(Operation::Request, app.as_deref(), Some(head), &problem);
+            refused(problem, !body.is_end_stream())
+        }
+    }
 }
 
 pub(super) fn unknown_app() -> Problem {

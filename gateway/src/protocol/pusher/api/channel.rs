@@ -5,24 +5,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::Method;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::{Json, Response};
 use axum::routing::any;
-use hyper::body::Body as _;
+use bytes::Bytes;
 use proto::app::App;
 use proto::channel::{CACHE_AGE, ChannelName};
 use proto::error::ErrorCode;
 use proto::message::{CachedEvent, ChannelCounts, QueryAnswer, QueryKind};
 use proto::namespace::Presence;
+use proto::presence::User;
 use proto::surrogates;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::access::authenticate;
+use super::access::{
+    authenticate, {conclude, of_backend},
+};
+use crate::answers::{self, AnswerRoom};
 use crate::context::Context;
-use crate::problem::{Problem, refused};
+use crate::core::access::{ReadHistory, ReadMembers};
+use crate::core::work::Party;
+use crate::problem::Problem;
 use crate::protocol::pusher::info::Info;
 use crate::request::parameter;
 
@@ -39,7 +45,7 @@ async fn channel(
 ) -> Response {
     let (head, body) = request.into_parts();
     let found = describe(&context, &id, &name, &head).await;
-    answer(found, &body)
+    conclude(&context, &id, &head, &body, found.map(Json))
 }
 
 async fn describe(context: &Context, id: &str, name: &str, head: &Parts) -> Result<Value, Problem> {
@@ -94,7 +100,9 @@ async fn add_cached(
     if !info.cache {
         return Ok(());
     }
-    let key = app.channel(channel.clone());
+    let key = of_backend::<ReadHistory>(context, app, channel)?
+        .key()
+        .clone();
     let cached = match context.mesh.query(None, QueryKind::Cached { key }).await {
         Ok(QueryAnswer::Cached { cached, .. }) => cached,
         Ok(_) => return Err(Problem::of_owner(ErrorCode::Unavailable)),
@@ -130,7 +138,9 @@ async fn counts(
     app: &App,
     channel: &ChannelName,
 ) -> Result<ChannelCounts, Problem> {
-    let key = app.channel(channel.clone());
+    let key = of_backend::<ReadMembers>(context, app, channel)?
+        .key()
+        .clone();
     let presence = context.config.namespaces.rules(&key).presence;
     match context.mesh.query(None, QueryKind::Channel { key }).await {
         Ok(QueryAnswer::Channel(counts)) => Ok(ChannelCounts {
@@ -158,7 +168,18 @@ async fn users(
 ) -> Response {
     let (head, body) = request.into_parts();
     let found = list_users(&context, &id, &name, &head).await;
-    answer(found, &body)
+    conclude(&context, &id, &head, &body, found.map(answers::json))
+}
+
+#[derive(Serialize)]
+struct Users {
+    complete: bool,
+    users: Vec<ListedUser>,
+}
+
+#[derive(Serialize)]
+struct ListedUser {
+    id: Arc<str>,
 }
 
 async fn list_users(
@@ -166,11 +187,11 @@ async fn list_users(
     id: &str,
     name: &str,
     head: &Parts,
-) -> Result<Value, Problem> {
+) -> Result<Bytes, Problem> {
     let app = authenticate_get(context, id, head)?;
-    let channel = channel_name(name)?;
-    let key = app.channel(channel);
-    let Some(presence) = context.config.namespaces.rules(&key).presence else {
+    let authorization = of_backend::<ReadMembers>(context, &app, &channel_name(name)?)?;
+    let key = authorization.key();
+    let Some(presence) = context.config.namespaces.rules(key).presence else {
         let message = format!(
             "{} is not a presence channel, so it has no user list",
             key.channel
@@ -186,7 +207,9 @@ async fn list_users(
     }
     let mut users = Vec::new();
     let mut after = None;
+    let mut room = AnswerRoom::new(&context.answers, &app.id, Party::Backend);
     let complete = loop {
+        room.reserve_page().await?;
         let what = QueryKind::Roster {
             key: key.clone(),
             after: after.take(),
@@ -197,12 +220,27 @@ async fn list_users(
             Err(code) => return Err(Problem::of_owner(code)),
         };
         after = page.users.last().map(|user| user.id.clone());
-        users.extend(page.users.iter().map(|user| json!({"id": &*user.id})));
+        room.add(
+            page.users
+                .iter()
+                .map(|user| user.id.len() + size_of::<User>())
+                .sum(),
+        )
+        .await?;
+        users.extend(
+            page.users
+                .into_iter()
+                .map(|user| ListedUser { id: user.id }),
+        );
         if !page.more || after.is_none() {
             break page.complete;
         }
     };
-    Ok(json!({"users": users, "complete": complete}))
+    Ok(room
+        .encode(move || {
+            serde_json::to_vec(&Users { complete, users }).expect("texts always encode into memory")
+        })
+        .await)
 }
 
 /// Authenticates a request that only reads.
@@ -216,13 +254,6 @@ pub(super) fn authenticate_get(
     }
     let (app, _) = authenticate(context, id, head, None)?;
     Ok(app)
-}
-
-pub(super) fn answer(found: Result<Value, Problem>, body: &Body) -> Response {
-    match found {
-        Ok(found) => Json(found).into_response(),
-        Err(problem) => refused(problem, !body.is_end_stream()),
-    }
 }
 
 pub(super) fn channel_name(name: &str) -> Result<ChannelName, Problem> {

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use proto::app::App;
-use proto::channel::ChannelKey;
 use proto::content::Content;
 use proto::error::ErrorCode;
 use proto::message::Digest;
 use proto::time::UnixTime;
 
-use crate::core::idempotency;
-use crate::core::uplink::{Action, Order};
+use crate::context::Context;
+use crate::core::access::{Caller, Denial, Proof, PublishQuestion};
+use crate::core::uplink::Order;
+use crate::core::{access, idempotency};
 use crate::problem::Problem;
 use crate::protocol::pusher::event::{Event, Item};
 use crate::publishing::Receipt;
@@ -23,62 +23,84 @@ pub(crate) struct RequestKey<'a> {
     pub(super) digest: Digest,
 }
 
-/// One order for each channel of an event.
-pub(crate) fn orders(app: &App, event: &Event, request: Option<RequestKey<'_>>) -> Vec<Order> {
-    let with_key = |mut order: Order| {
-        order.idempotency =
-            request.map(|request| request.key.in_channel(&order.key, request.digest));
-        order
-    };
-    plain_orders(app, event, UnixTime::now())
-        .map(with_key)
-        .collect()
-}
-
-/// The orders of a batch. Each event has its own idempotency key, or one that is derived from the
-/// key of the request.
-pub(super) fn batch_orders(
-    app: &App,
-    items: &[Item],
-    request: Option<RequestKey<'_>>,
+/// One order for each channel of an event, without an idempotency key. A publish proxy may have to
+/// admit it, and can change its data.
+pub(crate) async fn orders(
+    context: &Context,
+    caller: Caller<'_>,
+    event: &Event,
+    accepted_at: UnixTime,
 ) -> Result<Vec<Order>, Problem> {
-    let accepted_at = UnixTime::now();
-    let mut orders = Vec::with_capacity(items.len());
-    for (at, Item { event, key }) in items.iter().enumerate() {
-        let own = key
-            .as_ref()
-            .map(|own| idempotency::Key::parse(own.as_bytes()));
-        let own = own.transpose().map_err(|error| {
-            let message = format!("batch[{at}]: {error}");
-            Problem::new(ErrorCode::BadRequest, message)
-        })?;
-        for mut order in plain_orders(app, event, accepted_at) {
-            order.idempotency = match own {
-                Some(own) => {
-                    let body = format!("{}\n{}", event.name, event.data);
-                    Some(own.in_channel(&order.key, idempotency::body_digest(body.as_bytes())))
-                }
-                None => request.map(|request| request.key.of_event(at, &order.key, request.digest)),
-            };
-            orders.push(order);
-        }
+    let mut orders = Vec::with_capacity(event.channels.len());
+    for channel in &event.channels {
+        let (authorization, data) = match caller.decide::<access::Publish>(channel) {
+            Err(Denial::AskProxy(proxy)) => {
+                let (key, data) = (caller.app.channel(channel.clone()), Arc::clone(&event.data));
+                let user = caller.grant.and_then(|grant| grant.user.clone());
+                let question = PublishQuestion {
+                    proxy,
+                    key,
+                    connection: None,
+                    user,
+                    data,
+                };
+                let approved = Box::pin(context.backends.approve(&question)).await;
+                let data = approved
+                    .map_err(|(code, why)| Problem::new(code, format!("{channel}: {why}")))?;
+                (
+                    Caller {
+                        proof: Proof::Approval,
+                        ..caller
+                    }
+                    .require(channel),
+                    data,
+                )
+            }
+            Err(Denial::Refused(rule)) => (Err(rule), Arc::default()),
+            Ok(authorization) => (Ok(authorization), Arc::clone(&event.data)),
+        };
+        let authorization = authorization.map_err(|rule| Problem::of_rule(channel, rule))?;
+        orders.push(authorization.order(
+            Content::new(Arc::clone(&event.name), data).excluding(event.exclude),
+            accepted_at,
+        ));
     }
     Ok(orders)
 }
 
-/// The orders of an event, without idempotency keys.
-fn plain_orders(app: &App, event: &Event, accepted_at: UnixTime) -> impl Iterator<Item = Order> {
-    event.channels.iter().map(move |channel| Order {
-        key: ChannelKey {
-            app: app.id.clone(),
-            channel: channel.clone(),
-        },
-        action: Action::Publish(
-            Content::new(Arc::clone(&event.name), Arc::clone(&event.data)).excluding(event.exclude),
-        ),
-        accepted_at,
-        idempotency: None,
-    })
+/// Adds the idempotency keys to the orders of one event. `at`: its place in a batch, where it has its own
+/// key, or one that is derived from the key of the request.
+pub(super) fn add_keys(
+    orders: &mut [Order],
+    Item { event, key }: &Item,
+    at: Option<usize>,
+    request: Option<RequestKey<'_>>,
+) -> Result<(), Problem> {
+    let own = key
+        .as_ref()
+        .map(|own| idempotency::Key::parse(own.as_bytes()))
+        .transpose();
+    let own = own.map_err(|error| {
+        Problem::new(
+            ErrorCode::BadRequest,
+            format!("batch[{}]: {error}", at.unwrap_or_default()),
+        )
+    })?;
+    for order in orders {
+        order.idempotency = match (own, at) {
+            (Some(own), _) => {
+                let body = format!("{}\n{}", event.name, event.data);
+                Some(own.in_channel(&order.key, idempotency::body_digest(body.as_bytes())))
+            }
+            (None, Some(at)) => {
+                request.map(|request| request.key.of_event(at, &order.key, request.digest))
+            }
+            (None, None) => {
+                request.map(|request| request.key.in_channel(&order.key, request.digest))
+            }
+        };
+    }
+    Ok(())
 }
 
 /// The smallest number of processes that have one of the publications. An error lists the channels
@@ -90,7 +112,7 @@ pub(crate) fn copies(receipt: &Receipt, has_key: bool) -> Result<u8, Problem> {
         } else {
             "not all channels accepted the event"
         };
-        let mut message = format!("{what}. {}", code.meaning().trim());
+        let mut message = format!("{what}. {}", receipt.no_room.map_or(code.meaning().trim(), |no_room| no_room.0.limit()));
     if has_key && code.http_status() == 503 {
         message.push_str(
             " Repeat the request with the same Idempotency-Key: it publishes only to the channels that do not have the event.",
@@ -136,7 +158,13 @@ mod tests {
             .map(|result| result.map(|copies| Accepted { position, copies }))
             .collect();
         let results = channels.into_iter().zip(results).collect();
-        copies(&Receipt { results }, has_key)
+        copies(
+            &Receipt {
+                results,
+                no_room: None,
+            },
+            has_key,
+        )
     }
 
     #[test]

@@ -8,23 +8,26 @@ use axum::extract::{Path, Request, State};
 use axum::http::Method;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::any;
-use hyper::body::Body as _;
+use bytes::Bytes;
 use proto::app::App;
-use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
-use proto::message::Read;
 use serde_json::{Value, json};
 
 use super::BODY_OVERHEAD;
-use super::access::{authenticate, check_body, unknown_app};
-use super::channel::{answer, channel_name};
+use super::access::{
+    authenticate, check_body, unknown_app, {conclude, of_backend},
+};
+use super::channel::channel_name;
+use crate::answers::AnswerRoom;
 use crate::body::read_body;
 use crate::context::Context;
+use crate::core::access::{Authorization, Caller, Principal, ReadHistory};
 use crate::core::history;
+use crate::core::work::Party;
 use crate::cors;
-use crate::problem::{Problem, refused};
+use crate::problem::Problem;
 use crate::protocol::pusher::page;
 use crate::request::{bearer, origin};
 
@@ -51,55 +54,75 @@ async fn history(
         (CONTENT_TYPE, "application/json"),
         (CACHE_CONTROL, "no-store"),
     ];
-    let mut response = match read(&context, &id, &name, &head).await {
-        Ok(page) => (headers, page).into_response(),
-        Err(problem) => refused(problem, !body.is_end_stream()),
-    };
+    let page = read(&context, &id, &name, &head).await;
+    let mut response = conclude(
+        &context,
+        &id,
+        &head,
+        &body,
+        page.map(|page| (headers, page)),
+    );
     if let Some(app) = &app {
         cors::allow_origin(response.headers_mut(), app, origin(&head.headers));
     }
     response
 }
 
-async fn read(context: &Context, id: &str, name: &str, head: &Parts) -> Result<String, Problem> {
+async fn read(context: &Context, id: &str, name: &str, head: &Parts) -> Result<Bytes, Problem> {
     if head.method != Method::GET {
         return Err(Problem::method_not_allowed("GET, OPTIONS"));
     }
-    let key = match bearer(&head.headers) {
-        Some(token) => authorize(context, id, name, head, token).await?,
+    let (authorization, party) = match bearer(&head.headers) {
+        Some(token) => (
+            authorize(context, id, name, head, token).await?,
+            Party::Clients,
+        ),
         None => {
             let meant = format!("/apps/{id}/channels/{name}/history");
             let (app, _) = authenticate(context, id, head, Some(&meant))?;
-            app.channel(channel_name(name)?)
+            (
+                of_backend(context, &app, &channel_name(name)?)?,
+                Party::Backend,
+            )
         }
     };
     let (from, limit) = history::parse_query(head.uri.query().unwrap_or_default())
         .map_err(|message| Problem::new(ErrorCode::BadRequest, message))?;
-    let read = context.histories.read(Read { key, from, limit }).await;
-    Ok(page::encode(&*read.map_err(Problem::of_owner)?))
+    let mut room = AnswerRoom::new(&context.answers, &authorization.key().app, party);
+    room.reserve_page().await?;
+    let page = context
+        .histories
+        .read(&authorization, from, limit)
+        .await
+        .map_err(Problem::of_owner)?;
+    room.add(page.iter().map(|(_, message)| message.bytes()).sum())
+        .await?;
+    Ok(room.encode(move || page::encode(&page)).await)
 }
 
-/// The channel, if a client may read it with this token.
+/// The right of a client with this token.
 async fn authorize(
     context: &Context,
     id: &str,
     name: &str,
     head: &Parts,
     token: &str,
-) -> Result<ChannelKey, Problem> {
+) -> Result<Authorization<ReadHistory>, Problem> {
     let checked = context.admission.check_rate(context.counted_address(head));
     checked.map_err(|refusal| context.too_often(refusal, "too many requests from this address"))?;
     let app: Arc<App> = context.apps().by_id(id).cloned().ok_or_else(unknown_app)?;
     let grant = context.verify_token(&app, token).await?;
-    context.admit_request(&app)?;
-    let key = app.channel(channel_name(name)?);
-    let refusal = |(code, why)| Problem::new(code, format!("{name}: {why}"));
-    if !app.is_past_open(&key.channel) && !grant.may_subscribe(&key.channel) {
-        let why = "this token may not read this channel";
-        return Err(refusal((ErrorCode::ForbiddenChannel, why)));
-    }
-    history::check_read(&context.config.namespaces.rules(&key)).map_err(refusal)?;
-    Ok(key)
+    context.admit_request(&app, Party::Clients)?;
+    let (caller, channel) = (
+        Caller {
+            grant: Some(&grant),
+            ..context.caller(&app, Principal::Client)
+        },
+        channel_name(name)?,
+    );
+    caller
+        .require(&channel)
+        .map_err(|rule| Problem::of_rule(&channel, rule))
 }
 
 async fn clear_history(
@@ -109,7 +132,7 @@ async fn clear_history(
 ) -> Response {
     let (head, mut body) = request.into_parts();
     let cleared = clear(&context, &id, &name, &head, &mut body).await;
-    answer(cleared, &body)
+    conclude(&context, &id, &head, &body, cleared.map(axum::Json))
 }
 
 async fn clear(
@@ -124,12 +147,15 @@ async fn clear(
     }
     let meant = format!("/apps/{id}/channels/{name}/clear_history");
     let (app, signed) = authenticate(context, id, head, Some(&meant))?;
-    let (body, permit) = (std::mem::take(body), context.bodies.permit(&app.id));
+    let (body, permit) = (
+        std::mem::take(body),
+        context.bodies.reservation(&app.id, Party::Backend),
+    );
     let body = read_body(&head.headers, body, BODY_OVERHEAD, permit).await?;
     check_body(context, &signed, &body)?;
     match context
         .histories
-        .clear(app.channel(channel_name(name)?))
+        .clear(of_backend(context, &app, &channel_name(name)?)?)
         .await
     {
         Ok(position) => Ok(json!({ "position": position.to_string() })),

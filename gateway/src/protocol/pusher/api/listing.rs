@@ -1,7 +1,8 @@
 //! The list of occupied channels of an app, collected from the owners of all shards.
 
-use std::iter;
+use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -9,24 +10,27 @@ use axum::extract::{Path, Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::any;
+use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
 use proto::channel::{ChannelKey, ChannelName};
 use proto::error::ErrorCode;
 use proto::id::AppId;
-use proto::message::{QueryAnswer, QueryKind};
+use proto::namespace::Namespaces;
 use proto::shard::ShardId;
 use proto::time::UnixTime;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
-use super::channel::{answer, authenticate_get, user_count};
+use super::access::conclude;
+use super::channel::{authenticate_get, user_count};
+use crate::answers::{self, AnswerRoom};
 use crate::context::Context;
+use crate::core::work::Party;
+use crate::listing::{Answer, OccupiedChannel, QUERIES_MAX, bytes_of, of_shard};
 use crate::problem::Problem;
 use crate::protocol::pusher::info::Info;
 use crate::request::parameter;
 
-/// Concurrent queries.
-const QUERIES_MAX: usize = 64;
 /// How a `filter_by_prefix` begins that selects only presence channels.
 const PRESENCE_PREFIX: &str = "presence-";
 
@@ -46,7 +50,7 @@ async fn channels(
 ) -> Response {
     let (head, body) = request.into_parts();
     let found = list(&context, &id, &head).await;
-    answer(found, &body)
+    conclude(&context, &id, &head, &body, found.map(answers::json))
 }
 
 /// The parameters of the request.
@@ -60,18 +64,6 @@ struct ListRequest {
     after: Option<(ShardId, ChannelName)>,
 }
 
-/// An occupied channel.
-#[derive(Debug)]
-struct OccupiedChannel {
-    shard: ShardId,
-    name: ChannelName,
-    users: u32,
-    subscribers: u32,
-}
-
-/// The occupied channels of a shard, and whether its owner knows all of them.
-type Answer = Result<(Vec<OccupiedChannel>, bool), ErrorCode>;
-
 /// The combined answers of the owners.
 #[derive(Debug)]
 struct Listing {
@@ -81,50 +73,99 @@ struct Listing {
     complete: bool,
 }
 
-async fn list(context: &Context, id: &str, head: &Parts) -> Result<Value, Problem> {
+async fn list(context: &Context, id: &str, head: &Parts) -> Result<Bytes, Problem> {
     let request = parse(context, id, head)?;
+    let mut room = AnswerRoom::new(&context.answers, &request.app, Party::Backend);
     let as_of = UnixTime::now().0 / 1_000;
     let deadline = Instant::now() + TIMEOUT;
     let first = request.after.as_ref().map_or(0, |(shard, _)| shard.0);
     let shards = first..context.mesh.shards();
-    let asked = stream::iter(shards.map(|shard| of_shard(context, &request, ShardId(shard))));
+    let asked = stream::iter(shards.map(ShardId).map(|shard| {
+        let after = request
+            .after
+            .clone()
+            .filter(|(at, _)| *at == shard)
+            .map(|(_, name)| name);
+        of_shard(
+            &context.mesh,
+            (&request.app, &request.prefix),
+            shard,
+            after,
+            request.limit.unwrap_or(usize::MAX),
+        )
+    }));
     let found = match request.limit {
-        None => all(asked.buffer_unordered(QUERIES_MAX), deadline).await,
-        Some(limit) => page(asked.buffered(QUERIES_MAX), limit, deadline).await?,
+        None => all(asked.buffer_unordered(QUERIES_MAX), deadline, &mut room).await?,
+        Some(limit) => {
+            let found = page(asked.buffered(QUERIES_MAX), limit, deadline).await?;
+            room.add(bytes_of(&found.channels)).await?;
+            found
+        }
     };
-    let mut answer = Map::new();
-    if found.more
-        && let Some(last) = found.channels.last()
-    {
-        let cursor = format!("{}:{}", last.shard.0, last.name);
-        answer.insert("cursor".into(), json!(cursor));
+    let config = Arc::clone(&context.config);
+    Ok(room
+        .encode(move || encode(&request, &config.namespaces, found, as_of))
+        .await)
+}
+
+fn encode(request: &ListRequest, namespaces: &Namespaces, found: Listing, as_of: u64) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Attributes {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        subscription_count: Option<u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        user_count: Option<u32>,
     }
-    let channel = |occupied: OccupiedChannel| {
-        let mut attributes = Map::new();
-        if request.info.user_count {
-            let key = ChannelKey {
-                app: request.app.clone(),
-                channel: occupied.name.clone(),
-            };
-            let presence = context.config.namespaces.rules(&key).presence;
-            let count = user_count(presence, occupied.users, occupied.subscribers);
-            attributes.insert("user_count".into(), json!(count));
-        }
-        if request.info.subscription_count {
-            let count = json!(occupied.subscribers);
-            attributes.insert("subscription_count".into(), count);
-        }
-        (occupied.name.to_string(), Value::Object(attributes))
+    #[derive(Serialize)]
+    struct Channels {
+        as_of: u64,
+        channels: BTreeMap<ChannelName, Attributes>,
+        complete: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        cursor: Option<String>,
+    }
+
+    let last = found.channels.last().filter(|_| found.more);
+    let cursor = last.map(|last| format!("{}:{}", last.shard.0, last.name));
+    let channel = |OccupiedChannel {
+                       name,
+                       users,
+                       subscribers,
+                       ..
+                   }| {
+        let presence = || {
+            namespaces
+                .rules(&ChannelKey {
+                    app: request.app.clone(),
+                    channel: name.clone(),
+                })
+                .presence
+        };
+        let attributes = Attributes {
+            subscription_count: request.info.subscription_count.then_some(subscribers),
+            user_count: request
+                .info
+                .user_count
+                .then(|| user_count(presence(), users, subscribers)),
+        };
+        (name, attributes)
     };
-    let channels: Map<String, Value> = found.channels.into_iter().map(channel).collect();
-    answer.insert("channels".into(), Value::Object(channels));
-    answer.insert("complete".into(), json!(found.complete));
-    answer.insert("as_of".into(), json!(as_of));
-    Ok(Value::Object(answer))
+    let channels = found.channels.into_iter().map(channel).collect();
+    serde_json::to_vec(&Channels {
+        as_of,
+        channels,
+        complete: found.complete,
+        cursor,
+    })
+    .expect("texts and numbers always encode into memory")
 }
 
 /// All channels. If an owner does not answer in time, the result is marked as incomplete.
-async fn all(answers: impl Stream<Item = Answer>, deadline: Instant) -> Listing {
+async fn all(
+    answers: impl Stream<Item = Answer>,
+    deadline: Instant,
+    room: &mut AnswerRoom,
+) -> Result<Listing, Problem> {
     let mut answers = pin!(answers);
     let mut found = Listing {
         channels: Vec::new(),
@@ -135,13 +176,14 @@ async fn all(answers: impl Stream<Item = Answer>, deadline: Instant) -> Listing 
         match timeout_at(deadline, answers.next()).await {
             Ok(Some(Ok((channels, knows_all)))) => {
                 found.complete &= knows_all;
+                room.add(bytes_of(&channels)).await?;
                 found.channels.extend(channels);
             }
-            Ok(None) => return found,
+            Ok(None) => return Ok(found),
             Ok(Some(Err(_))) => found.complete = false,
             Err(_) => {
                 found.complete = false;
-                return found;
+                return Ok(found);
             }
         }
     }
@@ -180,41 +222,6 @@ async fn page(
     found.more = found.channels.len() > limit;
     found.channels.truncate(limit);
     Ok(found)
-}
-
-/// Asks the owner of a shard for its channels, but not for more than the limit needs.
-async fn of_shard(context: &Context, request: &ListRequest, shard: ShardId) -> Answer {
-    let behind = request.after.as_ref();
-    let behind = behind.filter(|(at, _)| *at == shard);
-    let mut after = behind.map(|(_, name)| name.clone());
-    let mut channels = Vec::new();
-    loop {
-        let what = QueryKind::Channels {
-            app: request.app.clone(),
-            prefix: request.prefix.as_str().into(),
-            after: after.take(),
-        };
-        let QueryAnswer::Channels(page) = context.mesh.query(Some(shard), what).await? else {
-            return Err(ErrorCode::Unavailable);
-        };
-        after = page.channels.last().map(|(name, _)| name.clone());
-        let occupied = page.channels.into_iter();
-        let counts = page.subscribers.into_iter().chain(iter::repeat(0));
-        channels.extend(
-            occupied
-                .zip(counts)
-                .map(|((name, users), subscribers)| OccupiedChannel {
-                    shard,
-                    name,
-                    users,
-                    subscribers,
-                }),
-        );
-        let is_enough = request.limit.is_some_and(|limit| channels.len() > limit);
-        if !page.more || after.is_none() || is_enough {
-            return Ok((channels, page.complete));
-        }
-    }
 }
 
 fn parse(context: &Context, id: &str, head: &Parts) -> Result<ListRequest, Problem> {
@@ -267,6 +274,8 @@ mod tests {
     use futures_util::future::{BoxFuture, FutureExt};
 
     use super::*;
+    use crate::core::work::Resource;
+    use crate::work::SharedLedger;
 
     fn answer(shard: u16, names: &[&str]) -> BoxFuture<'static, Answer> {
         let occupied = |name: &&str| OccupiedChannel {
@@ -291,6 +300,14 @@ mod tests {
         (names.collect(), found.more, found.complete)
     }
 
+    fn room() -> AnswerRoom {
+        AnswerRoom::new(
+            &SharedLedger::new(Resource::Answers, 1 << 20),
+            &"a".parse().unwrap(),
+            Party::Backend,
+        )
+    }
+
     fn soon() -> Instant {
         Instant::now() + Duration::from_millis(20)
     }
@@ -299,11 +316,15 @@ mod tests {
     async fn list_is_incomplete_if_an_owner_does_not_answer() {
         for silent in [no_answer, refusal] {
             let asked = [answer(0, &["a"]), silent(), answer(2, &["b", "c"])];
-            let found = all(stream::iter(asked).buffer_unordered(2), soon()).await;
+            let found = all(stream::iter(asked).buffer_unordered(2), soon(), &mut room())
+                .await
+                .unwrap();
             assert_eq!(told(&found), (vec!["a", "b", "c"], false, false));
         }
         let asked = [answer(0, &["a"]), answer(1, &[])];
-        let found = all(stream::iter(asked).buffer_unordered(2), soon()).await;
+        let found = all(stream::iter(asked).buffer_unordered(2), soon(), &mut room())
+            .await
+            .unwrap();
         assert_eq!(told(&found), (vec!["a"], false, true));
     }
 

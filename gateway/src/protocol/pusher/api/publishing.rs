@@ -13,8 +13,9 @@ use axum::routing::any;
 use hyper::body::Body as _;
 use proto::app::App;
 use proto::error::ErrorCode;
-use proto::outcome::{Operation, Outcome};
+use proto::outcome::Operation;
 use proto::position::Position;
+use proto::time::UnixTime;
 use serde_json::{Map, Value, json};
 
 use super::access::{check_body, signed, unknown_app};
@@ -22,7 +23,9 @@ use super::events::{self, RequestKey};
 use super::{BODY_OVERHEAD, POSITION, SOURCE, channel};
 use crate::body::read_body;
 use crate::context::Context;
+use crate::core::access::{Caller, Principal, ReadMembers};
 use crate::core::limits::Limiter;
+use crate::core::work::Party;
 use crate::core::{idempotency, token};
 use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
@@ -93,17 +96,14 @@ pub(crate) async fn handle(
     let unread = !body.is_end_stream();
     let mut response = if head.method == Method::POST {
         let answered = answer(context, app, head, body, kind).await;
-        let outcome = match &answered {
-            Ok(Ok(_)) => Outcome::ACCEPTED,
-            Ok(Err(problem)) | Err(problem) => {
-                context.record_publish(app.map(AsRef::as_ref), Some(head), problem);
-                problem.code.into()
+        match (&answered, app.map(AsRef::as_ref)) {
+            (Ok(Err(problem)) | Err(problem), app) => {
+                context.refuse(Operation::Publish, app, Some(head), problem)
             }
-        };
-        context
-            .metrics
-            .outcomes
-            .count(app.map(|app| &app.id), Operation::Publish, outcome);
+            (Ok(Ok(_)), app) => app
+                .into_iter()
+                .for_each(|app| context.accept(Operation::Publish, app)),
+        }
         answered.map_or_else(
             |problem| refused(problem, unread),
             IntoResponse::into_response,
@@ -136,7 +136,7 @@ async fn answer(
         Some(token) => Credential::Token(context.verify_token(app, token).await?),
         None => Credential::Signature(signed(context, app, head, None)?),
     };
-    context.admit_request(app)?;
+    context.admit_request(app, credential.party())?;
     let key = idempotency_key(&head.headers)
         .map_err(|error| Problem::new(ErrorCode::BadRequest, error.to_string()))?;
     let head_of = Head {
@@ -163,27 +163,21 @@ enum Credential {
 }
 
 impl Credential {
-    /// Checks that these events may be published.
-    fn check(&self, items: &[Item]) -> Result<(), Problem> {
-        let Self::Token(grant) = self else {
-            return Ok(());
-        };
-        for Item { event, .. } in items {
-            let foreign = event
-                .channels
-                .iter()
-                .find(|channel| !grant.may_publish(channel));
-            if let Some(channel) = foreign {
-                let message = format!("{channel}: this token may not publish to this channel");
-                return Err(Problem::new(ErrorCode::ForbiddenChannel, message));
-            }
-            if event.info.asks_owner() {
-                let message =
-                    "with a token, `info` can only be position; the rest needs a signed request";
-                return Err(Problem::new(ErrorCode::BadRequest, message));
-            }
+    fn party(&self) -> Party {
+        match self {
+            Self::Signature(_) => Party::Backend,
+            Self::Token(_) => Party::Clients,
         }
-        Ok(())
+    }
+
+    fn caller<'a>(&'a self, context: &'a Context, app: &'a App) -> Caller<'a> {
+        match self {
+            Self::Signature(_) => context.caller(app, Principal::Backend),
+            Self::Token(grant) => Caller {
+                grant: Some(grant),
+                ..context.caller(app, Principal::Client)
+            },
+        }
     }
 }
 
@@ -215,7 +209,17 @@ async fn publish_all(
         Kind::Batch => app.bounds.batch_events_max,
     };
     let bytes_max = app.payload_bytes_max * ESCAPED * events_max + BODY_OVERHEAD;
-    let body = read_body(headers, body, bytes_max, context.bodies.permit(&app.id)).await;
+    let (party, caller) = (
+        head.credential.party(),
+        head.credential.caller(context, app),
+    );
+    let body = read_body(
+        headers,
+        body,
+        bytes_max,
+        context.bodies.reservation(&app.id, party),
+    )
+    .await;
     let body = body.inspect_err(count_large)?;
     if let Credential::Signature(signed) = &head.credential {
         check_body(context, signed, &body)?;
@@ -228,21 +232,44 @@ async fn publish_all(
     let items = items
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))
         .inspect_err(count_large)?;
-    head.credential.check(&items)?;
+
     let key = head.key.map(|key| RequestKey {
         key,
         digest: idempotency::body_digest(body),
     });
-    let orders = match head.kind {
-        Kind::Event => events::orders(app, &items[0].event, key),
-        Kind::Batch => events::batch_orders(app, &items, key).or_else(|invalid_key| {
+    let (mut orders, accepted_at) = (Vec::new(), UnixTime::now());
+    for (at, item) in items.iter().enumerate() {
+        let mut of_event = events::orders(context, caller, &item.event, accepted_at).await?;
+        if item.event.info.asks_owner()
+            && item
+                .event
+                .channels
+                .iter()
+                .any(|channel| caller.require::<ReadMembers>(channel).is_err())
+        {
+            let message =
+                "with a token, `info` can only be position; the rest needs a signed request";
+            return Err(Problem::new(ErrorCode::BadRequest, message));
+        }
+        events::add_keys(
+            &mut of_event,
+            item,
+            (head.kind == Kind::Batch).then_some(at),
+            key,
+        )
+        .or_else(|invalid_key| {
             // Such a batch counts as a publish that has failed.
-            publishing::check_rate(context, app, items.len())?;
+            publishing::check_rate(context, app, party, items.len())?;
             context.metrics.requests.count_publish(SOURCE, false);
             Err(invalid_key)
-        })?,
-    };
-    let receipt = publishing::publish(context, app, orders, SOURCE).await?;
+        })?;
+        if orders.is_empty() {
+            orders = of_event;
+        } else {
+            orders.append(&mut of_event);
+        }
+    }
+    let receipt = publishing::publish(context, app, party, orders, SOURCE).await?;
     let copies = events::copies(&receipt, key.is_some()).map_err(|problem| match head.kind {
         Kind::Event => problem,
         Kind::Batch => problem.with("failed_events", events::failed_events(&receipt)),

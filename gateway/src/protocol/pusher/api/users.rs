@@ -1,80 +1,95 @@
 //! What backends do with users that have signed in.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
+use axum::http::Method;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method};
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::{Json, Response};
 use axum::routing::any;
-use hyper::body::Body as _;
-use proto::app::App;
-use proto::channel::{ChannelKey, ChannelName};
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use serde_json::json;
 
 use super::BODY_OVERHEAD;
-use super::access::{authenticate, check_body};
+use super::access::{
+    authenticate, check_body, {conclude, of_backend},
+};
 use crate::body::read_body;
 use crate::context::Context;
-use crate::problem::{Problem, refused};
-use crate::protocol::pusher::auth;
+use crate::core::access::Manage;
+use crate::core::work::Party;
+use crate::problem::Problem;
+use crate::request::parameter;
 
 pub(super) fn routes() -> Router<Context> {
-    let path = "/apps/{id}/users/{user}/terminate_connections";
-    Router::new().route(path, any(terminate))
+    Router::new()
+        .route(
+            "/apps/{id}/users/{user}/terminate_connections",
+            any(terminate),
+        )
+        .route("/users/{user}/terminate_connections", any(terminate))
+}
+
+/// Python's SDK omits the id of the app. Its `auth_key` names the app then.
+#[derive(serde::Deserialize)]
+struct Route {
+    id: Option<String>,
+    user: String,
 }
 
 async fn terminate(
     State(context): State<Context>,
-    Path((id, user)): Path<(String, String)>,
+    Path(Route { id, user }): Path<Route>,
     request: Request,
 ) -> Response {
-    let unread = !request.body().is_end_stream();
-    if request.method() != Method::POST {
-        return refused(Problem::method_not_allowed("POST"), unread);
-    }
-    let (head, body) = request.into_parts();
-    let (app, signed) = match authenticated(&context, &id, &user, &head) {
-        Ok(authenticated) => authenticated,
-        Err(problem) => return refused(problem, unread),
+    let (head, mut body) = request.into_parts();
+    let prefix = id
+        .as_ref()
+        .map(|id| format!("/apps/{id}"))
+        .unwrap_or_default();
+    let by_key = || {
+        Some(
+            context
+                .apps()
+                .by_key(&parameter(&head.uri, "auth_key")?)?
+                .id
+                .to_string(),
+        )
     };
-    match end_all(&context, &app, &user, &signed, &head.headers, body).await {
-        Ok(()) => Json(json!({})).into_response(),
-        Err(problem) => problem.into_response(),
-    }
-}
-
-/// SDKs sign the path without percent-encoding, but send it encoded. Both signatures are valid
-/// and mean the same user.
-fn authenticated(
-    context: &Context,
-    id: &str,
-    user: &str,
-    head: &Parts,
-) -> Result<(Arc<App>, auth::Signed), Problem> {
-    let meant = format!("/apps/{id}/users/{user}/terminate_connections");
-    authenticate(context, id, head, Some(&meant))
+    let id = id.or_else(by_key).unwrap_or_default();
+    let ended = end_all(&context, [&id, &prefix, &user], &head, &mut body).await;
+    conclude(&context, &id, &head, &body, ended.map(|()| Json(json!({}))))
 }
 
 /// Closes all connections that have signed in as a user or have shown a token of the user, at all
-/// gateways.
+/// gateways. `prefix`: the part of the path that names the app.
 async fn end_all(
     context: &Context,
-    app: &App,
-    user: &str,
-    signed: &auth::Signed,
-    headers: &HeaderMap,
-    body: Body,
+    [id, prefix, user]: [&str; 3],
+    head: &Parts,
+    body: &mut Body,
 ) -> Result<(), Problem> {
-    let body = read_body(headers, body, BODY_OVERHEAD, context.bodies.permit(&app.id)).await?;
-    check_body(context, signed, &body)?;
+    if head.method != Method::POST {
+        return Err(Problem::method_not_allowed("POST"));
+    }
+    // SDKs sign the path without percent-encoding, but send it encoded. Both signatures are valid
+    // and mean the same user.
+    let meant = format!("{prefix}/users/{user}/terminate_connections");
+    let (app, signed) = authenticate(context, id, head, Some(&meant))?;
+    let reservation = context.bodies.reservation(&app.id, Party::Backend);
+    let body = read_body(
+        &head.headers,
+        std::mem::take(body),
+        BODY_OVERHEAD,
+        reservation,
+    )
+    .await?;
+    check_body(context, &signed, &body)?;
     let channel = ChannelName::of_user(user)
         .map_err(|invalid| Problem::new(ErrorCode::BadRequest, invalid.to_string()))?;
-    let app = app.id.clone();
-    match context.mesh.disconnect(ChannelKey { app, channel }).await {
+    let authorization = of_backend::<Manage>(context, &app, &channel)?;
+    match context.mesh.disconnect(authorization.key().clone()).await {
         Ok(()) => Ok(()),
         Err(code) => {
             let message = "connections of the user may still be open; repeat the request";

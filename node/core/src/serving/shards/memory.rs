@@ -57,6 +57,15 @@ impl Shards {
             Some(node) if refused.is_none() => drop(refusals.by_standby.remove(&node)),
             Some(node) => drop(refusals.by_standby.insert(node, refused)),
         }
+        self.set_refusals(now, refusals, effects);
+    }
+
+    pub(super) fn set_refusals(
+        &mut self,
+        now: Timestamp,
+        refusals: Refusals,
+        effects: &mut Vec<Effect>,
+    ) {
         if refusals != *self.refusals {
             let refusals = Arc::new(refusals);
             self.refusals = Arc::clone(&refusals);

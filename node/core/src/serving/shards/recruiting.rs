@@ -147,7 +147,7 @@ impl Recruiter {
     fn substitutes<'a>(
         &mut self,
         now: Timestamp,
-        shards: &Shards,
+        shards: &'a Shards,
         targets: &'a Targets,
     ) -> Vec<&'a NodeRef> {
         let silent = shards
@@ -160,7 +160,14 @@ impl Recruiter {
         if self.silent.is_empty() {
             return Vec::new();
         }
-        let planned: BTreeSet<&NodeRef> = targets.values().flat_map(Target::standbys).collect();
+        // A node on the same machine may be the standby of no shard.
+        let staying = targets.iter().filter(|(_, target)| target.owner.is_none());
+        let owners = staying.filter_map(|(shard, _)| Some(shards.agreed.map.owner(*shard)?.0));
+        let planned: BTreeSet<&NodeRef> = targets
+            .values()
+            .flat_map(Target::standbys)
+            .chain(owners)
+            .collect();
         let is_other = |node: &&NodeRef| node.id != shards.me.id && !self.silent.contains_key(node);
         planned.into_iter().filter(is_other).collect()
     }

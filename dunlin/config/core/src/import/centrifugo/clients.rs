@@ -30,6 +30,13 @@ pub(super) fn settings(old: &mut Lookup) -> Table {
     ] {
         put(&mut new, to, old.count(key, to, 1..=100_000));
     }
+    // For Centrifugo, 0 and 1 both mean one command after the other.
+    let concurrency = old.count("client.concurrency", "client_concurrency", 0..=256);
+    put(
+        &mut new,
+        "client_concurrency",
+        Some(concurrency.unwrap_or(1).max(1)),
+    );
     put(&mut new, "expiry_grace_s", Some(expiry_grace_s(old)));
     let keys = tokens(old, "client.token.", "tokens");
     put(&mut new, "tokens", (!keys.is_empty()).then_some(keys));

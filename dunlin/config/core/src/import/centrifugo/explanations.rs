@@ -200,7 +200,7 @@ pub(super) const OF_SERVER: &[Explanation] = &[
         "nodes keep the history and the members themselves",
     ),
     (
-        "client.concurrency websocket.compression_* websocket.read_buffer_size websocket.write_* websocket.use_write_buffer_pool \
+        "websocket.compression_* websocket.read_buffer_size websocket.write_* websocket.use_write_buffer_pool \
          uni_websocket.compression_* uni_websocket.read_buffer_size uni_websocket.write_* uni_websocket.use_write_buffer_pool \
          node.name node.info_metrics_aggregate_interval pid_file enable_unreleased_features 5:gomaxprocs",
         NOT_NEEDED,

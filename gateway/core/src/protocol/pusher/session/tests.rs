@@ -3,6 +3,7 @@ use serde_json::json;
 
 use super::*;
 use crate::connection::Limits;
+use crate::limits::Limiter;
 use crate::protocol::harness::{Channels, Harness, Response};
 use crate::protocol::pusher::{self, auth};
 use crate::websocket::PING;
@@ -33,7 +34,17 @@ fn signature(channel: &str) -> String {
 }
 
 fn subscribed(channel: &str) -> Response {
-    let subscription = Subscription::new(channel.parse().unwrap(), PLAIN);
+    let (app, namespaces) = (app(), Default::default());
+    let proof = if channel.starts_with("private-") {
+        Proof::Approval
+    } else {
+        Proof::None
+    };
+    let caller = Caller {
+        proof,
+        ..Caller::new(&app, &namespaces, Principal::Client)
+    };
+    let subscription = Subscription::new(caller.require(&channel.parse().unwrap()).unwrap(), PLAIN);
     Response {
         actions: vec![
             Action::Count(Metric::Received("subscribe")),
@@ -44,16 +55,14 @@ fn subscribed(channel: &str) -> Response {
 }
 
 #[track_caller]
-fn assert_refused(response: &Response, kind: &str, status: u16) {
+fn assert_refused<'a>(response: &'a Response, kind: &str, status: u16) -> &'a RefusedRequest {
     let text = response.text();
     assert!(text.contains(&format!(r#""type":"{kind}""#)), "{text}");
     assert!(text.contains(&format!(r#""status":{status}"#)), "{text}");
-    assert!(
-        response
-            .actions
-            .iter()
-            .all(|action| matches!(action, Action::Count(_)))
-    );
+    match &response.actions[..] {
+        [Action::Count(_), Action::Refuse(refused)] => refused,
+        other => panic!("{other:?}"),
+    }
 }
 
 /// A tick just after the server has sent something.
@@ -80,10 +89,9 @@ fn public_channels_need_no_signature_and_private_ones_do() {
     for (auth, reason) in [("key:00", "bad_signature"), ("", "missing")] {
         let response = subscribe(&mut client(), room, auth);
         assert_eq!(
-            response.actions[1],
-            Action::Count(Metric::AuthFailed(reason))
+            assert_refused(&response, "AuthError", 401).bad_credential,
+            Some(reason)
         );
-        assert_refused(&response, "AuthError", 401);
     }
 }
 
@@ -142,10 +150,9 @@ fn a_client_at_its_limit_can_only_repeat_subscriptions() {
     client.subscriptions = Channels(1_000);
     let response = subscribe(&mut client, "y", "");
     assert_eq!(
-        response.actions[1],
-        Action::Count(Metric::Limited(Limiter::Subscriptions))
+        assert_refused(&response, "LimitReached", 400).limiter,
+        Some(Limiter::Subscriptions)
     );
-    assert_refused(&response, "LimitReached", 400);
     assert_eq!(subscribe(&mut client, "x", ""), subscribed("x"));
 }
 
@@ -157,10 +164,9 @@ fn subscriptions_over_the_rate_are_refused() {
     }
     let response = subscribe(&mut client, "x", "");
     assert_eq!(
-        response.actions[1],
-        Action::Count(Metric::Limited(Limiter::Subscribe))
+        assert_refused(&response, "LimitReached", 429).limiter,
+        Some(Limiter::Subscribe)
     );
-    assert_refused(&response, "LimitReached", 429);
     client.now = Timestamp(1_000 / u64::from(Limits::default().subscribes.per_s));
     assert_eq!(subscribe(&mut client, "x", ""), subscribed("x"));
 }
@@ -180,7 +186,12 @@ fn errors_of_clients_keep_the_connection() {
         let response = client().receive(text);
         let error = format!(r#"{{"event":"pusher:error","data":{{"code":{code},"#);
         assert_eq!(response.text().matches(&error).count(), 1, "{text}");
-        assert!(matches!(response.actions[..], [Action::Count(_)]), "{text}");
+        let has_refusal = matches!(response.actions[..], [Action::Count(_), Action::Refuse(_)]);
+        assert!(
+            has_refusal || matches!(response.actions[..], [Action::Count(_)]),
+            "{text}"
+        );
+        assert_eq!(has_refusal, code == "4301", "{text}");
     }
 }
 

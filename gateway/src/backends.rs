@@ -1,4 +1,4 @@
-//! Requests to the backends of apps. Each proxy has its own bound, so a slow one delays only the
+//! Shell: requests to the backends of apps. Each proxy has its own bound, so a slow one delays only the
 //! clients that need it.
 
 use std::collections::HashMap;
@@ -7,74 +7,99 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_core::protocol::centrifuge::questions::{Failure, Found, parse_proxy_answer};
+use gateway_core::protocol::centrifuge::{Refusal, codes::error, publish_answer, publish_request};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Request, StatusCode};
-use proto::app::App;
 use proto::app::centrifuge::Proxy;
 use proto::id::AppId;
 use proto_bus::conditions::{self, of_gateways::BACKEND_FAILS};
 use proto_bus::outgoing::http::{Client, Proxies};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
+
+use crate::core::access::{PublishAnswer, PublishQuestion};
+use crate::core::limits::Limiter;
+use crate::core::work::WAIT_MAX;
 
 /// Most bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 1_024 * 1_024;
 /// For how long a failure is shown.
 const FAILURE_SHOWN: Duration = Duration::from_secs(30);
 
-pub(super) struct Backends {
+pub(crate) struct Backends {
     client: Client,
     /// Only requests keep a bound alive.
     bounds: Mutex<HashMap<(AppId, String), Weak<Semaphore>>>,
 }
 
 impl Backends {
-    pub(super) fn new(proxies: Proxies) -> Self {
+    pub(crate) fn new(proxies: Proxies) -> Self {
         Self {
             client: Client::new(proxies),
             bounds: Mutex::default(),
         }
     }
 
-    pub(super) async fn ask(
+    /// `is_refresh`: the status 401 or 403 ends the access that the request would extend.
+    pub(crate) async fn ask(
         &self,
-        app: &App,
+        app: &AppId,
         proxy: &Proxy,
         body: &Bytes,
         headers: &[(String, String)],
+        is_refresh: bool,
     ) -> Result<Found, Failure> {
-        self.send(app, proxy, body, headers)
+        let fails = |why| {
+            conditions::raise_for(
+                FAILURE_SHOWN,
+                BACKEND_FAILS,
+                &format!("{app}/{}", proxy.name),
+                why,
+            )
+        };
+        let bound = self.bound(app, proxy);
+        let Ok(_turn) = timeout(WAIT_MAX, bound.acquire()).await else {
+            let why = format!(
+                "{} requests are under way (requests_max)",
+                proxy.requests_max
+            );
+            let refusal = Refusal::limited(error::TOO_MANY_REQUESTS, Limiter::Work, &why);
+            fails(why);
+            return Err(if is_refresh {
+                Failure::Backend
+            } else {
+                refusal.into()
+            });
+        };
+        self.send(proxy, body, headers, is_refresh)
             .await
             .unwrap_or_else(|why| {
-                conditions::raise_for(
-                    FAILURE_SHOWN,
-                    BACKEND_FAILS,
-                    &format!("{}/{}", app.id, proxy.name),
-                    why,
-                );
+                fails(why);
                 Err(Failure::Backend)
             })
     }
 
+    /// Asks a publish proxy about a message that comes by another protocol than Centrifuge.
+    pub(crate) async fn approve(&self, question: &PublishQuestion) -> PublishAnswer {
+        let answer = self
+            .ask(
+                &question.key.app,
+                &question.proxy,
+                &publish_request(question),
+                &[],
+                false,
+            )
+            .await;
+        publish_answer(question, answer)
+    }
+
     async fn send(
         &self,
-        app: &App,
         proxy: &Proxy,
         body: &Bytes,
         headers: &[(String, String)],
+        is_refresh: bool,
     ) -> Result<Result<Found, Failure>, String> {
-        let bound = self.bound(app, proxy);
-        let is_full = || {
-            format!(
-                "{} requests are under way (requests_max)",
-                proxy.requests_max
-            )
-        };
-        if Arc::strong_count(&bound) > 2 * proxy.requests_max {
-            return Err(is_full());
-        }
-        let turn = timeout_at(Instant::now() + proxy.timeout, bound.acquire()).await;
-        let _turn = turn.map_err(|_| is_full())?;
         let mut request = Request::post(proxy.url.expose())
             .header(CONTENT_TYPE, "application/json")
             .body(body.clone())
@@ -111,13 +136,16 @@ impl Backends {
                 .cut
                 .map_or_else(|| parse_proxy_answer(&answer.body), Err),
             (_, Some(meant)) => parse_proxy_answer(meant.to_string().as_bytes()),
+            (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, None) if is_refresh => {
+                Ok(Ok(Found::Terms(None)))
+            }
             (status, None) => Err(format!("status {status}")),
         }
     }
 
-    fn bound(&self, app: &App, proxy: &Proxy) -> Arc<Semaphore> {
+    fn bound(&self, app: &AppId, proxy: &Proxy) -> Arc<Semaphore> {
         let mut bounds = self.bounds.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (app.id.clone(), proxy.name.clone());
+        let key = (app.clone(), proxy.name.clone());
         bounds.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let bound = Arc::new(Semaphore::new(proxy.requests_max));
             bounds.retain(|_, bound| bound.strong_count() > 0);

@@ -1,0 +1,208 @@
+//! The rules below all protocols: the table of access, one user, one outcome, and the account of work.
+//! The tests are in `clients/access`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_tests::client::Pusher;
+use cluster_tests::cluster::Cluster;
+use cluster_tests::memory::{Cgroup, check_peak};
+use cluster_tests::nats::{Folder, free_address};
+use cluster_tests::process::{Dev, binary, command_of, is_debug_build, older_or_skip};
+use cluster_tests::single::Single;
+use cluster_tests::verify::{is_soak, times};
+use cluster_tests::{pace, referee};
+
+use crate::protocols::clients::run_node_test;
+
+const APPS: &str = include_str!("../../clients/access/apps.toml");
+const OF_FILE: &str = "plain,events,migrated,proxied";
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+fn namespaces() -> &'static str {
+    APPS.split("[[apps]]").next().unwrap_or_default()
+}
+
+/// The command of a test, with another program.
+fn of_program(program: &Path, command: &tokio::process::Command) -> tokio::process::Command {
+    command_of(program, command.as_std().get_args())
+}
+
+/// Runs a file of tests against a single process. `backend`: where the test answers as its proxies.
+async fn against(server: &Dev, file: &str, backend: &str, more: &[(&str, &str)]) -> Result<()> {
+    let mut places = vec![
+        ("DUNLIN_URL", server.url()),
+        ("DUNLIN_ADMIN", server.admin.to_string()),
+        ("BACKEND", format!("http://{backend}")),
+    ];
+    places.extend(more.iter().map(|(name, value)| (*name, value.to_string())));
+    run_node_test(file, &places, || server.log()).await
+}
+
+/// Runs a file of tests against three nodes of a program and two gateways of this version.
+async fn in_a_cluster(nodes: &Path, apps: &str, file: &str) -> Result<()> {
+    let (mut cluster, backend, folder) = (
+        Cluster::empty(&NODES).await?,
+        free_address()?,
+        Folder::new()?,
+    );
+    let config = folder.file("node.toml", namespaces())?;
+    cluster.binary = nodes.to_owned();
+    for name in NODES {
+        cluster
+            .add_node(name, &["--config", &config.to_string_lossy()])
+            .await?;
+    }
+    cluster.binary = binary().to_owned();
+    cluster
+        .add_gateways_of(&apps.replace("BACKEND", &backend), &["c1", "c2"])
+        .await?;
+    cluster.protected().await;
+    let gateways = ["c1", "c2"].map(|name| cluster.gateway(name));
+    let places = [
+        ("DUNLIN_URL", gateways[0].url()),
+        ("DUNLIN_URLS", gateways.map(Dev::url).join(",")),
+        ("DUNLIN_ADMIN", cluster.node("n1").admin.clone()),
+        ("BACKEND", format!("http://{backend}")),
+        ("APPS", OF_FILE.into()),
+        ("SHARE", if is_soak() { "" } else { "1" }.into()),
+    ];
+    run_node_test(file, &places, || {
+        gateways.map(|gateway| gateway.log()).concat()
+    })
+    .await
+}
+
+async fn table_in_a_server(program: &Path, more: &[(&str, &str)]) -> Result<()> {
+    let (place, backend) = (Single::new()?, free_address()?);
+    let command = place.command(&APPS.replace("BACKEND", &backend))?;
+    let server = Dev::start_command(of_program(program, &command)).await?;
+    let more = [more, &[("APPS", OF_FILE)]].concat();
+    against(&server, "access/table.test.mjs", &backend, &more).await
+}
+
+async fn table_in_dev(program: &Path, more: &[(&str, &str)]) -> Result<()> {
+    let folder = Folder::new()?;
+    let mut command = command_of(
+        program,
+        [
+            "dev",
+            "--listen=127.0.0.1:0",
+            "--admin=127.0.0.1:0",
+            "--config",
+        ],
+    );
+    command.arg(folder.file("dev.toml", namespaces())?);
+    let server = Dev::start_command(command).await?;
+    let more = [more, &[("APPS", "app-id")]].concat();
+    against(&server, "access/table.test.mjs", &free_address()?, &more).await
+}
+
+#[tokio::test]
+async fn the_table_holds_in_a_server() -> Result<()> {
+    table_in_a_server(binary(), &[]).await
+}
+
+#[tokio::test]
+async fn the_table_holds_in_dev() -> Result<()> {
+    table_in_dev(binary(), &[("SHARE", if is_soak() { "" } else { "2" })]).await
+}
+
+#[tokio::test]
+async fn the_table_holds_in_a_cluster() -> Result<()> {
+    in_a_cluster(binary(), APPS, "access/table.test.mjs").await
+}
+
+#[tokio::test]
+async fn only_the_marked_cells_differ_from_those_of_the_earlier_version() -> Result<()> {
+    let Some(older) = older_or_skip() else {
+        return Ok(());
+    };
+    table_in_a_server(&older, &[("IS_0_2_0", "1")]).await?;
+    table_in_dev(&older, &[("IS_0_2_0", "1")]).await
+}
+
+#[tokio::test]
+async fn the_table_holds_with_nodes_of_the_earlier_version() -> Result<()> {
+    match older_or_skip() {
+        Some(older) => in_a_cluster(&older, APPS, "access/table.test.mjs").await,
+        None => Ok(()),
+    }
+}
+
+#[tokio::test]
+async fn every_way_to_disconnect_ends_a_user_in_all_protocols() -> Result<()> {
+    let apps = APPS.replace(
+        "id = \"events\"",
+        "id = \"events\"\nmembers_are_users = true",
+    );
+    in_a_cluster(binary(), &apps, "access/users.test.mjs").await
+}
+
+#[tokio::test]
+async fn status_fails_while_all_attempts_at_an_app_are_refused() -> Result<()> {
+    crate::protocols::token_clients::with_own_servers("access/outcomes.test.mjs").await
+}
+
+/// The referee's breach while subscribers are refused for 18 s.
+async fn breach_with_refused_subscribers(program: &Path) -> Result<Option<String>> {
+    let place = Single::new()?;
+    let server = Dev::start_command(of_program(program, &place.command("")?)).await?;
+    let mut client = Pusher::connect(&server).await?;
+    for _ in 0..180 {
+        assert!(client.subscribe("private-unsigned").await.is_err());
+        pace(Duration::from_millis(100)).await;
+    }
+    Ok(referee::take_breach())
+}
+
+#[tokio::test]
+async fn the_referee_accepts_what_status_says_about_refused_subscribers() -> Result<()> {
+    assert_eq!(breach_with_refused_subscribers(binary()).await?, None);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_referee_rejects_the_status_of_the_earlier_version() -> Result<()> {
+    if let Some(older) = older_or_skip() {
+        assert!(breach_with_refused_subscribers(&older).await?.is_some());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn random_commands_stay_within_the_memory_and_spare_another_app() -> Result<()> {
+    const CAP_MIB: usize = 384;
+    /// Half of the 60 clients can have 300 subscriptions, with at most 4 KiB each.
+    const SUBSCRIPTIONS_MIB: usize = 30 * 300 * 4 / 1_024;
+    const BUDGET_MIB: usize = 64;
+    let (place, backend, cgroup) = (Single::new()?, free_address()?, Cgroup::create(CAP_MIB));
+    let mut command = place
+        .command(&include_str!("../../clients/access/load.toml").replace("BACKEND", &backend))?;
+    command.arg(format!("--memory-budget={BUDGET_MIB}MiB"));
+    // Without a cgroup, only the peak is checked.
+    if let Some(cgroup) = &cgroup {
+        command = cgroup.within(&command);
+    }
+    let server = Dev::start_command(command).await?;
+    let seconds = times(20, 200).to_string();
+    against(
+        &server,
+        "access/load.test.mjs",
+        &backend,
+        &[("SECONDS", &seconds)],
+    )
+    .await?;
+    // The code of a debug build alone takes half of what the guarantee leaves beside the budget.
+    let usage = server.usage()?;
+    let code_mib = if is_debug_build() {
+        (usage.resident_bytes - usage.anonymous_bytes) >> 20
+    } else {
+        0
+    };
+    check_peak(
+        &server,
+        BUDGET_MIB * 3 / 2 + 100 + SUBSCRIPTIONS_MIB + code_mib as usize,
+    )
+}

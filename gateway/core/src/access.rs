@@ -1,0 +1,220 @@
+//! The one decision about access, for all protocols.
+//!
+//! ```text
+//!   a protocol verifies credentials ─▶ Caller::decide ─┬─▶ Authorization: subscribe, read, publish
+//!                                                      ├─▶ ask a proxy, and decide again
+//!                                                      └─▶ Rule: the protocol sends its code for it
+//! ```
+//!
+//! Workers and shells take an [`Authorization`] instead of a channel, and only this module can make
+//! one. It is asked once for a command, and never for a recipient. The table in
+//! `cluster-tests/clients/access` has its decisions.
+
+mod actions;
+mod policy;
+mod rule;
+
+use std::sync::Arc;
+
+use proto::app::App;
+use proto::app::centrifuge::Proxy;
+use proto::channel::{ChannelKey, ChannelName};
+use proto::content::Content;
+use proto::error::ErrorCode;
+use proto::id::ConnectionId;
+use proto::namespace::Namespaces;
+use proto::time::UnixTime;
+
+use crate::token::Grant;
+use crate::uplink;
+use crate::uplink::Order;
+pub use actions::{
+    Action, Basis, Choices, Manage, Publish, ReadHistory, ReadMembers, SendEvent, Subscribe,
+};
+pub use policy::{check_info, has_members, needs_no_credential, options, subscriptions_max};
+pub use rule::Rule;
+
+/// A client or a backend, with all that it has proved.
+#[derive(Debug, Clone, Copy)]
+pub struct Caller<'a> {
+    /// Its app.
+    pub app: &'a App,
+    /// The rules of channels.
+    pub namespaces: &'a Namespaces,
+    /// How it has reached the app.
+    pub principal: Principal<'a>,
+    /// Its valid token of the app or of an issuer.
+    pub grant: Option<&'a Grant>,
+    /// What the backend has said about this channel.
+    pub proof: Proof,
+    /// Why it is subscribed to this channel. `None`: it is not, or is not authorised yet.
+    pub subscription: Option<Basis>,
+}
+
+/// How a caller has reached its app.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Principal<'a> {
+    /// With the secret of the app.
+    Backend,
+    /// With the key of the server API. It can name the channels of `[apps.centrifuge]`.
+    ApiKey,
+    /// With the public key. Of `[apps.centrifuge]`, it gets only what anonymous clients get.
+    Client,
+    /// By the rules of `[apps.centrifuge]`, as this user. Empty: it is anonymous.
+    Connected(&'a str),
+}
+
+/// What the backend has said about one channel.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Proof {
+    /// Nothing.
+    #[default]
+    None,
+    /// It has agreed to the client's request: by a signature, a subscription token or a proxy.
+    Approval,
+    /// It has named the channel itself: in the terms of a connection, or by the server API.
+    Order,
+}
+
+/// Why there is no authorisation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Denial {
+    /// The backend decides. Its consent is a [`Proof::Approval`].
+    AskProxy(Arc<Proxy>),
+    /// The request is refused.
+    Refused(Rule),
+}
+
+/// The right to do `A` in one channel.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Authorization<A> {
+    key: ChannelKey,
+    action: A,
+}
+
+impl<'a> Caller<'a> {
+    /// A caller without a token and without a subscription.
+    pub fn new(app: &'a App, namespaces: &'a Namespaces, principal: Principal<'a>) -> Self {
+        Self {
+            app,
+            namespaces,
+            principal,
+            grant: None,
+            proof: Proof::None,
+            subscription: None,
+        }
+    }
+
+    /// Decides whether the caller may do `A` in a channel.
+    ///
+    /// # Errors
+    /// It may not, or a proxy has to be asked first.
+    pub fn decide<A: Action>(&self, channel: &ChannelName) -> Result<Authorization<A>, Denial> {
+        let key = self.app.channel(channel.clone());
+        let action = A::allow(self, &key)?;
+        Ok(Authorization { key, action })
+    }
+
+    /// Decides for a way in that asks no proxy.
+    ///
+    /// # Errors
+    /// The caller may not, or not without a proxy.
+    pub fn require<A: Action>(&self, channel: &ChannelName) -> Result<Authorization<A>, Rule> {
+        self.decide(channel).map_err(|denial| match denial {
+            Denial::AskProxy(_) => Rule::NeedsProxy,
+            Denial::Refused(rule) => rule,
+        })
+    }
+}
+
+impl From<Rule> for Denial {
+    fn from(rule: Rule) -> Self {
+        Self::Refused(rule)
+    }
+}
+
+impl<A> Authorization<A> {
+    /// The channel with its app.
+    pub fn key(&self) -> &ChannelKey {
+        &self.key
+    }
+
+    /// The channel.
+    pub fn channel(&self) -> &ChannelName {
+        &self.key.channel
+    }
+}
+
+impl Authorization<Subscribe> {
+    /// For a channel that the server chooses for a connection: that of its user or its session, or a
+    /// timeline that Mastodon's database has allowed. A test lists the callers.
+    pub(crate) fn by_server(key: ChannelKey) -> Self {
+        Self {
+            key,
+            action: Subscribe::BY_SERVER,
+        }
+    }
+
+    /// What the subscriber may do.
+    pub fn rights(&self) -> &Subscribe {
+        &self.action
+    }
+}
+
+impl Authorization<Publish> {
+    /// For the commands of an emulated session, after its secret is verified.
+    pub fn of_session(app: &App, secret: &str) -> Option<Self> {
+        let key = app.channel(ChannelName::of_session(secret)?);
+        Some(Self {
+            key,
+            action: Publish(()),
+        })
+    }
+
+    /// The order that publishes a message.
+    pub fn order(self, content: Content, accepted_at: UnixTime) -> Order {
+        Order {
+            key: self.key,
+            action: uplink::Action::Publish(content),
+            accepted_at,
+            idempotency: None,
+        }
+    }
+}
+
+impl From<Authorization<SendEvent>> for Authorization<Publish> {
+    fn from(Authorization { key, .. }: Authorization<SendEvent>) -> Self {
+        Self {
+            key,
+            action: Publish(()),
+        }
+    }
+}
+
+/// A backend manages the connections of a user by publishing orders to them.
+impl From<Authorization<Manage>> for Authorization<Publish> {
+    fn from(Authorization { key, .. }: Authorization<Manage>) -> Self {
+        Self {
+            key,
+            action: Publish(()),
+        }
+    }
+}
+
+/// The question to a publish proxy about a message that comes by another protocol than Centrifuge.
+#[derive(Debug)]
+pub struct PublishQuestion {
+    /// The proxy.
+    pub proxy: Arc<Proxy>,
+    /// The channel.
+    pub key: ChannelKey,
+    /// `None`: the message comes by HTTP.
+    pub connection: Option<ConnectionId>,
+    /// The user of the token.
+    pub user: Option<proto::presence::User>,
+    /// The data.
+    pub data: Arc<str>,
+}
+
+/// The data to publish, or the code and the message of the refusal.
+pub type PublishAnswer = Result<Arc<str>, (ErrorCode, String)>;

@@ -1,0 +1,342 @@
+//! What a caller can do in a channel, and the rule for each action.
+
+use proto::channel::{ChannelKey, ChannelKind, ChannelName};
+use proto::namespace::ClientHistory;
+
+use super::policy::{Namespace, Openness, check_length, has_members, require};
+use super::{Caller, Denial, Principal, Proof, Rule};
+use crate::token::Grant;
+
+const HISTORY: [&str; 2] = [
+    "allow_history_for_subscriber",
+    "allow_history_for_anonymous",
+];
+const PRESENCE: [&str; 2] = [
+    "allow_presence_for_subscriber",
+    "allow_presence_for_anonymous",
+];
+const PUBLISH: [&str; 2] = [
+    "allow_publish_for_subscriber",
+    "allow_publish_for_anonymous",
+];
+
+/// Something that needs an authorisation.
+pub trait Action: Sized {
+    /// The rule of the action.
+    ///
+    /// # Errors
+    /// The caller may not, or a proxy has to be asked first.
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial>;
+}
+
+/// Receive the publications of a channel, and be its member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Subscribe {
+    /// What has allowed it.
+    pub basis: Basis,
+    /// Whether the client may resume and rewind.
+    pub past: Result<(), Rule>,
+    /// What a Centrifuge client may ask for.
+    pub choices: Choices,
+}
+
+/// What has allowed a subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Basis {
+    /// The name or the namespace of the channel.
+    Settings,
+    /// The caller's token. The subscription ends with it.
+    Token,
+    /// The backend, for this channel.
+    Backend,
+}
+
+/// What a namespace lets a subscriber turn on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Choices {
+    /// Recovery.
+    pub may_recover: bool,
+    /// Positions.
+    pub may_position: bool,
+    /// Joins and leaves.
+    pub may_see_joins: bool,
+    /// A filter by tags.
+    pub may_filter: bool,
+}
+
+/// Read the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadHistory(());
+
+/// Read the members, or the numbers of a channel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadMembers(());
+
+/// Send a client event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SendEvent(());
+
+/// Publish a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Publish(pub(super) ());
+
+/// Clear a history, or give orders to the connections of a user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Manage(());
+
+impl Subscribe {
+    pub(super) const BY_SERVER: Self = Self {
+        basis: Basis::Backend,
+        past: Err(Rule::UserChannelPast),
+        choices: Choices {
+            may_recover: false,
+            may_position: false,
+            may_see_joins: false,
+            may_filter: false,
+        },
+    };
+
+    /// Only the user's own connections receive its channel. A token of Centrifuge cannot sign in.
+    fn of_user(caller: &Caller<'_>, user: &str) -> Result<Self, Rule> {
+        if caller.principal == Principal::Client && caller.proof == Proof::Approval {
+            return Ok(Self::BY_SERVER);
+        }
+        let own = caller.grant.and_then(|grant| grant.user.as_ref());
+        require(own.is_some_and(|own| *own.id == *user), Rule::UserChannel)?;
+        Ok(Self {
+            basis: Basis::Token,
+            ..Self::BY_SERVER
+        })
+    }
+
+    fn of_client(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Rule> {
+        let openness = Openness::of(caller.app, &key.channel);
+        let basis = match (caller.proof, caller.grant) {
+            (Proof::Approval | Proof::Order, _) => Basis::Backend,
+            _ if openness == Openness::WithPast => Basis::Settings,
+            _ if caller.names(Grant::may_subscribe, &key.channel) => Basis::Token,
+            _ if openness == Openness::Live => Basis::Settings,
+            (_, Some(_)) => return Err(Rule::MayNotSubscribe),
+            (_, None) => return Err(Rule::NeedsCredential),
+        };
+        let has_past = basis != Basis::Settings || openness == Openness::WithPast;
+        let past = caller
+            .check_history_open(key)
+            .and(require(has_past, Rule::PastNeedsToken));
+        Ok(Self {
+            basis,
+            past,
+            choices: Choices::default(),
+        })
+    }
+
+    fn of_connected(caller: &Caller<'_>, key: &ChannelKey, user: &str) -> Result<Self, Denial> {
+        let namespace = match caller.proof {
+            Proof::Order => Namespace::of(caller.app, &key.channel)?,
+            Proof::Approval | Proof::None => Namespace::of_client(caller.app, &key.channel)?,
+        };
+        let basis = match namespace.admit(user) {
+            _ if caller.proof != Proof::None => Basis::Backend,
+            Ok(()) => Basis::Settings,
+            Err(_) if caller.names(Grant::may_subscribe, &key.channel) => Basis::Token,
+            Err(denial) => return Err(denial),
+        };
+        let (options, is_anonymous) = (namespace.options, user.is_empty());
+        require(
+            !is_anonymous || key.channel.kind() != ChannelKind::Presence,
+            Rule::MemberNeedsUser,
+        )?;
+        let may_read = options.history.allows(is_anonymous, true);
+        let choices = Choices {
+            may_recover: options.allow_recovery || may_read,
+            may_position: options.allow_positioning || may_read,
+            may_see_joins: options.read_presence.allows(is_anonymous, true),
+            may_filter: options.allow_tags_filter,
+        };
+        Ok(Self {
+            basis,
+            past: caller.check_history_open(key),
+            choices,
+        })
+    }
+}
+
+impl Action for Subscribe {
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        check_length(caller.app, &key.channel)?;
+        match (key.channel.user(), caller.principal) {
+            (Some(user), _) => Ok(Self::of_user(caller, user)?),
+            (None, Principal::Connected(user)) => Self::of_connected(caller, key, user),
+            (None, _) => Ok(Self::of_client(caller, key)?),
+        }
+    }
+}
+
+impl Action for ReadHistory {
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        let (app, channel) = (caller.app, &key.channel);
+        let is_named = caller.names(Grant::may_subscribe, channel);
+        match caller.principal {
+            Principal::Backend => {}
+            Principal::ApiKey => Namespace::of(app, channel).and(caller.check_history_kept(key))?,
+            Principal::Client => {
+                require(
+                    is_named || Openness::of(app, channel) == Openness::WithPast,
+                    Rule::MayNotRead,
+                )?;
+                caller.check_history_open(key)?;
+            }
+            Principal::Connected(user) => {
+                let namespace = Namespace::of_client(app, channel)?;
+                caller
+                    .check_history_kept(key)
+                    .and(caller.check_history_open(key))?;
+                if !is_named {
+                    namespace.check_right(
+                        namespace.options.history,
+                        HISTORY,
+                        user,
+                        caller.subscription.is_some(),
+                    )?;
+                }
+            }
+        }
+        Ok(Self(()))
+    }
+}
+
+impl Action for ReadMembers {
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        let namespace = match caller.principal {
+            Principal::Backend => return Ok(Self(())),
+            Principal::Client => return Err(Rule::NeedsCredential.into()),
+            Principal::ApiKey => Namespace::of(caller.app, &key.channel)?,
+            Principal::Connected(_) => Namespace::of_client(caller.app, &key.channel)?,
+        };
+        let options = namespace.options;
+        require(
+            has_members(&caller.namespaces.rules(key), options.presence),
+            Rule::NoMembers,
+        )?;
+        if let Principal::Connected(user) = caller.principal {
+            namespace.check_right(
+                options.read_presence,
+                PRESENCE,
+                user,
+                caller.subscription.is_some(),
+            )?;
+        }
+        Ok(Self(()))
+    }
+}
+
+impl Action for SendEvent {
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        let is_named = caller.names(Grant::may_send_events, &key.channel);
+        caller.check_client_events(&key.channel, is_named)?;
+        caller.check_token_proxy(&key.channel)?;
+        Ok(Self(()))
+    }
+}
+
+impl Action for Publish {
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        let (app, channel) = (caller.app, &key.channel);
+        check_length(app, channel)?;
+        match caller.principal {
+            Principal::Backend => {}
+            Principal::ApiKey => drop(Namespace::of(app, channel)?),
+            Principal::Client => {
+                require(
+                    caller.names(Grant::may_publish, channel),
+                    Rule::MayNotPublish,
+                )?;
+                caller.check_token_proxy(channel)?;
+            }
+            Principal::Connected(user) => {
+                let namespace = Namespace::of_client(app, channel)?;
+                let is_subscribed = caller.subscription.is_some();
+                let is_named = caller.names(Grant::may_publish, channel)
+                    || is_subscribed && caller.names(Grant::may_send_events, channel);
+                if channel.kind() != ChannelKind::Public {
+                    caller.check_client_events(channel, is_named)?;
+                }
+                if !is_named && namespace.options.publish_proxy.is_none() {
+                    namespace.check_right(
+                        namespace.options.publish,
+                        PUBLISH,
+                        user,
+                        is_subscribed,
+                    )?;
+                }
+                caller.check_proxy(namespace)?;
+            }
+        }
+        Ok(Self(()))
+    }
+}
+
+impl Action for Manage {
+    fn allow(caller: &Caller<'_>, key: &ChannelKey) -> Result<Self, Denial> {
+        match caller.principal {
+            Principal::Client | Principal::Connected(_) => Err(Rule::NeedsCredential)?,
+            Principal::ApiKey if key.channel.kind() != ChannelKind::User => {
+                Namespace::of(caller.app, &key.channel).and(caller.check_history_kept(key))?;
+            }
+            Principal::ApiKey | Principal::Backend => {}
+        }
+        Ok(Self(()))
+    }
+}
+
+impl Caller<'_> {
+    /// Whether a claim of its token names a channel.
+    fn names(&self, claim: fn(&Grant, &ChannelName) -> bool, channel: &ChannelName) -> bool {
+        self.grant.is_some_and(|grant| claim(grant, channel))
+    }
+
+    fn check_history_kept(&self, key: &ChannelKey) -> Result<(), Rule> {
+        require(
+            self.namespaces.rules(key).history.publications > 0,
+            Rule::NoHistory,
+        )
+    }
+
+    fn check_history_open(&self, key: &ChannelKey) -> Result<(), Rule> {
+        require(
+            self.namespaces.rules(key).client_history == ClientHistory::All,
+            Rule::HistoryClosed,
+        )
+    }
+
+    /// The rule for the messages of clients in private and presence channels, in every protocol.
+    fn check_client_events(&self, channel: &ChannelName, is_named: bool) -> Result<(), Rule> {
+        let kind = channel.kind();
+        require(self.app.client_events, Rule::ClientEventsOff)?;
+        require(
+            matches!(kind, ChannelKind::Private | ChannelKind::Presence),
+            Rule::NoEventsIn(kind),
+        )?;
+        let basis = self.subscription.ok_or(Rule::NotSubscribed)?;
+        require(basis == Basis::Backend || is_named, Rule::MayNotSendEvents)
+    }
+
+    /// A token of an issuer is valid in Centrifuge too, so its publish proxy holds on every way in. With
+    /// a signature or a token of the app, the backend has decided already.
+    fn check_token_proxy(&self, channel: &ChannelName) -> Result<(), Denial> {
+        match Namespace::of(self.app, channel) {
+            Ok(namespace) if self.grant.is_some_and(|grant| grant.is_of_issuer) => {
+                self.check_proxy(namespace)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_proxy(&self, namespace: Namespace<'_>) -> Result<(), Denial> {
+        match &namespace.options.publish_proxy {
+            Some(proxy) if self.proof != Proof::Approval => Err(Denial::AskProxy(proxy.clone())),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! What the settings of an app allow without a credential: the prefix of a name decides, or else the
+//! options of `[apps.centrifuge]`.
+
+use std::sync::LazyLock;
+
+use proto::app::centrifuge::{Options, Right, Settings, needs_token};
+use proto::app::{App, Bounds};
+use proto::channel::{ChannelKind, ChannelName};
+use proto::namespace::Presence;
+use proto::rules::ChannelRules;
+
+use super::{Denial, Rule};
+use crate::connection::Limits;
+
+/// Most subscriptions of a Centrifuge client, unless a setting says otherwise.
+const CHANNELS_MAX_DEFAULT: usize = 128;
+
+/// The options of a channel. That of a user has none.
+///
+/// # Errors
+/// Its namespace is unknown.
+pub fn options<'a>(settings: &'a Settings, channel: &ChannelName) -> Result<&'a Options, Rule> {
+    static NONE: LazyLock<Options> = LazyLock::new(Options::default);
+    match channel.kind() {
+        ChannelKind::User => Ok(&NONE),
+        _ => Ok(settings.options(channel).ok_or(Rule::UnknownNamespace)?.0),
+    }
+}
+
+/// Whether the subscribers of a channel are members. `of_namespace`: the option `presence`.
+pub fn has_members(rules: &ChannelRules<'_>, of_namespace: bool) -> bool {
+    rules
+        .presence
+        .map_or(of_namespace, |presence| presence == Presence::List)
+}
+
+/// Whether a client with the public key gets all of a channel, so that its credential need not be verified.
+pub fn needs_no_credential(app: &App, channel: &ChannelName) -> bool {
+    Openness::of(app, channel) == Openness::WithPast
+}
+
+/// Most subscriptions of a Centrifuge client.
+pub fn subscriptions_max(settings: &Settings, limits: &Limits) -> usize {
+    let default = CHANNELS_MAX_DEFAULT.min(limits.subscriptions_max as usize);
+    settings.channels_max.unwrap_or(default)
+}
+
+/// Checks the size of an info that other clients will receive.
+///
+/// # Errors
+/// It is too large.
+pub fn check_info(app: &App, bytes: usize) -> Result<(), Rule> {
+    let most = app.bounds.user_info_bytes_max;
+    require(bytes <= most, Rule::InfoTooLarge(most as u32))
+}
+
+/// Only a limit below the default binds, because Centrifuge has longer names.
+pub(super) fn check_length(app: &App, channel: &ChannelName) -> Result<(), Rule> {
+    let most = app.bounds.channel_bytes_max;
+    let fits = channel.as_str().len() <= most
+        || most == Bounds::default().channel_bytes_max
+        || channel.kind() == ChannelKind::User;
+    require(fits, Rule::NameTooLong(most as u16))
+}
+
+pub(super) fn require(holds: bool, otherwise: Rule) -> Result<(), Rule> {
+    holds.then_some(()).ok_or(otherwise)
+}
+
+/// A channel with its options in `[apps.centrifuge]`.
+#[derive(Clone, Copy)]
+pub(super) struct Namespace<'a> {
+    settings: &'a Settings,
+    pub(super) options: &'a Options,
+    channel: &'a ChannelName,
+    /// The name after its namespace.
+    rest: &'a str,
+}
+
+impl<'a> Namespace<'a> {
+    /// For a name that the backend has chosen.
+    pub(super) fn of(app: &'a App, channel: &'a ChannelName) -> Result<Self, Rule> {
+        require(channel.kind() != ChannelKind::User, Rule::UserChannel)?;
+        let settings = app.centrifuge.as_deref().ok_or(Rule::UnknownNamespace)?;
+        let (options, rest) = settings.options(channel).ok_or(Rule::UnknownNamespace)?;
+        Ok(Self {
+            settings,
+            options,
+            channel,
+            rest,
+        })
+    }
+
+    /// For a name that a client has chosen.
+    pub(super) fn of_client(app: &'a App, channel: &'a ChannelName) -> Result<Self, Rule> {
+        let namespace = Self::of(app, channel)?;
+        require(
+            namespace.options.allows_name(namespace.rest),
+            Rule::NameNotAllowed,
+        )?;
+        Ok(namespace)
+    }
+
+    /// Whether a user may subscribe without a token.
+    pub(super) fn admit(self, user: &str) -> Result<(), Denial> {
+        let Self {
+            settings,
+            options,
+            channel,
+            ..
+        } = self;
+        require(!needs_token(channel), Rule::NeedsCredential)?;
+        let admitted = match (
+            settings.is_for_others(options, channel, user),
+            &options.subscribe_proxy,
+        ) {
+            (Some(is_for_others), _) if options.allow_user_limited_channels => {
+                require(!is_for_others, Rule::ForOtherUsers)
+            }
+            (_, Some(proxy)) => return Err(Denial::AskProxy(proxy.clone())),
+            (Some(true), None) => Err(Rule::ForOtherUsers),
+            _ if !options.allow_subscribe_for_client => {
+                Err(Rule::NeedsOption("allow_subscribe_for_client"))
+            }
+            _ => require(
+                options.allow_subscribe_for_anonymous || !user.is_empty(),
+                Rule::NeedsOption("allow_subscribe_for_anonymous"),
+            ),
+        };
+        Ok(admitted?)
+    }
+
+    /// Whether a user has a right. A channel whose name protects it is only open to its subscribers,
+    /// and to the users that the name lists. `names`: the options for subscribers and for anonymous clients.
+    pub(super) fn check_right(
+        self,
+        right: Right,
+        [of_subscriber, of_anonymous]: [&'static str; 2],
+        user: &str,
+        is_subscribed: bool,
+    ) -> Result<(), Rule> {
+        let is_protected = needs_token(self.channel)
+            || self
+                .settings
+                .is_for_others(self.options, self.channel, user)
+                == Some(true);
+        require(
+            right.for_client || right.for_subscriber,
+            Rule::NeedsOption(of_subscriber),
+        )?;
+        require(
+            right.for_anonymous || !user.is_empty(),
+            Rule::NeedsOption(of_anonymous),
+        )?;
+        require(
+            is_subscribed || right.for_client && !is_protected,
+            Rule::NotSubscribed,
+        )
+    }
+}
+
+/// What a client with only the public key may do in a channel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Openness {
+    Closed,
+    /// It may subscribe.
+    Live,
+    /// It may also get what was published before.
+    WithPast,
+}
+
+impl Openness {
+    pub(super) fn of(app: &App, channel: &ChannelName) -> Self {
+        if app.centrifuge.is_none() {
+            return if channel.kind() == ChannelKind::Public {
+                Self::WithPast
+            } else {
+                Self::Closed
+            };
+        }
+        match Namespace::of_client(app, channel) {
+            Ok(namespace) if namespace.admit("").is_err() => Self::Closed,
+            Ok(Namespace { options, .. }) if options.allows_past(true) && !options.is_cache => {
+                Self::WithPast
+            }
+            Ok(_) => Self::Live,
+            Err(_) => Self::Closed,
+        }
+    }
+}
