@@ -98,7 +98,7 @@ enum Command {
     Explain(cli::console::explain::Options),
     /// Publish one event without the secret of its app. Needs cluster:admin.
     TestEvent(cli::console::test_event::Options),
-    /// Close all connections of a user, in all protocols. Needs the admin address of a node or a server.
+    /// Close all connections of a user, in all protocols. Needs cluster:admin, and the admin address of a node or a server.
     Disconnect(cli::console::disconnect::Options),
     /// Store the state and the settings of all processes in an archive, without secrets and content.
     SupportBundle(cli::console::bundle::Options),

@@ -30,16 +30,19 @@ const REFUSED = {
   unidirectional: [CENTRIFUGE, { path: "/app/APP/connection/uni_http_stream", body: JSON.stringify({ token: wrong }) }],
   proxy: [`${CENTRIFUGE}connect_proxy = "dead"\nproxies.dead.url = "http://127.0.0.1:1/"`, centrifuge({})],
   namespace: [CENTRIFUGE, centrifuge({ token: right }, { subscribe: { channel: "unknown:a" } })],
+  personal: [`${CENTRIFUGE}personal_channel = true\n[[apps.centrifuge.namespaces]]\nname = ""`, centrifuge({ token: right }, { subscribe: { channel: "a" } })],
+  wish: [CENTRIFUGE, centrifuge({ token: right, subs: { a: {} } })],
+  silent: ["user_authentication_timeout_s = 1", { ...pusher("pusher:ping", {}), lasts: 4000 }],
   api: [CENTRIFUGE, { path: "/app/APP/api/publish", body: "{}", headers: { "x-api-key": "an old key" } }],
 };
 
 const app = (id, settings = "") => `[[apps]]\nid = "${id}"\nkey = "${id}"\nsecret = "the secret of ${id}"\n${settings}\n`;
 
-function attempt({ at }, id, { socket, frames, origin, path, body, headers }) {
+function attempt({ at }, id, { socket, frames, origin, path, body, headers, lasts = 2000 }) {
   if (path) return fetch(new URL(path.replace("APP", id), at), { method: body ? "POST" : "GET", body, headers }).then((response) => response.text());
   const client = new WebSocket(`ws://${at.host}/app/${id}${socket}`, { origin });
   client.on("open", () => frames.forEach((frame) => client.send(JSON.stringify(frame)))).on("error", () => {});
-  return sleep(2000).then(() => client.terminate());
+  return sleep(lasts).then(() => client.terminate());
 }
 
 /** 20 times in 8 s. */
@@ -70,12 +73,16 @@ test("status names each app whose attempts are all refused, within 15 s", async 
 });
 
 test("strangers beside served users raise no alarm", async (t) => {
-  const server = await dunlin(t, app("shop", CENTRIFUGE));
+  const server = await dunlin(t, app("shop", CENTRIFUGE), { DUNLIN_WORKERS: "2" });
   await repeat(() => [
     attempt(server, "unknown", pusher("pusher:ping", {})),
     attempt(server, "shop", centrifuge({ token: wrong })),
     ...[1, 2, 3].map(() => attempt(server, "shop", centrifuge({ token: right }))),
   ]);
+  const stranger = pusher("pusher:subscribe", { channel: "private-a", auth: "shop:00" });
+  const users = Array.from({ length: 30 }, () => attempt(server, "shop", { ...pusher("pusher:ping", {}), lasts: 4000 }));
+  await sleep(1000);
+  await Promise.all([...users, attempt(server, "shop", { ...stranger, frames: Array(30).fill(stranger.frames[0]) })]);
   const { code, stdout } = await server.command("status");
   assert.equal(code, 0, stdout);
 });

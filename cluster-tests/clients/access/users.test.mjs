@@ -77,3 +77,9 @@ test("an order for one client spares the user's other connections", async (t) =>
   assert.deepEqual(await ended(attempt, wires, ["sse"]), ["sse"]);
   for (const { text } of [wires.signedIn, wires.token, wires.stream]) assert.doesNotMatch(text, /disconnect|client"/);
 });
+
+test("`dunlin disconnect` fails for an app that no gateway has", async () => {
+  const { code, stderr } = await run(["disconnect", "42", "--app", "absent", "--admin", process.env.DUNLIN_ADMIN]);
+  assert.notEqual(code, 0);
+  assert.match(stderr, /no app has the id absent/);
+});

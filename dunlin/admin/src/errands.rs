@@ -269,6 +269,7 @@ async fn perform(admin: &Admin, errand: Errand) -> Reply {
     let reply = async {
         Ok(match errand {
             Errand::Inquiry(inquiry) => evidence::reply(admin, gateway(), inquiry).await?,
+            Errand::Disconnect(app, _) if matches!(owners(&app), Err((404, _))) => Value::Null,
             Errand::Disconnect(app, user) => {
                 let closed = admin
                     .errands

@@ -82,14 +82,20 @@ async fn disconnect(change: Change) -> Response {
             .await
             .unwrap_or_default();
         let (closed, missing) =
-            errands::ask_all::<u64>(&change.admin, gateways, errand, errands::QUICK).await;
+            errands::ask_all::<Option<u64>>(&change.admin, gateways, errand, errands::QUICK).await;
         let unanswered = missing.into_iter().map(|missing| Unanswered {
             name: missing.peer.name,
             why: missing.why,
         });
+        // Some gateways can lack an app on purpose.
+        let is_unknown = closed.values().all(Option::is_none);
+        let lacking = closed.keys().filter(|_| is_unknown).map(|peer| Unanswered {
+            name: peer.name.clone(),
+            why: format!("no app has the id {}", user.app),
+        });
         let done = Disconnected {
-            connections: closed.values().sum(),
-            unanswered: unanswered.collect(),
+            connections: closed.values().flatten().sum(),
+            unanswered: unanswered.chain(lacking).collect(),
         };
         // The order in the user's channel also reaches a gateway that is away.
         order(&change.admin, gateway, task, Json(done).into_response()).await

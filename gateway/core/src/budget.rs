@@ -2,11 +2,15 @@
 //! connections with the most waiting bytes are closed. The [outbox](super::outbox) limits each
 //! connection alone.
 
+use crate::work::OUTBOX_SHARE;
+
 /// The waiting bytes of all connections of a worker, and their limit.
 #[derive(Debug)]
 pub struct Budget {
     max: usize,
     waiting: usize,
+    /// The bytes of answers since the last flush, which are not counted as waiting yet.
+    unflushed: usize,
     /// The limit is exceeded, but all connections with waiting bytes are being closed already.
     /// Set to avoid another search, which is expensive.
     is_in_vain: bool,
@@ -18,6 +22,7 @@ impl Budget {
         Self {
             max,
             waiting: 0,
+            unflushed: 0,
             is_in_vain: false,
         }
     }
@@ -30,6 +35,21 @@ impl Budget {
     /// Updates the waiting bytes of one connection. `counted`: the value of the last update.
     pub fn recount(&mut self, counted: &mut usize, bytes: usize) {
         self.waiting = self.waiting + bytes - std::mem::replace(counted, bytes);
+    }
+
+    /// Counts an answer until the next flush.
+    pub fn add_answer(&mut self, bytes: usize) {
+        self.unflushed += bytes;
+    }
+
+    /// The outboxes are being flushed, which counts what they keep.
+    pub fn begin_flush(&mut self) {
+        self.unflushed = 0;
+    }
+
+    /// How many bytes of answers may still be built before the next flush.
+    pub fn answer_room(&self) -> usize {
+        (self.max / OUTBOX_SHARE).saturating_sub(self.unflushed)
     }
 
     /// Whether connections must be closed.

@@ -44,8 +44,16 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
         }
         Count::Plain => metrics.outcomes.count_plain(),
         Count::Subscribed => metrics.subscriptions.accepted.inc(),
-        Count::Concluded(app, transport, operation, outcome) => {
-            metrics.outcomes.count(Some(&app), operation, outcome);
+        Count::Concluded {
+            app,
+            transport,
+            operation,
+            outcome,
+            is_repeated,
+        } => {
+            if !is_repeated {
+                metrics.outcomes.count(Some(&app), operation, outcome);
+            }
             let result = match outcome.verdict {
                 Verdict::Accepted => "ok",
                 Verdict::Limited => "rate_limited",

@@ -47,7 +47,8 @@ pub enum Errand {
     Check(TestEvent),
     Publish(TestEvent),
     Usage(AppRange),
-    /// Closes the connections that an inquiry finds for a user. The reply is their number.
+    /// Closes the connections that an inquiry finds for a user. The reply is their number, or null at a
+    /// gateway that lacks the app.
     Disconnect(AppId, std::sync::Arc<str>),
     /// Asks about single clients. Gateways may send it too, on `admin.watch`.
     Inquiry(crate::console::Inquiry),

@@ -16,7 +16,7 @@ pub enum Rule {
     #[error("the name does not match the channel_regex of its namespace")]
     NameNotAllowed,
     #[error(
-        "this is the channel of a user; sign in as this user first, or show a token whose sub is this user"
+        "this is the channel of a user; sign in as this user first, or show a token of the app or an issuer for this user; with Centrifuge, only that of an issuer"
     )]
     UserChannel,
     #[error("the name of this channel reserves it for other users")]

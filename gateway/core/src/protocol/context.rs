@@ -43,6 +43,8 @@ pub struct Context<'a> {
     pub has_held_input: bool,
     /// Whether the connection has room for a call of a proxy. If not, a command that needs one has waited in vain.
     pub may_call_proxy: bool,
+    /// The bytes that answers may still take for what could also follow in shared frames.
+    pub answer_room: usize,
     /// What the session keeps for the client, and what all clients of the worker do.
     pub(crate) kept: (usize, &'a Ledger),
     pub(crate) output: &'a mut Output,
@@ -65,6 +67,8 @@ pub(crate) struct Writes {
     pub(crate) delivered: Sent,
     /// Bytes by which compression has shortened the deliveries.
     pub(crate) saved: u64,
+    /// The bytes of answers.
+    pub(crate) answered: usize,
 }
 
 /// The subscriptions of one client, including those that are not acknowledged yet.
@@ -213,6 +217,7 @@ impl Context<'_> {
 
     /// Queues the answer to a request. It can be long, and does not count as slow reading.
     pub fn send_answer(&mut self, bytes: Bytes) {
+        self.writes.answered += bytes.len();
         self.send(bytes);
         self.output.outbox.owe();
     }

@@ -80,6 +80,7 @@ impl Harness {
             namespaces: &self.namespaces,
             has_held_input: false,
             may_call_proxy: true,
+            answer_room: usize::MAX,
             kept: (self.kept, &Ledger::new(Resource::Kept, usize::MAX)),
             output: &mut self.output,
             socket: &mut io::sink(),

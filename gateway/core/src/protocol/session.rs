@@ -96,8 +96,9 @@ pub struct Profile {
     /// Whether the client connects again after it was refused during a restart. Other clients are
     /// admitted, and disconnected when the gateway stops.
     pub retries_after_refusal: bool,
-    /// Whether the client is connected only when the session [accepts](super::Action::Accept) it.
-    pub has_handshake: bool,
+    /// Whether the session itself [accepts](super::Action::Accept) the connection and its subscriptions. The client
+    /// is connected only after a command, and has subscriptions for which it has not asked.
+    pub accepts_itself: bool,
     /// Whether commands above the message rate wait. If not, they are ignored.
     pub delays_commands: bool,
     /// Whether its app is part of the protocol, so that changes of the configured apps do not
@@ -111,7 +112,7 @@ impl Profile {
         transport: Transport::WebSocket,
         accepts_binary: false,
         retries_after_refusal: true,
-        has_handshake: false,
+        accepts_itself: false,
         delays_commands: false,
         has_builtin_app: false,
     };

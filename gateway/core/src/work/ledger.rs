@@ -22,6 +22,8 @@ pub struct Ledger {
     waiting: HashMap<Payer, BTreeMap<u64, Waker>>,
     /// The numbers of the answers that have bytes, and may need more.
     growing: BTreeSet<u64>,
+    /// The one answer of a payer that has grown without room, until it is written.
+    overdrawn: HashMap<Payer, u64>,
     last_number: u64,
 }
 
@@ -70,13 +72,17 @@ impl Ledger {
             by_payer: HashMap::new(),
             waiting: HashMap::new(),
             growing: BTreeSet::new(),
+            overdrawn: HashMap::new(),
             last_number: 0,
         }
     }
 
     /// Whether nothing is counted, and nothing waits.
     pub fn is_empty(&self) -> bool {
-        self.bytes == 0 && self.waiting.is_empty() && self.growing.is_empty()
+        self.bytes == 0
+            && self.waiting.is_empty()
+            && self.growing.is_empty()
+            && self.overdrawn.is_empty()
     }
 
     /// Whether a payer may have more bytes.
@@ -89,7 +95,8 @@ impl Ledger {
     /// Admits more bytes. Otherwise the `waker`, if there is one, learns when to ask again.
     ///
     /// An entry counts as half of the limit at most, so that each valid request can pass. Only the
-    /// oldest answer grows beyond that. It may always continue, so answers cannot wait for each other.
+    /// oldest answer grows beyond that, or without room, so answers cannot wait for each other. It has to be
+    /// written before the next one of its payer may do so.
     pub fn admit(&mut self, entry: &mut Entry, more: usize, waker: Option<&Waker>) -> bool {
         if entry.number == 0 {
             self.last_number += 1;
@@ -100,10 +107,10 @@ impl Ledger {
         let is_first = line
             .and_then(|line| line.keys().next())
             .is_none_or(|first| *first >= entry.number);
+        let has_room = counted == 0 || is_first && self.has_room(&entry.payer, counted);
         let is_admitted = match self.growing.contains(&entry.number) {
-            true if self.growing.first() == Some(&entry.number) => true,
-            true if counted < more => false,
-            _ => counted == 0 || is_first && self.has_room(&entry.payer, counted),
+            true => has_room && counted == more || self.overdraw(entry),
+            false => has_room,
         };
         if is_admitted {
             self.growing
@@ -115,6 +122,16 @@ impl Ledger {
             line.insert(entry.number, waker.clone());
         }
         is_admitted
+    }
+
+    /// Whether an answer may grow without room.
+    fn overdraw(&mut self, entry: &Entry) -> bool {
+        if self.growing.first() == Some(&entry.number) {
+            self.overdrawn
+                .entry(entry.payer.clone())
+                .or_insert(entry.number);
+        }
+        self.overdrawn.get(&entry.payer) == Some(&entry.number)
     }
 
     /// Counts this many bytes for an entry, with or without room.
@@ -135,7 +152,10 @@ impl Ledger {
     /// An entry needs no more room, and keeps at most this many bytes.
     pub fn finish(&mut self, entry: &mut Entry, bytes: usize) {
         self.stop_waiting(entry);
-        if self.growing.remove(&entry.number) {
+        let is_repaid = bytes == 0
+            && self.overdrawn.get(&entry.payer) == Some(&entry.number)
+            && self.overdrawn.remove(&entry.payer).is_some();
+        if self.growing.remove(&entry.number) || is_repaid {
             self.wake();
         }
         self.set(entry, bytes.min(entry.bytes));
@@ -209,6 +229,21 @@ mod tests {
         assert!(ledger.admit(&mut large, 300, None) && ledger.admit(&mut small, 1, None));
     }
 
+    #[test]
+    fn an_answer_beyond_the_limit_is_written_before_the_next_of_its_payer_grows() {
+        let mut ledger = Ledger::new(Resource::Answers, 800);
+        let mut all = ["a", "b", "a"].map(|app| entry(app, Party::Clients));
+        assert!(all.iter_mut().all(|entry| ledger.admit(entry, 10, None)));
+        let [first, other, second] = &mut all;
+        for answer in [&mut *first, other] {
+            assert!(ledger.admit(answer, 9_000, None));
+            ledger.finish(answer, 3_000);
+        }
+        assert!(!ledger.admit(second, 9_000, None));
+        ledger.finish(first, 0);
+        assert!(ledger.admit(second, 9_000, None));
+    }
+
     proptest! {
         /// Each answer asks again only when it is woken.
         #[test]
@@ -232,7 +267,7 @@ mod tests {
                     Some(_) => flag.0.store(false, Ordering::Relaxed),
                     None => ledger.finish(&mut open.remove(at).0, 0),
                 }
-                prop_assert!(ledger.bytes <= 2 * 800 + 400);
+                prop_assert!(ledger.bytes <= 2 * 800 + 3 * 400);
             }
             prop_assert!(open.is_empty() && ledger.is_empty());
         }

@@ -166,6 +166,11 @@ impl Account {
         self.held_bytes >= most || self.lacks_room && self.has_held()
     }
 
+    /// Whether a command has had no effect yet, and would be lost with the connection.
+    pub(super) fn has_unperformed(&self) -> bool {
+        self.has_held() || self.proxy_calls > 0
+    }
+
     /// Whether any question or input waits.
     pub(super) fn is_busy(&self) -> bool {
         self.requests > 0 || self.has_held()

@@ -157,7 +157,7 @@ impl<S: io::Write> Clients<S> {
             NewClient::Admitted(app, session) => {
                 let Profile {
                     transport,
-                    has_handshake,
+                    accepts_itself,
                     ..
                 } = session.profile();
                 self.count(Count::Connected(app.id.clone(), transport));
@@ -167,7 +167,7 @@ impl<S: io::Write> Clients<S> {
                 let client = Client::new(socket, transport, compresses, output, stage);
                 let index = self.insert(hub, client, head);
                 self.observe_open(index, remote);
-                if !has_handshake {
+                if !accepts_itself {
                     self.conclude(index, Operation::Connect, Outcome::ACCEPTED);
                 }
                 self.call(hub, index, |session, context| session.open(context));

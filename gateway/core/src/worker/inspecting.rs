@@ -12,6 +12,7 @@ use proto::outcome::Outcome;
 use proto::position::Position;
 
 use super::channels::Channels;
+use super::client::OpenClient;
 use super::clients::{Clients, Ending};
 use super::{Transport, Worker};
 use crate::hub::Start;
@@ -116,7 +117,8 @@ impl Channels {
         key: &ChannelKey,
         position: Option<Position>,
     ) {
-        if key.channel.user().is_none() {
+        let is_counted = |open: &mut OpenClient| !open.session.profile().accepts_itself;
+        if key.channel.user().is_none() && clients.open_mut(index).is_some_and(is_counted) {
             clients.conclude(index, Operation::Subscribe, Outcome::ACCEPTED);
         }
         // An acknowledgement can bring messages.

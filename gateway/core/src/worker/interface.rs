@@ -180,8 +180,19 @@ pub enum Count {
     Plain,
     /// A client subscribed to a channel.
     Subscribed,
-    /// A request of a client of this app has ended.
-    Concluded(AppId, Transport, Operation, Outcome),
+    /// A request of a client has ended.
+    Concluded {
+        /// The app of the client.
+        app: AppId,
+        /// How it is connected.
+        transport: Transport,
+        /// What it has asked for.
+        operation: Operation,
+        /// The result.
+        outcome: Outcome,
+        /// Whether status has counted enough refusals of this client.
+        is_repeated: bool,
+    },
     /// Clients ended this many subscriptions.
     Unsubscribed(usize),
     /// This many subscriptions ended with their connection.

@@ -17,6 +17,7 @@ pub(super) struct Writer<'a, S> {
 
 impl<S: io::Write> Writer<'_, S> {
     pub(super) fn flush(&mut self) {
+        self.clients.budget.begin_flush();
         while let Some(index) = self.clients.next_dirty() {
             let Some(client) = self.clients.get_mut(index) else {
                 continue;

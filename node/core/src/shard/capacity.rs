@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::id::AppId;
+use proto::channel::{ChannelKey, is_session_channel};
 use proto::message::Refusal;
 use proto::payload::PayloadLimit;
 
@@ -21,26 +21,37 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
-    /// Refuses to keep more for an app, if this node or a standby has no memory for it.
-    pub(super) fn check_memory(
+    /// Whether this node or a standby has no memory for more in a channel. Clients need the channels of their
+    /// users to connect at all, and only the backend can name users. So these count as the backend's.
+    pub(super) fn is_full(
         &self,
-        app: &AppId,
+        key: &ChannelKey,
         is_of_client: bool,
         replication: &Replication,
-        decisions: &mut Vec<Decision>,
-    ) -> Result<(), Refusal> {
+    ) -> bool {
         let Refusals {
             own,
             of_clients,
             by_standby,
         } = &*self.refusals;
+        let is_of_user = key.channel.user().is_some() && !is_session_channel(key.channel.as_str());
         let standbys = replication.standbys();
         let mut of_standbys = standbys.filter_map(|(node, _)| by_standby.get(node));
-        if own.contains(app)
-            || is_of_client && of_clients.contains(app)
-            || of_standbys.any(|refused| refused.contains(app))
-        {
-            decisions.push(Decision::Count(Count::MemoryRefused(app.clone())));
+        own.contains(&key.app)
+            || is_of_client && !is_of_user && of_clients.contains(&key.app)
+            || of_standbys.any(|refused| refused.contains(&key.app))
+    }
+
+    /// Refuses to keep more in a channel, if there is [no memory](Self::is_full) for it.
+    pub(super) fn check_memory(
+        &self,
+        key: &ChannelKey,
+        is_of_client: bool,
+        replication: &Replication,
+        decisions: &mut Vec<Decision>,
+    ) -> Result<(), Refusal> {
+        if self.is_full(key, is_of_client, replication) {
+            decisions.push(Decision::Count(Count::MemoryRefused(key.app.clone())));
             return Err(Refusal::Overloaded);
         }
         Ok(())

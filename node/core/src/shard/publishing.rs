@@ -85,12 +85,8 @@ impl<'a> Publishing<'a> {
         let is_of_client = has_client_connection(&content);
         if !(key.channel.user().is_some() && content.is_ending_order()) {
             let is_command = is_session_channel(key.channel.as_str());
-            self.capacity.check_memory(
-                &key.app,
-                is_of_client || is_command,
-                replication,
-                decisions,
-            )?;
+            self.capacity
+                .check_memory(&key, is_of_client || is_command, replication, decisions)?;
         }
         let appended = self.append(key, Body::Message(content), accepted_at)?;
         if is_of_client {

@@ -3,8 +3,8 @@
 
 use proto::id::GatewayRef;
 use proto::message::{
-    Command, CommandKind, Join, Joined, Published, Query, QueryKind, Refusal, Reply, Request,
-    SequenceNumber, Since,
+    Command, CommandKind, Join, Joined, Leave, Published, Query, QueryKind, Refusal, Reply,
+    Request, SequenceNumber, Since,
 };
 use proto::namespace::Standby;
 use proto::publication::Body;
@@ -122,12 +122,7 @@ impl Shard {
                     }
                 }
                 Request::Leave(leave) => {
-                    let result = Following::new(self, now)
-                        .leave(from, &leave)
-                        .map(|verdict| {
-                            self.emit_webhooks(now, decisions);
-                            decisions.extend(verdict.decision(&self.tenure, from));
-                        });
+                    let result = self.leave(now, from, &leave, decisions);
                     if leave.is_unanswered {
                         return;
                     }
@@ -208,11 +203,31 @@ impl Shard {
             && self.channels.get(&read.key).is_none()
         {
             self.capacity
-                .check_memory(&read.key.app, true, &self.replication, decisions)?;
+                .check_memory(&read.key, true, &self.replication, decisions)?;
             self.channels
                 .open(&read.key, &self.tenure, &mut self.replication)?;
             self.channels.schedule(now, &read.key);
         }
+        Ok(())
+    }
+
+    fn leave(
+        &mut self,
+        now: Timestamp,
+        from: &GatewayRef,
+        leave: &Leave,
+        decisions: &mut Vec<Decision>,
+    ) -> Result<(), Refusal> {
+        // A gateway also leaves the channels that were refused, and they must not be created now. If an
+        // older join arrives later after all, the digest of the interest finds it.
+        if self.channels.get(&leave.key).is_none()
+            && self.capacity.is_full(&leave.key, true, &self.replication)
+        {
+            return self.tenure.check_fence(leave.fence);
+        }
+        let verdict = Following::new(self, now).leave(from, leave)?;
+        self.emit_webhooks(now, decisions);
+        decisions.extend(verdict.decision(&self.tenure, from));
         Ok(())
     }
 
@@ -230,7 +245,7 @@ impl Shard {
         if !matches!(join.since, Since::Delivered(_)) {
             if self.channels.get(key).is_none() {
                 self.capacity
-                    .check_memory(&key.app, true, &self.replication, decisions)?;
+                    .check_memory(key, true, &self.replication, decisions)?;
             }
             Appender::new(self, now, decisions).branch_before_join(key, from)?;
         }

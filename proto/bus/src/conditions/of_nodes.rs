@@ -126,7 +126,7 @@ kinds! {
         "memory_full_for_clients",
         Impact::Outage,
         "A node refuses new channels, members and messages of clients, for lack of memory",
-        "`dunlin inspect largest` lists the connections with the most channels. End them, or raise --memory-budget. Backends still publish.",
+        "`dunlin inspect largest` lists the connections with the most channels. End them, or raise --memory-budget. Channels to which clients have published stay for history_age_s. Backends still publish.",
     );
     /// History was evicted lately.
     MEMORY_EVICTING = Kind::new(

@@ -2,7 +2,7 @@
 
 use admin_core::api::console::Disconnected;
 use clap::Args;
-use dunlin_config::exit::Failure;
+use dunlin_config::exit::{Exit, Failure};
 use serde_json::json;
 
 use super::text::note_unanswered;
@@ -27,5 +27,8 @@ pub fn run(Options { user, app, at }: &Options) -> Result<(), Failure> {
         count => format!("closed {count} connections\n"),
     })?;
     note_unanswered(&done.unanswered);
-    Ok(())
+    match done.unanswered.is_empty() {
+        true => Ok(()),
+        false => Err(Exit::Unavailable.because("not all gateways have confirmed it")),
+    }
 }

@@ -198,10 +198,14 @@ impl Centrifuge {
         }
         let mut granted = self.granted(terms, settings, context);
         for name in wishes.keys().filter(|_| may_wish) {
-            if self.authorize(name, Proof::None, context).is_ok() {
-                granted
-                    .entry(name.clone())
-                    .or_insert((Origin::Wish, Terms::default()));
+            match self.authorize(name, Proof::None, context) {
+                _ if granted.contains_key(name) => {}
+                Ok(_) => drop(granted.insert(name.clone(), (Origin::Wish, Terms::default()))),
+                // The protocol has no error for it.
+                Err(refusal) => context.refuse(
+                    refusal.describe(Operation::Subscribe, Some(name)),
+                    Bytes::new(),
+                ),
             }
         }
         if granted.len() > access::subscriptions_max(settings, context.limits) {

@@ -14,7 +14,7 @@ use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Pending, Subscription};
 use super::{Form, broadcasts, convert};
 use crate::broadcast::Broadcast;
-use crate::protocol::{Acknowledgement, Context, Recover};
+use crate::protocol::{Acknowledgement, Action, Context, Recover};
 
 /// Most bytes of missed publications in a reply. Some clients limit a message to 1 MiB.
 const REPLY_BYTES_MAX: usize = 512 * 1_024;
@@ -42,7 +42,8 @@ impl Centrifuge {
         let room = if is_connected && pending.id.is_none() {
             0
         } else {
-            REPLY_BYTES_MAX
+            // A crowd that recovers at once must not get a copy each.
+            REPLY_BYTES_MAX.min(context.answer_room)
         };
         let included = subscription.fill(&mut pending, acknowledgement, missed, room, form);
         let Pending {
@@ -68,6 +69,9 @@ impl Centrifuge {
                 ..Push::default()
             }
         });
+        if subscription.origin != Origin::Personal {
+            context.act(Action::Accept(Operation::Subscribe));
+        }
         let is_rejected = result.recoverable
             && request.recover
             && !result.recovered

@@ -132,7 +132,7 @@ impl Session for Centrifuge {
             transport: self.form.transport(),
             accepts_binary: true,
             retries_after_refusal: self.form != Form::UniEvents,
-            has_handshake: true,
+            accepts_itself: true,
             delays_commands: true,
             ..Profile::WEBSOCKET
         }

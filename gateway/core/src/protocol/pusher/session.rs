@@ -204,6 +204,11 @@ impl Session for PusherSession {
             .is_some_and(|deadline| context.now >= deadline)
         {
             let message = "the client has not signed in, or subscribed to a channel that needs a signature, in time";
+            let outcome = Outcome::of_status(401, CloseReason::Unauthenticated.label());
+            context.refuse(
+                RefusedRequest::new(Operation::SignIn, outcome, message),
+                Bytes::new(),
+            );
             context.act(Action::Close(Close::new(
                 CloseReason::Unauthenticated,
                 message,
@@ -221,7 +226,7 @@ impl Session for PusherSession {
 
 impl PusherSession {
     /// When the client is disconnected unless it authenticates.
-    fn deadline(&self) -> Option<Timestamp> {
+    pub(super) fn deadline(&self) -> Option<Timestamp> {
         self.authenticates_until
             .filter(|_| !self.sign_in.is_authenticated)
     }

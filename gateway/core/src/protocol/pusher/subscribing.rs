@@ -54,6 +54,9 @@ impl PusherSession {
         let is_presence = context.rules(&channel).presence.is_some();
         let authorization = authorize(&channel, &request, context)?;
         let rights = *authorization.rights();
+        if rights.basis != Basis::Settings && self.deadline().is_some() {
+            context.act(Action::Accept(Operation::SignIn));
+        }
         self.sign_in.is_authenticated |= rights.basis != Basis::Settings;
         let recover = recover(&channel, &request, &rights)?;
         let lease = request

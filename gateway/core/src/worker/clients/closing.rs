@@ -4,12 +4,14 @@
 use std::io;
 use std::sync::Arc;
 
+use proto::console::Event;
 use proto::outcome::{Operation, Outcome};
 
 use super::{Clients, Departure, Task, Turns};
 use crate::connection::Connection;
 use crate::hub::Hub;
 use crate::protocol::{Close, CloseReason, Farewell};
+use crate::worker::account::Account;
 use crate::worker::client::{OpenClient, Stage};
 use crate::worker::{Count, Effect};
 use crate::workers::ConnectionIndex;
@@ -186,6 +188,16 @@ impl<S: io::Write> Clients<S> {
         if label != SHUTDOWN {
             // For a client that leaves before its handshake is complete.
             self.conclude(index, Operation::Connect, Outcome::of_status(400, label));
+        }
+        let account = self
+            .open_mut(index)
+            .and_then(|open| open.account.as_deref());
+        if account.is_some_and(Account::has_unperformed) {
+            let why = "the connection has ended while commands waited for their turn or for a proxy; they are dropped";
+            self.observe(
+                index,
+                Event::refusal(Operation::Request, "ended_while_waiting", why),
+            );
         }
         let (Some(ending), Some(client)) =
             (self.observe_end(index, label, message), self.get_mut(index))

@@ -4,7 +4,7 @@
 //! made only if the record keeps its kind, or while something is traced.
 
 use core::net::IpAddr;
-use proto::outcome::Outcome;
+use proto::outcome::{Outcome, Verdict};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -21,6 +21,11 @@ use crate::workers::ConnectionIndex;
 const USERS_MAX: usize = 16;
 /// Most names of libraries that clients share, and the most bytes of each.
 const LIBRARIES_MAX: (usize, usize) = (1_024, 120);
+
+/// Status counts this many refusals in a row of one client, if its worker has at least `CROWD` clients. So a
+/// stranger beside served users raises no alarm.
+const REFUSALS_COUNTED: u8 = 3;
+const CROWD: usize = 4;
 
 /// What the request of a client shows about it.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +44,8 @@ pub(in crate::worker) struct Identity {
     pub(in crate::worker) is_traced: bool,
     /// Whether its attempt to connect has an outcome.
     is_concluded: bool,
+    /// Its refused requests since one was accepted.
+    refusals: u8,
 }
 
 // Each idle connection pays for this.
@@ -272,7 +279,22 @@ impl<S: io::Write> Clients<S> {
                 open.connection.app().id.clone(),
                 open.session.profile().transport,
             );
-            self.count(Count::Concluded(app, transport, operation, outcome));
+            let refusals = &mut self.observer.identities[index.0 as usize].refusals;
+            *refusals = match outcome.verdict {
+                Verdict::Refused => refusals.saturating_add(1),
+                Verdict::Accepted => 0,
+                Verdict::Limited | Verdict::Failed => *refusals,
+            };
+            let is_repeated = outcome.verdict == Verdict::Refused
+                && *refusals > REFUSALS_COUNTED
+                && self.table.len() >= CROWD;
+            self.count(Count::Concluded {
+                app,
+                transport,
+                operation,
+                outcome,
+                is_repeated,
+            });
         }
     }
 

@@ -77,6 +77,7 @@ impl<S: io::Write> Clients<S> {
                 .account
                 .as_ref()
                 .is_none_or(|account| account.may_call_proxy()),
+            answer_room: self.budget.answer_room(),
             kept: (
                 open.account
                     .as_ref()
@@ -91,6 +92,7 @@ impl<S: io::Write> Clients<S> {
         };
         let result = open.session.call(&mut context, act);
         let writes = context.writes;
+        self.budget.add_answer(writes.answered);
         if writes.has_queued {
             self.mark_dirty(index);
         }

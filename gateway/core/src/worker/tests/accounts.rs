@@ -162,6 +162,8 @@ fn the_socket_is_not_read_while_much_input_waits() {
             let questions = bench.questions();
             bench.answer(NOW, questions);
         }
+        let is_recorded = |effect: &Effect| matches!(effect, Effect::Observed(event) if event.reason.as_deref() == Some("ended_while_waiting"));
+        assert_eq!(bench.effects.iter().any(is_recorded), is_lost);
         let changes = [Effect::Pause(client), Effect::Resume(client)];
         assert_eq!(changes.map(|change| bench.count(&change)), [1, 1]);
         assert!(!bench.worker.has_open_work());
@@ -213,4 +215,21 @@ fn the_clients_of_one_app_leave_room_for_what_those_of_another_keep() {
     assert_eq!([1, 2].map(|at| keeps(&mut bench, at)), [false, true]);
     bench.worker.lost(clients[0].0, &mut bench.effects);
     assert!(keeps(&mut bench, 1));
+}
+
+#[test]
+fn answers_use_up_their_room_until_the_next_flush() {
+    let (mut bench, ..) = Bench::asking(Kind::Request, 0, 2);
+    let room = |bench: &Bench| bench.worker.clients.budget.answer_room();
+    let whole = room(&bench);
+    for question in bench.questions() {
+        bench.worker.handle(
+            NOW,
+            Input::Answer(question, Opaque::new(())),
+            &mut bench.effects,
+        );
+    }
+    assert_eq!(room(&bench), whole - 2 * "answer".len());
+    bench.run();
+    assert_eq!(room(&bench), whole);
 }

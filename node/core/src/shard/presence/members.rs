@@ -68,7 +68,7 @@ impl<'a> Members<'a> {
                 // Until then, the gateway states the members that it had before this owner began.
                 if self.gateways.has_stated(from) {
                     self.capacity
-                        .check_memory(&key.app, true, replication, decisions)?;
+                        .check_memory(&key, true, replication, decisions)?;
                 }
                 let change = roster.with(member);
                 Ok(Outcome::Appended(

@@ -36,6 +36,33 @@ fn refuse_all(shard: &mut Shard) {
 }
 
 #[test]
+fn refused_clients_create_no_channel_by_joining_or_leaving_but_users_connect() {
+    let mut shard = shard();
+    let refusals = Refusals {
+        of_clients: Refused::All,
+        ..Refusals::default()
+    };
+    shard.handle(
+        Timestamp(0),
+        Input::Refusals(Arc::new(refusals)),
+        &mut Vec::new(),
+    );
+    ask(&mut shard, 0, gateway(1), join("c", 1, None));
+    ask(&mut shard, 0, gateway(1), leave("c", 2));
+    assert_eq!(usage(&shard).of(Some(&key("c").app)).get(Kind::Channels), 0);
+    ask(
+        &mut shard,
+        0,
+        gateway(1),
+        join("#server-to-user-42", 3, None),
+    );
+    ask(&mut shard, 0, gateway(1), publish("of-backend", 1));
+    for name in ["#server-to-user-42", "of-backend"] {
+        assert!(shard.channels.get(&key(name)).is_some(), "{name}");
+    }
+}
+
+#[test]
 fn the_counters_return_to_zero() {
     let mut shard = shard();
     ask(&mut shard, 0, gateway(1), join("c", 1, None));

@@ -73,7 +73,9 @@ fn busy_tick(client: &mut Harness, now_ms: u64) -> Response {
 
 fn close_code(response: &Response) -> Option<u16> {
     match &response.actions[..] {
-        [Action::Close(close)] => Some(close::code(close.reason)),
+        [Action::Close(close)] | [Action::Refuse(_), Action::Close(close)] => {
+            Some(close::code(close.reason))
+        }
         _ => None,
     }
 }
