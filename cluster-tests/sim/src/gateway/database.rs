@@ -84,6 +84,10 @@ impl Database {
                 },
                 is_allowed: answer.is_ok(),
             }));
+            // A lookup has one answer.
+            if self.mistake == Some(Mistake::LookupNotAwaited) {
+                continue;
+            }
             woken.insert(lookup.worker);
             workers[usize::from(lookup.worker.0)].answer(now, lookup, answer, trace);
         }
