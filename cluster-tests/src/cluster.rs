@@ -452,15 +452,28 @@ impl Cluster {
         gossip
     }
 
-    /// The name of the leader.
+    /// The name of the leader. Waits if an election is under way: nodes serve meanwhile, so a
+    /// cluster can be ready without a leader.
     pub async fn leader(&self) -> Result<String> {
+        let deadline = Instant::now() + PATIENCE;
+        while Instant::now() < deadline {
+            if let Some(leader) = self.present_leader().await {
+                return Ok(leader);
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        bail!("no node has become the leader")
+    }
+
+    /// The name of the node that leads now.
+    pub async fn present_leader(&self) -> Option<String> {
         for (name, node) in &self.nodes {
             let leads = metric_at(&node.admin, "dunlin_raft_is_leader", &[]).await;
             if leads.is_ok_and(|leads| leads > 0.0) {
-                return Ok(name.clone());
+                return Some(name.clone());
             }
         }
-        bail!("no node is the leader")
+        None
     }
 
     /// The node to harm next: every third time the leader, otherwise the follower that

@@ -268,7 +268,7 @@ async fn beats_are_delayed_at_random() -> Result<()> {
     while took_over == 0.0 || began.elapsed() < Duration::from_secs(seconds) {
         assert!(began.elapsed() < 2 * SETTLES, "no node was declared dead");
         // Without a leader, the last one counts.
-        if let Ok(leader) = cluster.leader().await {
+        if let Some(leader) = cluster.present_leader().await {
             let others = proxies.keys().filter(|node| **node != leader);
             let others: Vec<_> = others.collect();
             let late = others[dice.below(2) as usize];

@@ -258,7 +258,7 @@ async fn two_nodes_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
     let probes = Probes::start(&g1, &g2, channels).await?;
     let verify = Verify::start(&cluster, Load::of_this_run(), &[]).await?;
     cluster.kill_node("a").await?;
-    eventually("another one leads", async || cluster.leader().await.ok()).await;
+    eventually("another one leads", || cluster.present_leader()).await;
     lasts(LEASES).await;
     let took = probes.end().await?;
     let longest = took.last().context("something was published")?;

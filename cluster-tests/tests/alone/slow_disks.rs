@@ -133,7 +133,7 @@ async fn a_leader_whose_disk_hangs_is_replaced() -> Result<()> {
     eventually("only another node leads", async || {
         let admin = &setup.cluster.node(&hung).admin;
         let leads = metric_at(admin, "dunlin_raft_is_leader", &[]).await.ok()?;
-        (leads == 0.0 && setup.cluster.leader().await.is_ok()).then_some(())
+        (leads == 0.0 && setup.cluster.present_leader().await.is_some()).then_some(())
     })
     .await;
     setup.all_are_served("under the new leader").await?;

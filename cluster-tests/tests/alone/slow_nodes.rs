@@ -117,9 +117,8 @@ async fn one_node_is_far(leads: bool, round_trip_ms: u64) -> Result<()> {
         eventually_within(ADAPTS, "a near node leads", async || {
             setup
                 .cluster
-                .leader()
+                .present_leader()
                 .await
-                .ok()
                 .filter(|name| *name != far)
         })
         .await;
