@@ -152,7 +152,8 @@ fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
     running.map(arrived).sum()
 }
 
-/// A gateway that sends beats and no vitals gives no evidence. One that has just stopped owes none.
+/// A gateway without vitals gives no evidence, whether or not it sends beats. One that has just stopped
+/// owes none.
 pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
     let stopped = ended(seen, DOUBT);
     let has_stopped = |name: &str| {
@@ -160,11 +161,8 @@ pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) 
             .iter()
             .any(|gateway| gateway.name == name && !gateway.is_replaced)
     };
-    let beating = members
-        .gateways
-        .iter()
-        .filter(|gateway| gateway.heard_ms < SILENT_MS / 2);
-    let unheard = beating.filter(|gateway| seen.board.gateway(&gateway.name).is_none());
+    let listed = members.gateways.iter();
+    let unheard = listed.filter(|gateway| seen.board.gateway(&gateway.name).is_none());
     let mut names: Vec<_> = unheard.map(|gateway| gateway.name.as_str()).collect();
     names.retain(|name| !has_stopped(name));
     (!names.is_empty()).then(|| Answer::without_vitals(seen, &names))

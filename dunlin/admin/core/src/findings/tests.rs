@@ -276,6 +276,21 @@ fn a_silent_gateway_is_named() {
 }
 
 #[test]
+fn a_gateway_without_vitals_is_not_known_to_serve_before_it_is_declared_dead() {
+    for heard_ms in [100, 1_500, 2_500] {
+        let mut world = World::new(3, 2);
+        world.pass(3, "g2");
+        world.members.gateways[1].heard_ms = heard_ms;
+        let findings = Findings::of(&world.seen());
+        assert_eq!(
+            findings.answer(Served).unwrap().state,
+            Unknown,
+            "{heard_ms}"
+        );
+    }
+}
+
+#[test]
 fn outlying_delay_is_slow_after_thirty_seconds() {
     let headline = |first: [u32; 3], second: u32| {
         let mut world = World::new(3, 2);
