@@ -25,3 +25,4 @@ mod slow_disks;
 mod slow_nodes;
 mod storm;
 mod webhook_bars;
+mod work_counts;

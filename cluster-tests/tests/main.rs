@@ -15,6 +15,7 @@ mod bus {
 
 /// Order, history, recovery and the other promises of channels.
 mod channels {
+    mod batches;
     mod cache;
     mod client_events;
     mod delivery;

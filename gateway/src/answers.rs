@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use proto::id::AppId;
@@ -98,7 +99,11 @@ pub(crate) async fn compute<T: Send + 'static>(
 
 /// A response with JSON.
 pub(crate) fn json(body: impl Into<Body>) -> Response {
-    ([(CONTENT_TYPE, "application/json")], body.into()).into_response()
+    let mut response = Response::new(body.into());
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
 }
 
 /// Takes a response piece by piece, as fast as its reader does.
@@ -157,6 +162,15 @@ impl AnswerSink {
     /// Adds a short text.
     pub(crate) fn push(&mut self, text: &str) {
         self.buffer.extend_from_slice(text.as_bytes());
+    }
+
+    /// Sends the short texts so far, if they have become many.
+    pub(crate) async fn send_if_large(&mut self) {
+        if is_large(self.buffer.len()) {
+            let part = std::mem::take(&mut self.buffer);
+            self.send(part.into(), false).await;
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Adds bytes of any length, and lets other tasks run.

@@ -163,7 +163,7 @@ async fn collect(
     bytes_max: usize,
     reservation: &mut Reservation,
 ) -> Result<Bytes, Problem> {
-    let mut all = Vec::with_capacity(announced);
+    let mut all = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             let message = format!("the body did not arrive: {error}");
@@ -177,6 +177,10 @@ async fn collect(
         reservation
             .grow(length.saturating_sub(announced.max(all.len())))
             .await?;
+        if all.is_empty() && data.len() == announced && body.is_end_stream() {
+            return Ok(data);
+        }
+        all.reserve(announced.saturating_sub(all.len()));
         all.extend_from_slice(&data);
     }
     Ok(all.into())

@@ -28,6 +28,7 @@ use crate::core::edge::{BEAT, Edge, Effect, Input};
 use crate::core::requests::batches;
 use crate::core::shortcut::Shortcut;
 use crate::core::step::Step;
+use crate::core::uplink::Ticket;
 use crate::core::worker;
 use crate::error::Error;
 use crate::protocol::{Frontends, Recipients};
@@ -42,9 +43,9 @@ mod seeker;
 pub(crate) use handle::Handle;
 pub(crate) use seeker::Seeker;
 
-/// Inputs of one round at most.
+/// After this many inputs, a round takes no further mail or message.
 const ROUND: usize = 256;
-/// How often time passes for the edge, while the process is busy.
+/// How often time passes for the edge, while there is traffic.
 const TICK: Duration = ticks::STEP;
 
 /// For how long foreign nodes are shown. The edge reports them every 10 s.
@@ -69,6 +70,8 @@ pub(crate) struct Mesh {
     handle: Handle,
     edge: Edge,
     callers: Callers,
+    /// Those of the present round.
+    requests: BTreeMap<NodeId, Vec<Request>>,
     /// Empty in a gateway without clients.
     frontends: Frontends,
     shortcut: Shortcut,
@@ -112,9 +115,9 @@ impl Mesh {
         workers: Vec<Mailbox>,
         mut shutdown: watch::Receiver<bool>,
     ) -> Result<(), Error> {
-        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut tick = Ticker::for_traffic(TICK, ticks::QUIET_STEP);
         let (mut rebalance, mut turn) = (ticks::every(crate::core::rebalance::TICK), 0);
-        let mut mail = Vec::with_capacity(ROUND);
+
         let mut effects = Vec::new();
         let mut map_version = self.edge.map_version();
 
@@ -147,16 +150,14 @@ impl Mesh {
                 Some(bytes) = self.inboxes.shared.next() => self.receive(bytes, Source::Shared, &mut effects),
                 Some(bytes) = self.inboxes.beats.next() => self.receive(bytes, Source::Beats, &mut effects),
                 Some(bytes) = self.inboxes.maps.next() => self.receive(bytes, Source::Maps, &mut effects),
-                count = self.inboxes.mailbox.recv_many(&mut mail, ROUND) => {
-                    if count == 0 {
-                        return Ok(());
-                    }
-                    ticks::mark_busy();
-                    self.take(mail.drain(..), &mut effects);
+                mail = self.inboxes.mailbox.recv() => {
+                    let Some(mail) = mail else { return Ok(()) };
+                    ticks::mark_traffic();
+                    self.take(mail, &mut effects);
                 }
             }
             if !effects.iter().all(is_routine) {
-                ticks::mark_busy();
+                ticks::mark_traffic();
             } else if effects
                 .iter()
                 .any(|effect| matches!(effect, Effect::Beat(_)))
@@ -166,7 +167,7 @@ impl Mesh {
             }
             self.perform(&mut effects, &workers).await?;
             if std::mem::replace(&mut map_version, self.edge.map_version()) != map_version {
-                ticks::mark_busy();
+                ticks::mark_trouble();
                 self.suspect_loss();
             }
         }
@@ -215,7 +216,7 @@ impl Mesh {
                 if let Message::Batch(batch) | Message::Shared(SharedBatch { batch, .. }) = &message
                     && !probe::are_echoes(&batch.entries)
                 {
-                    ticks::mark_busy();
+                    ticks::mark_traffic();
                 }
                 if let Message::NodeBeat(beat) = &message {
                     self.output
@@ -231,24 +232,39 @@ impl Mesh {
         }
     }
 
-    fn take(&mut self, mail: impl Iterator<Item = Mail>, effects: &mut Vec<Effect>) {
+    /// Takes a mail and those that are queued behind it.
+    fn take(&mut self, first: Mail, effects: &mut Vec<Effect>) {
         let now = Timestamp::now();
-        for Mail {
-            input,
-            caller,
-            reservation,
-        } in mail
-        {
-            if let Some((ticket, caller)) = caller {
-                self.callers.insert(ticket, caller, reservation);
+        let (mut next, mut inputs) = (Some(first), 0);
+        while let Some(mail) = next {
+            inputs += mail.inputs();
+            match mail {
+                Mail::Input(input, caller) => {
+                    if let Some((ticket, caller)) = caller {
+                        self.callers.insert(ticket, caller);
+                    }
+                    self.take_input(now, input, effects);
+                }
+                Mail::Orders(first, orders, backend) => {
+                    self.callers.insert_request(first, orders.len(), backend);
+                    for (ticket, order) in (first.0..).map(Ticket).zip(orders) {
+                        self.take_input(now, Input::Publish { ticket, order }, effects);
+                    }
+                }
             }
-            if let Input::Publish { ticket, order } = &input
-                && let Some(event) = self.output.metrics.recorder.publication(order)
-            {
-                self.callers.trace(*ticket, event);
-            }
-            self.edge.handle(now, input, effects);
+            next = (inputs < ROUND)
+                .then(|| self.inboxes.mailbox.try_recv().ok())
+                .flatten();
         }
+    }
+
+    fn take_input(&mut self, now: Timestamp, input: Input, effects: &mut Vec<Effect>) {
+        if let Input::Publish { ticket, order } = &input
+            && let Some(event) = self.output.metrics.recorder.publication(order)
+        {
+            self.callers.trace(*ticket, event);
+        }
+        self.edge.handle(now, input, effects);
     }
 
     async fn perform(
@@ -257,7 +273,7 @@ impl Mesh {
         workers: &[Mailbox],
     ) -> Result<(), Error> {
         self.output.set_format(self.edge.format());
-        let mut requests: BTreeMap<NodeId, Vec<Request>> = BTreeMap::new();
+
         self.shortcut.begin_round(Timestamp::now(), effects.len());
         for effect in effects.drain(..) {
             match effect {
@@ -265,7 +281,7 @@ impl Mesh {
                     if matches!(request, Request::RestateEnd(_)) {
                         self.output.metrics.mesh.interest_restated.inc();
                     }
-                    requests.entry(node).or_default().push(request);
+                    self.requests.entry(node).or_default().push(request);
                 }
                 Effect::PublishReply((ticket, result)) => {
                     let metrics = &self.output.metrics;
@@ -276,11 +292,12 @@ impl Mesh {
                 Effect::InspectReply { ticket, answer } => {
                     self.callers.answer_inspector(ticket, answer)
                 }
-                Effect::Beat(beat) => self.beat(beat),
-                Effect::Counts(counts) => {
+                Effect::Beat(beat) => self.beat(Address::GatewayBeats, beat),
+                Effect::Digests(owner, beat) => self.beat(Address::Node(owner), beat),
+                Effect::Counts(owner, counts) => {
                     self.output.metrics.mesh.beats_sent.inc();
                     self.output
-                        .publish(Address::GatewayBeats, &Message::GatewayDeliveries(counts));
+                        .publish(Address::Node(owner), &Message::GatewayDeliveries(counts));
                 }
                 Effect::Step { key, step } => self.send_to_workers(key, step, workers).await,
                 Effect::LinkGap { node, link, missed } => {
@@ -322,7 +339,7 @@ impl Mesh {
                 Effect::Probes(record) => self.output.metrics.probes.replace(record),
                 Effect::Malformed => self.output.metrics.mesh.malformed.inc(),
                 Effect::Reborn { incarnation } => {
-                    requests.clear();
+                    self.requests.clear();
                     self.output.metrics.mesh.declared_gone.inc();
                     tracing::warn!(gateway = %self.config.gateway.id, incarnation = incarnation.0, "the cluster had declared this gateway dead, because it was silent for too long; it continues with a new incarnation, and joins its channels again. Unanswered publishes get unknown_outcome");
                 }
@@ -334,7 +351,7 @@ impl Mesh {
                 }
             }
         }
-        for (node, requests) in requests {
+        while let Some((node, requests)) = self.requests.pop_first() {
             self.send(&node, requests);
         }
         Ok(())
@@ -394,11 +411,10 @@ impl Mesh {
         }
     }
 
-    fn beat(&self, mut beat: GatewayBeat) {
+    fn beat(&self, to: Address, mut beat: GatewayBeat) {
         beat.connections = u32::try_from(self.admission.connections()).unwrap_or(u32::MAX);
         self.output.metrics.mesh.beats_sent.inc();
-        self.output
-            .publish(Address::GatewayBeats, &Message::GatewayBeat(beat));
+        self.output.publish(to, &Message::GatewayBeat(beat));
     }
 
     fn report_foreign_node(&self, from: Option<NodeId>, cluster: ClusterUuid) {
@@ -420,7 +436,11 @@ impl Mesh {
 fn is_routine(effect: &Effect) -> bool {
     match effect {
         Effect::Request { request, .. } => probe::are_probes(std::slice::from_ref(request)),
-        Effect::Beat(_) | Effect::Counts(_) | Effect::Probed(_) | Effect::Probes(_) => true,
+        Effect::Beat(_)
+        | Effect::Digests(..)
+        | Effect::Counts(..)
+        | Effect::Probed(_)
+        | Effect::Probes(_) => true,
         _ => false,
     }
 }

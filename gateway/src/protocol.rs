@@ -29,7 +29,7 @@ use futures_util::future::BoxFuture;
 pub use gateway_core::protocol::{Close, CloseReason, Farewell, Opaque, Session};
 
 use crate::config::Config;
-use crate::context::Context;
+use crate::context::{Context, Slot};
 use crate::core::broadcast::Broadcast;
 use crate::core::worker::Count;
 use crate::core::workers::Workers;
@@ -46,7 +46,7 @@ pub(crate) trait Frontend: fmt::Debug + Send + Sync {
     fn answer_directly<'a>(
         &self,
         _context: &'a Context,
-        _head: &'a Parts,
+        _request: (&'a Parts, &'a Slot),
         _body: &mut Body,
     ) -> Option<DirectAnswer<'a>> {
         None

@@ -101,7 +101,7 @@ impl Beats {
         sent: Progress,
         (mut shutdown, mut leaves): (watch::Receiver<bool>, watch::Receiver<bool>),
     ) {
-        let mut tick = Ticker::new(NODE_BEAT, NODE_BEAT);
+        let mut tick = Ticker::for_trouble(NODE_BEAT, NODE_BEAT);
         loop {
             tokio::select! {
                 biased;

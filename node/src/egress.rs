@@ -16,9 +16,11 @@ use tokio::sync::{mpsc, watch};
 
 use crate::core::serving::outbound::{Kind, Outbound, Parcel, TICK};
 use crate::core::shard::effect::{ToEgress, ToReplicator};
+use crate::core::shard::replication::Leases;
 use crate::lease_clock::LeaseClock;
 use crate::metrics::Metrics;
 use crate::replicator::{self, ShardAssignment};
+use crate::turn::Turn;
 use crate::{Config, View};
 
 /// Most rounds of effects that wait for the egress. Beyond it, workers wait.
@@ -44,7 +46,8 @@ pub(crate) async fn run(
     metrics: Arc<Metrics>,
     mut shutdown: watch::Receiver<bool>,
 ) {
-    let ShardAssignment { snapshot, leases } = assignments.borrow_and_update().clone();
+    let mut known = assignments.borrow_and_update().clone();
+    let ShardAssignment { snapshot, leases } = known.clone();
     let map = Arc::clone(snapshot.map());
     metrics.map_version.set(map.version as i64);
     let mut outbound = Outbound::new(config.node.clone(), config.namespaces.digest(), map);
@@ -54,17 +57,20 @@ pub(crate) async fn run(
     let mut clock = LeaseClock::new(Arc::clone(&leases));
     outbound.lease(leases);
     outbound.set_format(snapshot.agreed.format);
-    let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+    let mut tick = Ticker::for_traffic(TICK, ticks::QUIET_STEP);
     let mut beat = ticks::every(BEAT);
     let mut round = Vec::with_capacity(ROUND);
     let mut parcels = Vec::new();
     let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
+    let mut turn = Turn::default();
     loop {
+        turn.end_round(!channels.mailbox.is_empty()).await;
         tokio::select! {
             biased;
             () = &mut stopped => return,
             () = View::changed(&mut assignments) => {
-                let ShardAssignment { snapshot, leases } = assignments.borrow_and_update().clone();
+                known = assignments.borrow_and_update().clone();
+                let ShardAssignment { snapshot, leases } = known.clone();
                 outbound.lease(clock.lease(leases));
                 outbound.set_format(snapshot.agreed.format);
                 outbound.lose(Arc::clone(&snapshot.agreed.gone));
@@ -74,7 +80,7 @@ pub(crate) async fn run(
             }
             _ = beat.tick() => parcels.extend(outbound.beat()),
             () = tick.tick() => {
-                let now = read_clock(&mut clock, &mut outbound);
+                let now = read_clock(&mut clock, known.extend(&assignments), &mut outbound);
                 outbound.set_payload_limit(bus.payload_limit());
                 outbound.tick(now, &mut parcels);
                 metrics.gateways_direct_only.set(outbound.direct_only() as i64);
@@ -83,12 +89,12 @@ pub(crate) async fn run(
                 if count == 0 {
                     return;
                 }
-                let now = read_clock(&mut clock, &mut outbound);
+                let now = read_clock(&mut clock, known.extend(&assignments), &mut outbound);
                 outbound.send(now, round.drain(..).flatten(), &mut parcels);
             }
         }
         if parcels.iter().any(|parcel| parcel.kind != Kind::Beat) {
-            ticks::mark_busy();
+            ticks::mark_traffic();
         }
         for parcel in parcels.drain(..) {
             publish(&config, &bus, &metrics, parcel);
@@ -105,8 +111,15 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the time, after checking that the leases are still valid.
-fn read_clock(clock: &mut LeaseClock, outbound: &mut Outbound) -> Timestamp {
+/// Returns the time, after taking extended leases and checking that they are still valid.
+fn read_clock(
+    clock: &mut LeaseClock,
+    extended: Option<Arc<Leases>>,
+    outbound: &mut Outbound,
+) -> Timestamp {
+    if let Some(leases) = extended {
+        outbound.lease(clock.lease(leases));
+    }
     let (now, woke) = clock.read_clocks();
     if let Some((jump, leases)) = woke {
         outbound.lease(leases);

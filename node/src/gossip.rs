@@ -17,7 +17,7 @@ use crate::core::cluster::gossip::{
 use crate::metrics::GossipMetrics;
 use crate::peers::{Datagram, Peers};
 
-/// Resolution of the protocol's timers, while the process is busy.
+/// Resolution of the protocol's timers, while there is trouble.
 const TICK: Duration = Duration::from_millis(50);
 /// How often a node sends a report about itself.
 const TELL: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ impl Gossip {
         let mut gossip = gossip::Gossip::new(report, members, self.seed);
         let mut effects = Vec::new();
         let mut freshness = Freshness::default();
-        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut tick = Ticker::for_trouble(TICK, ticks::QUIET_STEP);
         let mut tell = ticks::every(TELL);
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         loop {

@@ -27,6 +27,7 @@ use crate::core::cluster::inspection;
 use crate::core::serving::ingress::{self, Effect, Input};
 use crate::core::shard::effect::ToEgress;
 use crate::metrics::Metrics;
+use crate::turn::Turn;
 use crate::{Config, Error, View, inspect, worker};
 
 /// How often gateways and neighbours are checked for silence.
@@ -51,6 +52,8 @@ pub(crate) struct Ingress {
     config: Arc<Config>,
     view: View,
     core: ingress::Ingress,
+    /// Empty between inputs, and reused.
+    effects: Vec<Effect>,
     /// The clients of the whole cluster, for the admin address.
     pub(crate) connections: watch::Sender<Result<Connections, Missing>>,
     /// `None`: the node has no cluster, so no other node can be missing.
@@ -95,6 +98,7 @@ impl Ingress {
     ) -> Self {
         Self {
             core: ingress::Ingress::new(config.node.clone(), namespaces, workers.len()),
+            effects: Vec::new(),
             switcher: None,
             bus: None,
             mapped_at: None,
@@ -139,7 +143,9 @@ impl Ingress {
         let gone = Arc::clone(&snapshot.borrow_and_update().agreed.gone);
         self.core.gateways.lose(&gone);
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
+        let mut turn = Turn::default();
         loop {
+            turn.end_round(inboxes.requests.has_more()).await;
             let next = tokio::select! {
                 () = &mut stopped => return Ok(()),
                 _ = tick.tick() => Wakeup::Tick,
@@ -180,7 +186,7 @@ impl Ingress {
                     self.metrics.bus.beats_heard.inc();
                 } else {
                     self.metrics.bus.requests.inc();
-                    ticks::mark_busy();
+                    ticks::mark_traffic();
                 }
                 self.handle(Input::Requests(requests)).await
             }
@@ -224,9 +230,13 @@ impl Ingress {
     }
 
     async fn handle(&mut self, input: Input) -> Result<(), End> {
-        let (now, map, mut effects) = (Timestamp::now(), self.map(), Vec::new());
+        let (now, map, mut effects) = (
+            Timestamp::now(),
+            self.map(),
+            std::mem::take(&mut self.effects),
+        );
         self.core.handle(now, &map, input, &mut effects);
-        for effect in effects {
+        for effect in effects.drain(..) {
             match effect {
                 Effect::Worker(worker, inputs) => {
                     self.send_to_worker(worker, worker::Mail::Inputs(inputs))
@@ -266,6 +276,7 @@ impl Ingress {
                 }
             }
         }
+        self.effects = effects;
         Ok(())
     }
 

@@ -56,6 +56,7 @@ mod replicator;
     reason = "shell: reads files and the clock"
 )]
 mod saved;
+mod turn;
 mod view;
 #[expect(
     clippy::disallowed_methods,

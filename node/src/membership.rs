@@ -62,10 +62,10 @@ pub use place::{PlacedShard, PlacementError};
 pub use recover::Recovery;
 use shown::StatePublisher;
 
-/// How often a busy node checks its state, in addition to when it is notified.
+/// How often a node with trouble checks its state, in addition to when it is notified.
 const TICK: Duration = Duration::from_millis(50);
-/// How often a quiet leader looks for decisions, which visits every shard. Whatever is urgent makes
-/// it busy first.
+/// How often a leader without trouble looks for decisions, which visits every shard. Whatever is
+/// urgent marks trouble first.
 const LEAD_QUIET: Duration = Duration::from_millis(500);
 /// How often a waiting node logs the reason.
 const COMPLAIN: Duration = Duration::from_secs(5);
@@ -484,7 +484,7 @@ impl Driver {
     async fn watch(&self, consensus: &Consensus) -> Error {
         let mut cluster = consensus.cluster();
         let mut gossip = self.host.gossip_states.subscribe();
-        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut tick = Ticker::for_trouble(TICK, ticks::QUIET_STEP);
         let mut shown: Option<Observation> = None;
         let mut leaderless = leaderless::Leaderless::default();
         let mut checks = Pace::new(conditions::PERIOD);
@@ -517,7 +517,7 @@ impl Driver {
                 .as_ref()
                 .is_none_or(|shown| !shown.has_same_raft(&sight))
             {
-                ticks::mark_busy();
+                ticks::mark_trouble();
             }
             // Only after a change, because publishing looks at every shard.
             if shown.as_ref() != Some(&sight) {
@@ -543,19 +543,19 @@ impl Driver {
 
     async fn lead(&self, consensus: &Consensus) -> std::convert::Infallible {
         let mut cluster = consensus.cluster();
-        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut tick = Ticker::for_trouble(TICK, ticks::QUIET_STEP);
         let mut searches = Pace::new(LEAD_QUIET);
         let mut leader = lead::Leader::new(Arc::clone(&self.host), self.follows_planned_stop);
         loop {
             let status = consensus.status();
             let agreed = Arc::clone(&cluster.borrow_and_update());
-            let is_due = !tick.is_quiet() || searches.allows(Timestamp::now());
+            let is_due = !tick.is_slow() || searches.allows(Timestamp::now());
             if is_due && status.leads && !consensus.is_muted() {
                 let targets = Arc::clone(&self.shown.snapshot.borrow().targets);
                 leader.lead(consensus, &agreed, &targets, &status).await;
             }
             tokio::select! {
-                Ok(()) = cluster.changed() => ticks::mark_busy(),
+                Ok(()) = cluster.changed() => ticks::mark_trouble(),
                 () = tick.tick() => {}
             }
         }

@@ -12,14 +12,17 @@
 //! what the worker has sent. A stream whose queue is full is closed, and its records are
 //! sent again on the next one.
 
+mod assignment;
 mod conditions;
 mod memory;
 mod ways;
 mod writing;
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use proto::id::{NodeId, NodeRef};
@@ -28,7 +31,9 @@ use proto::shard::ShardId;
 use proto::time::Timestamp;
 use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, oneshot, watch};
-use ways::{Event, Frames};
+use ways::Event;
+
+pub(crate) use assignment::ShardAssignment;
 
 use crate::agreement::{MapSnapshot, MapWatch};
 use crate::core::cluster::lease::{NodeLease, PAIR_BEAT_IDLE, RENEW_PACE};
@@ -39,14 +44,13 @@ use crate::core::serving::pairs::{self, Pairs};
 use crate::core::serving::replicas::{self, Replicas};
 use crate::core::serving::shards::Input;
 use crate::core::shard::effect::{Proposal, ToReplicator};
-use crate::core::shard::replication::Leases;
-use crate::core::wire;
 use crate::disk::Log;
 use crate::disk::compactor::Visit;
 use crate::memory::Reporter;
 use crate::metrics::{Metrics, TakeoverReason};
-use crate::peers::streams::Stream;
+use crate::peers::streams::{Stream, Writer};
 use crate::saved::SavedShards;
+use crate::turn::Turn;
 
 /// Most rounds of mail that wait for the replicator. Beyond it, workers wait.
 pub(crate) const MAILBOX: usize = 1_024;
@@ -56,12 +60,10 @@ const ROUND: usize = 256;
 const EVENTS: usize = 1_024;
 /// Most incoming streams that wait for the replicator.
 const WELCOMES: usize = 64;
-/// The precision of beats to standbys, while the process is busy.
+/// The precision of beats to standbys, while there is traffic.
 const TICK: Duration = ticks::STEP;
 /// How often replicas drop old state.
 const AGE: Duration = Duration::from_secs(1);
-/// The shortest time between two updates that only extend leases.
-const TELL_LEASES: Duration = ticks::STEP;
 
 /// What workers and the egress send to the replicator.
 #[derive(Debug)]
@@ -74,39 +76,11 @@ pub(crate) enum Mail {
     Rest(oneshot::Sender<Vec<ShardCheckpoint>>),
 }
 
-/// The snapshot with the leases that were granted for it, as workers and the egress read
-/// them. Replaced as a whole, so no lease is used with an older snapshot.
-#[derive(Debug, Clone)]
-pub(crate) struct ShardAssignment {
-    pub(crate) snapshot: Arc<MapSnapshot>,
-    pub(crate) leases: Arc<Leases>,
-}
-
-impl ShardAssignment {
-    /// For a node without a cluster, which needs no leases.
-    pub(crate) fn alone(snapshot: Arc<MapSnapshot>) -> Self {
-        Self {
-            snapshot,
-            leases: Arc::new(Leases::unlimited()),
-        }
-    }
-
-    fn before_any_lease(snapshot: Arc<MapSnapshot>) -> Self {
-        Self {
-            snapshot,
-            leases: Arc::new(Leases {
-                node: Timestamp(0),
-                pairs: BTreeMap::new(),
-            }),
-        }
-    }
-}
-
 /// A stream to a standby, which may still be opening.
 struct StandbyStream {
     number: u64,
     /// Set when the stream is open.
-    frames: Option<Frames>,
+    writer: Option<Writer>,
 }
 
 /// The latest stream from an owner.
@@ -114,7 +88,9 @@ struct OwnerStream {
     number: u64,
     /// Whether a batch has arrived on it.
     begun: bool,
-    frames: Frames,
+    writer: Writer,
+    /// Its reader ends when this is dropped.
+    _in_use: Arc<()>,
 }
 
 /// The task that exchanges batches and echoes with other nodes.
@@ -123,6 +99,9 @@ pub(crate) struct Replicator {
     agreement: MapWatch,
     pairs: Pairs,
     replicas: Replicas,
+    /// Both are empty between calls, and reused.
+    pair_effects: Vec<pairs::Effect>,
+    replica_effects: Vec<replicas::Effect>,
     log: Option<Log>,
     confirmations: Confirmations,
     memory: Reporter,
@@ -175,6 +154,8 @@ impl Replicator {
         let replicator = Self {
             pairs: Pairs::new(me.clone()),
             replicas,
+            pair_effects: Vec::new(),
+            replica_effects: Vec::new(),
             log,
             confirmations: Confirmations::default(),
             memory,
@@ -209,17 +190,20 @@ impl Replicator {
         known.mark_changed();
         // The cluster may have given back shards already.
         let agreed = Arc::clone(&self.assignment.borrow().snapshot.agreed);
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut self.replica_effects);
         self.replicas.follow(Timestamp::now(), agreed, &mut effects);
         self.perform_replicas(effects);
-        let mut tick = Ticker::new(TICK, PAIR_BEAT_IDLE);
+        let mut tick = Ticker::for_traffic(TICK, PAIR_BEAT_IDLE);
         let mut renew = ticks::every(RENEW_PACE);
         let mut age = ticks::every(AGE);
         let mut mail = Vec::with_capacity(ROUND);
         let mut events = Vec::with_capacity(ROUND);
         let mut synced = self.synced.subscribe();
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
+        let mut turn = Turn::default();
         loop {
+            turn.end_round(!self.inbox.is_empty() || !mailbox.is_empty())
+                .await;
             let mut is_due = false;
             tokio::select! {
                 () = &mut stopped => return,
@@ -232,6 +216,11 @@ impl Replicator {
                     }
                 }
                 Ok(()) = synced.changed() => self.confirm(),
+                // Only continues writes that a stream had no room for.
+                () = poll_fn(|task| {
+                    ways::write(&mut self.outgoing, &mut self.incoming, task);
+                    Poll::Pending
+                }) => {}
                 () = tick.tick() => is_due = true,
                 _ = renew.tick() => self.renew(Timestamp::now()),
                 _ = age.tick() => {
@@ -256,15 +245,17 @@ impl Replicator {
             if is_due {
                 self.tick(now, &tick);
             } else if self.replicas.has_more() {
-                let mut effects = Vec::new();
+                let mut effects = std::mem::take(&mut self.replica_effects);
                 self.replicas.resume(now, &mut effects);
                 self.perform_replicas(effects);
             }
-            let mut effects = Vec::new();
+            let mut effects = std::mem::take(&mut self.pair_effects);
             self.pairs.flush(now, &mut effects);
             self.perform_pairs(effects);
+            let task = &mut Context::from_waker(Waker::noop());
+            ways::write(&mut self.outgoing, &mut self.incoming, task);
             self.propose();
-            self.publish_leases(now, tick.is_quiet());
+            self.publish_leases(now, tick.is_slow());
         }
     }
 
@@ -274,12 +265,12 @@ impl Replicator {
             self.replicas.use_disk(now);
         }
         self.applied = known.applied;
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut self.pair_effects);
         self.pairs.follow(now, &known.cluster, &mut effects);
         self.perform_pairs(effects);
         self.outgoing
             .retain(|node, _| known.cluster.is_current(node));
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut self.replica_effects);
         if !Arc::ptr_eq(&known.agreed, &self.assignment.borrow().snapshot.agreed) {
             let agreed = Arc::clone(&known.agreed);
             self.replicas.follow(now, agreed, &mut effects);
@@ -302,18 +293,18 @@ impl Replicator {
 
     fn tick(&mut self, now: Timestamp, ticker: &Ticker) {
         if self.pairs.is_any_late(now) || !self.lease.holds(now, self.applied) {
-            ticks::mark_busy();
+            ticks::mark_trouble();
         }
         self.check_disk(now);
         self.balance_memory(self.memory.is_short());
-        let mut effects = Vec::new();
-        if ticker.is_quiet() {
+        let mut effects = std::mem::take(&mut self.pair_effects);
+        if ticker.is_slow() {
             self.pairs.tick_idle(now, &mut effects);
         } else {
             self.pairs.tick(now, &mut effects);
         }
         self.perform_pairs(effects);
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut self.replica_effects);
         self.replicas.begin(now, &mut effects);
         self.perform_replicas(effects);
         self.open_streams();
@@ -338,9 +329,9 @@ impl Replicator {
             }
             self.streams += 1;
             let number = self.streams;
-            let frames = None;
+            let writer = None;
             self.outgoing
-                .insert(to.clone(), StandbyStream { number, frames });
+                .insert(to.clone(), StandbyStream { number, writer });
             let (agreement, events) = (self.agreement.clone(), self.events.clone());
             tokio::spawn(ways::open(agreement, to.clone(), number, events));
         }
@@ -349,25 +340,26 @@ impl Replicator {
     /// An owner has opened a stream to this node.
     fn take(&mut self, from: NodeId, way: Stream) {
         self.streams += 1;
-        let frames = ways::accept(way, from.clone(), self.streams, self.events.clone());
+        let in_use = ways::accept(way.receive, from.clone(), self.streams, self.events.clone());
         self.incoming.insert(
             from,
             OwnerStream {
                 number: self.streams,
                 begun: false,
-                frames,
+                writer: Writer::new(way.send),
+                _in_use: in_use,
             },
         );
     }
 
     fn take_event(&mut self, now: Timestamp, event: Event) {
         match event {
-            Event::Opened { to, number, frames } => {
+            Event::Opened { to, number, send } => {
                 let Some(way) = self.outgoing.get_mut(&to).filter(|w| w.number == number) else {
                     return;
                 };
-                way.frames = Some(frames);
-                let mut effects = Vec::new();
+                way.writer = Some(Writer::new(send));
+                let mut effects = std::mem::take(&mut self.pair_effects);
                 self.pairs.opened(now, &to, &mut effects);
                 self.perform_pairs(effects);
             }
@@ -378,7 +370,7 @@ impl Replicator {
                         let lag = now.since(Timestamp(echo.sent_at));
                         self.metrics.replication_lag.observe(lag.as_secs_f64());
                     }
-                    let mut effects = Vec::new();
+                    let mut effects = std::mem::take(&mut self.pair_effects);
                     self.pairs.echo(now, echo, &mut effects);
                     self.perform_pairs(effects);
                 }
@@ -404,8 +396,8 @@ impl Replicator {
                 if !std::mem::replace(&mut way.begun, true) {
                     self.replicas.opened(&batch.from);
                 }
-                let mut effects = Vec::new();
-                self.replicas.batch(now, *batch, &mut effects);
+                let mut effects = std::mem::take(&mut self.replica_effects);
+                self.replicas.batch(now, batch, &mut effects);
                 self.perform_replicas(effects);
             }
             Event::Left { from, number } => {
@@ -426,12 +418,12 @@ impl Replicator {
         match mail {
             Mail::Effect(ToReplicator::Replicate { to, part }) => {
                 if !part.are_probes() {
-                    ticks::mark_busy();
+                    ticks::mark_traffic();
                 }
                 self.pairs.push(now, to, part);
             }
             Mail::Effect(ToReplicator::Propose(proposal)) => {
-                ticks::mark_busy();
+                ticks::mark_trouble();
                 self.proposals.insert(proposal.shard, proposal);
             }
             Mail::Visit(visit) => {
@@ -445,14 +437,13 @@ impl Replicator {
         }
     }
 
-    fn perform_pairs(&mut self, effects: Vec<pairs::Effect>) {
-        for effect in effects {
+    fn perform_pairs(&mut self, mut effects: Vec<pairs::Effect>) {
+        for effect in effects.drain(..) {
             let shard = match &effect {
                 pairs::Effect::Send(batch) => {
                     let way = self.outgoing.get_mut(&batch.to);
-                    let frames = way.and_then(|way| way.frames.as_ref());
-                    let sent = frames.is_some_and(|f| f.try_send(wire::encode(batch)).is_ok());
-                    if !sent {
+                    let writer = way.and_then(|way| way.writer.as_mut());
+                    if !writer.is_some_and(|writer| writer.push(batch)) {
                         tracing::debug!(to = %batch.to.id, "the stream to a standby is full; closing it");
                         self.outgoing.remove(&batch.to);
                         self.pairs.closed(&batch.to);
@@ -473,14 +464,15 @@ impl Replicator {
             };
             self.send_to_worker(shard, Input::Pair(effect));
         }
+        self.pair_effects = effects;
     }
 
-    fn perform_replicas(&mut self, effects: Vec<replicas::Effect>) {
+    fn perform_replicas(&mut self, mut effects: Vec<replicas::Effect>) {
         self.write();
         // Before a worker gets a shard, so that it is not counted twice.
         self.balance_memory(false);
         let (mut taken_over, mut moved, mut partial) = (0, 0, 0);
-        for effect in effects {
+        for effect in effects.drain(..) {
             match effect {
                 replicas::Effect::Echo(mut echo) => {
                     self.confirmations.hold(Timestamp::now(), &mut echo);
@@ -509,6 +501,7 @@ impl Replicator {
                 }
             }
         }
+        self.replica_effects = effects;
         if partial > 0 {
             tracing::warn!(
                 shards = partial,
@@ -525,8 +518,8 @@ impl Replicator {
     }
 
     fn echo(&mut self, echo: &pairs::Echo) {
-        let way = self.incoming.get(&echo.to.id);
-        if way.is_none_or(|way| way.frames.try_send(wire::encode(echo)).is_err()) {
+        let way = self.incoming.get_mut(&echo.to.id);
+        if !way.is_some_and(|way| way.writer.push(echo)) {
             // The owner has to open a new stream.
             self.incoming.remove(&echo.to.id);
         }
@@ -559,37 +552,6 @@ impl Replicator {
             agreement.propose(sets).await;
             // The replicator has ended if the node stops.
             let _ = events.send(Event::Proposed).await;
-        });
-    }
-
-    fn leases(&self) -> Leases {
-        Leases {
-            node: self.lease.until(self.applied).unwrap_or(Timestamp(0)),
-            pairs: self.pairs.leases(),
-        }
-    }
-
-    /// Publishes the leases: at once if the published ones have expired, otherwise from
-    /// time to time. A quiet node publishes them after the last echo of each tick, because its next
-    /// tick is far away.
-    fn publish_leases(&mut self, now: Timestamp, is_quiet: bool) {
-        let is_complete = is_quiet && self.pairs.are_all_echoed();
-        let is_soon = now.since(self.leases_at) < TELL_LEASES && !is_complete;
-        let holds = {
-            let known = self.assignment.borrow();
-            known.leases.hold(now, known.leases.pairs.keys())
-        };
-        if is_soon && holds {
-            return;
-        }
-        let leases = self.leases();
-        self.leases_at = now;
-        self.assignment.send_if_modified(|assignment| {
-            let changed = *assignment.leases != leases;
-            if changed {
-                assignment.leases = Arc::new(leases);
-            }
-            changed
         });
     }
 }

@@ -36,15 +36,19 @@ use crate::lease_clock::LeaseClock;
 use crate::memory::Reporter;
 use crate::metrics::{Metrics, ShardMetrics};
 use crate::replicator::{self, ShardAssignment};
+use crate::turn::Turn;
 use crate::{Config, View, webhooks};
 
 /// Most batches that wait for a worker. Beyond it, the ingress waits.
 pub(crate) const MAILBOX: usize = 1_024;
+/// Most news of one round.
+const NEWS_MAX: usize = 4_096;
+
 /// How often shards without traffic process the passing of time.
 const TICK: Duration = Duration::from_secs(1);
-/// How often a busy worker checks its leases, and reports that it is not stuck.
-const TURN: Duration = Duration::from_millis(50);
-/// How often a busy worker compares the standbys of its shards with the targets.
+/// How often a worker checks its leases while there is trouble, and reports that it is not stuck.
+const CHECK: Duration = Duration::from_millis(50);
+/// How often a worker with traffic compares the standbys of its shards with the targets.
 const RECRUIT: Duration = Duration::from_millis(250);
 /// After this time, the worker logs what a blocked shard waits for.
 const BLOCKED: Duration = Duration::from_secs(1);
@@ -200,8 +204,9 @@ impl Worker {
         mut shutdown: watch::Receiver<bool>,
     ) {
         let mut tick = ticks::every(TICK);
-        let mut turn = Ticker::new(TURN, ticks::QUIET_STEP);
-        let mut recruit = Ticker::new(RECRUIT, TICK);
+        let mut turn = Turn::default();
+        let mut check = Ticker::for_trouble(CHECK, ticks::QUIET_STEP);
+        let mut recruit = Ticker::for_traffic(RECRUIT, TICK);
         let Inboxes {
             mut mail,
             mut news,
@@ -213,6 +218,7 @@ impl Worker {
             .map_or_else(|| watch::channel(false).1, |(log, _)| log.is_full.clone());
         let mut stopped = pin!(async { drop(shutdown.wait_for(|stop| *stop).await) });
         let answer = loop {
+            turn.end_round(!mail.is_empty() || !news.is_empty()).await;
             turned.record(Timestamp::now());
             let mut effects = tokio::select! {
                 biased;
@@ -225,18 +231,15 @@ impl Worker {
                 }
                 // Also before the mail, so that a busy worker ticks, too.
                 _ = tick.tick() => self.tick(),
-                () = turn.tick() => self.check_leases(),
+                () = check.tick() => self.check_leases(),
                 () = recruit.tick() => {
                     let targets = &self.known.snapshot.targets;
                     self.recruiter.plan(Timestamp::now(), &self.shards, targets);
                     self.recruit()
                 }
                 Some(input) = news.recv() => {
-                    let mut inputs = vec![input];
-                    while let Ok(more) = news.try_recv() {
-                        inputs.push(more);
-                    }
-                    let mut effects = self.handle(inputs);
+                    let more = std::iter::from_fn(|| news.try_recv().ok()).take(NEWS_MAX);
+                    let mut effects = self.handle(std::iter::once(input).chain(more));
                     effects.extend(self.recruit());
                     effects
                 }
@@ -357,17 +360,20 @@ impl Worker {
         let now = Timestamp::now();
         let since = now.since(self.checked_at).as_secs_f64();
         self.checked_at = now;
+        self.known.extend(&self.assignments);
+        let mut effects = self.handle([Input::Leases(Arc::clone(&self.known.leases))]);
         match self.shards.missing_lease(now) {
             Some(Lease::Node) => self.metrics.paused.node.inc_by(since),
             Some(Lease::Pair) => self.metrics.paused.pair.inc_by(since),
             None => {}
         }
         if self.memory.is_short() {
-            let mut effects = std::mem::take(&mut self.effects);
-            self.balance_memory(now, &mut effects);
-            self.effects = effects;
+            ticks::mark_trouble();
+            let mut of_eviction = Vec::new();
+            self.balance_memory(now, &mut of_eviction);
+            effects.extend(self.perform(&mut of_eviction));
         }
-        self.handle([Input::Leases(Arc::clone(&self.known.leases))])
+        effects
     }
 
     /// Tells shards which standbys they should have, as far as these have room.
@@ -509,9 +515,11 @@ impl Worker {
         let (now, woke) = self.clock.read_clocks();
         let mut effects = std::mem::take(&mut self.effects);
         if let Some((_, leases)) = woke {
+            ticks::mark_trouble();
             self.shards.handle(now, Input::Leases(leases), &mut effects);
         }
-        for input in inputs {
+        let extended = self.known.extend(&self.assignments).map(Input::Leases);
+        for input in extended.into_iter().chain(inputs) {
             let input = match input {
                 Input::Leases(leases) => Input::Leases(self.clock.lease(leases)),
                 other => other,
@@ -528,7 +536,8 @@ impl Worker {
 
     /// Gives each effect to the part that performs it, and returns those for the egress.
     fn perform(&mut self, effects: &mut Vec<Effect>) -> Vec<ToEgress> {
-        let mut for_egress = Vec::with_capacity(effects.len());
+        let is_for_egress = |effect: &&Effect| matches!(effect, Effect::Egress(_));
+        let mut for_egress = Vec::with_capacity(effects.iter().filter(is_for_egress).count());
         for effect in effects.drain(..) {
             match effect {
                 Effect::Egress(effect) => {

@@ -5,10 +5,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::format::Format;
-use crate::id::AppId;
+use crate::id::{AppId, ID_BYTES_MAX};
 use crate::presence::USER_BYTES_MAX;
 
 /// How long a cache channel keeps its last publication.
@@ -21,6 +22,9 @@ const SESSION: &str = "session ";
 
 /// Longest channel name of [`Alphabet::Basic`], in bytes.
 pub const CHANNEL_BYTES_MAX: usize = 200;
+
+/// Longest channel name of [`Alphabet::Wide`], in bytes.
+const WIDE_BYTES_MAX: usize = 255;
 
 /// The names that a client protocol accepts. All protocols accept the channels of users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +41,7 @@ impl Alphabet {
     pub fn bytes_max(self) -> usize {
         match self {
             Self::Basic => CHANNEL_BYTES_MAX,
-            Self::Wide => 255,
+            Self::Wide => WIDE_BYTES_MAX,
         }
     }
 
@@ -101,6 +105,10 @@ impl ChannelKind {
 
     /// The kind of the channel with this name.
     pub fn of(name: &str) -> Self {
+        // Each publication asks several times, and most names have no prefix.
+        if !matches!(name.as_bytes(), [b'p', b'r', ..] | [b'#', ..]) {
+            return Self::Public;
+        }
         // Longest prefix first: `private-encrypted-` also begins with `private-`.
         [Self::Encrypted, Self::Private, Self::Presence, Self::User]
             .into_iter()
@@ -121,8 +129,8 @@ impl ChannelKind {
 }
 
 /// The name of a channel inside an app.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Arc<str>", into = "Arc<str>")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(transparent)]
 pub struct ChannelName(Arc<str>);
 
 /// Why a text is not a channel name.
@@ -236,6 +244,14 @@ impl TryFrom<Arc<str>> for ChannelName {
     }
 }
 
+impl<'de> Deserialize<'de> for ChannelName {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        crate::shared::text(from)?
+            .try_into()
+            .map_err(D::Error::custom)
+    }
+}
+
 impl FromStr for ChannelName {
     type Err = InvalidChannelName;
 
@@ -275,12 +291,23 @@ impl ChannelKey {
     /// A hash of app and name, the same in every process; for digests of sets
     /// of channels ([`crate::message::InterestDigest`]).
     pub fn fingerprint(&self) -> u64 {
-        let app = self.app.as_str().as_bytes();
-        let mut hash = xxhash_rust::xxh3::Xxh3::new();
-        hash.update(&(app.len() as u32).to_le_bytes());
-        hash.update(app);
-        hash.update(self.channel.as_str().as_bytes());
-        hash.digest()
+        self.hash_with_seed(0)
+    }
+
+    /// `xxh3_64_with_seed(len(app) ‖ app ‖ channel)`. The length has 4 bytes in little-endian order,
+    /// so that different pairs of app and channel never give the same bytes.
+    pub(crate) fn hash_with_seed(&self, seed: u64) -> u64 {
+        let (app, channel) = (
+            self.app.as_str().as_bytes(),
+            self.channel.as_str().as_bytes(),
+        );
+        // In one piece, because the state of a streaming hash costs more than such a short input.
+        let (mut bytes, mut end) = ([0; 4 + ID_BYTES_MAX + WIDE_BYTES_MAX], 0);
+        for part in [&(app.len() as u32).to_le_bytes()[..], app, channel] {
+            bytes[end..end + part.len()].copy_from_slice(part);
+            end += part.len();
+        }
+        xxhash_rust::xxh3::xxh3_64_with_seed(&bytes[..end], seed)
     }
 }
 

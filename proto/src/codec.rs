@@ -1,12 +1,13 @@
 //! The encoding of messages on the bus: a version byte, then MessagePack with structs as
 //! arrays. The version of a message is the [`Format`] of its cluster. All formats are read.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::compat::commands;
-use crate::content::Content;
 use crate::format::Format;
 use crate::message::{Entry, Message};
 
@@ -14,8 +15,8 @@ use crate::message::{Entry, Message};
 /// message from delaying all others for long.
 pub const PAYLOAD_BYTES_MAX: usize = 512 * 1_024;
 
-/// Upper bound for an encoded entry without its texts and names.
-const ENTRY_REST_BYTES: usize = 96;
+/// The buffer of each thread keeps at most this capacity.
+const BUFFER_BYTES_MAX: usize = 128 * 1_024;
 
 /// Why bytes could not be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -30,21 +31,21 @@ pub enum Error {
     #[error("not a message of its wire version: {0}")]
     Malformed(#[from] rmp_serde::decode::Error),
     /// Extra bytes follow the message.
-    #[error("{0} extra bytes after the message")]
-    Trailing(usize),
+    #[error("extra bytes after the message")]
+    Trailing,
 }
 
 /// Encodes a message in the format of its cluster.
 pub fn encode(format: Format, message: &Message) -> Bytes {
     match message {
         Message::GatewayDeliveries(report) if format.is_one() => {
-            versioned(format, &Message::GatewayCounts(report.into()), 256)
+            versioned(format, &Message::GatewayCounts(report.into()))
         }
         Message::Requests(requests) if format.is_one() => {
             let compatible = commands::write(requests).map(Message::Requests);
-            versioned(format, compatible.as_ref().unwrap_or(message), 256)
+            versioned(format, compatible.as_ref().unwrap_or(message))
         }
-        _ => versioned(format, message, 256),
+        _ => versioned(format, message),
     }
 }
 
@@ -62,9 +63,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, Error> {
 /// Encodes an entry of a link. The batches and rings of many links share the result, so its
 /// allocation is only as large as needed. Entries are the same in both formats, and have version 1.
 pub fn encode_entry(entry: &Entry) -> Bytes {
-    let texts = entry.publication.content().map_or(0, Content::bytes);
-    let names = entry.key.app.as_str().len() + entry.key.channel.as_str().len();
-    versioned(Format::One, entry, texts + names + ENTRY_REST_BYTES)
+    versioned(Format::One, entry)
 }
 
 /// Decodes an entry of a link.
@@ -72,22 +71,30 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
     unversioned(bytes).map(|(_, entry)| entry)
 }
 
-/// `bytes` is the expected length, for the first allocation.
-fn versioned(format: Format, value: &impl Serialize, bytes: usize) -> Bytes {
-    let mut bytes = Vec::with_capacity(bytes);
-    bytes.push(format.into());
-    rmp_serde::encode::write(&mut bytes, value).expect("our types always encode into memory");
-    bytes.into()
+/// Encodes into a buffer first, so that the result needs one allocation of its exact size.
+fn versioned(format: Format, value: &impl Serialize) -> Bytes {
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    }
+    BUFFER.with_borrow_mut(|buffer| {
+        buffer.push(format.into());
+        rmp_serde::encode::write(buffer, value).expect("our types always encode into memory");
+        let bytes = Bytes::copy_from_slice(buffer);
+        buffer.clear();
+        buffer.shrink_to(BUFFER_BYTES_MAX);
+        bytes
+    })
 }
 
 fn unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Format, T), Error> {
-    let (&version, mut body) = bytes.split_first().ok_or(Error::Empty)?;
+    let (&version, body) = bytes.split_first().ok_or(Error::Empty)?;
     let format = Format::try_from(version).map_err(|_| Error::Version(version))?;
-    let value = rmp_serde::from_read(&mut body)?;
-    if body.is_empty() {
-        Ok((format, value))
-    } else {
-        Err(Error::Trailing(body.len()))
+    let mut reader = rmp_serde::Deserializer::from_read_ref(body);
+    let value = T::deserialize(&mut reader)?;
+    // The reader does not show its position, but only at the end does it lack a marker.
+    match u8::deserialize(&mut reader) {
+        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok((format, value)),
+        _ => Err(Error::Trailing),
     }
 }
 

@@ -5,7 +5,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::shared::{self, Name};
 
 /// Longest id of a process or app, in bytes.
 pub const ID_BYTES_MAX: usize = 64;
@@ -20,14 +23,26 @@ pub struct InvalidId {
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "Arc<str>", into = "Arc<str>")]
-        pub struct $name(Arc<str>);
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub struct $name(Name);
 
         impl $name {
             /// The id as text.
+            #[inline]
             pub fn as_str(&self) -> &str {
-                &self.0
+                &self.0.0
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                to.serialize_str(self.as_str())
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                shared::name(from)?.try_into().map_err(D::Error::custom)
             }
         }
 
@@ -36,7 +51,7 @@ macro_rules! id {
 
             fn try_from(text: Arc<str>) -> Result<Self, InvalidId> {
                 if is_id(&text) {
-                    Ok(Self(text))
+                    Ok(Self(Name(text)))
                 } else {
                     Err(InvalidId { text: text.chars().take(ID_BYTES_MAX).collect() })
                 }
@@ -53,19 +68,19 @@ macro_rules! id {
 
         impl From<$name> for Arc<str> {
             fn from(id: $name) -> Self {
-                id.0
+                id.0.0
             }
         }
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
+                f.write_str(self.as_str())
             }
         }
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
+                f.write_str(self.as_str())
             }
         }
     };

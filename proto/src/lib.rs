@@ -49,6 +49,7 @@ pub mod random;
 pub mod recent;
 pub mod rules;
 pub mod shard;
+pub mod shared;
 pub mod split;
 pub mod subject;
 pub mod surrogates;

@@ -40,9 +40,9 @@ pub enum Message {
     Repair(Batch),
     /// Node to all gateways and nodes.
     NodeBeat(NodeBeat),
-    /// Gateway to all nodes.
+    /// Gateway to all nodes, or with digests to one.
     GatewayBeat(GatewayBeat),
-    /// Gateway to all nodes, after its beats.
+    /// Gateway to the owner of the shards. Gateways of 0.2.0 send it to all nodes.
     GatewayDeliveries(GatewayDeliveries),
     /// What [`encode`](crate::codec::encode) writes for `GatewayDeliveries` in format 1.
     GatewayCounts(GatewayCounts),

@@ -37,16 +37,9 @@ pub struct Sharding {
 }
 
 impl Sharding {
-    /// The shard of a channel: `xxh3_64_with_seed(len(app) ‖ app ‖ channel) % count`. The
-    /// length has 4 bytes in little-endian order, so that different pairs of app and
-    /// channel never give the same bytes.
+    /// The shard of a channel: `xxh3_64_with_seed(len(app) ‖ app ‖ channel) % count`.
     pub fn shard_of(&self, key: &ChannelKey) -> ShardId {
-        let app = key.app.as_str().as_bytes();
-        let mut hash = xxhash_rust::xxh3::Xxh3::with_seed(self.seed);
-        hash.update(&(app.len() as u32).to_le_bytes());
-        hash.update(app);
-        hash.update(key.channel.as_str().as_bytes());
-        ShardId((hash.digest() % u64::from(self.count)) as u16)
+        ShardId((key.hash_with_seed(self.seed) % u64::from(self.count)) as u16)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::id::{GatewayId, InvalidId, NodeId};
 /// The part of a subject after the name of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Address {
-    /// Requests to a node.
+    /// Requests to a node, and reports about its shards.
     Node(NodeId),
     /// Link batches to a gateway.
     Gateway(GatewayId),

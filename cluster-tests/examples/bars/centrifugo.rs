@@ -32,7 +32,12 @@ pub(crate) fn config(
                 "allow_subscribe_for_client": true,
                 "allow_subscribe_for_anonymous": true,
                 "force_recovery": true,
-            } },
+            }, "namespaces": [{
+                "name": "members",
+                "allow_subscribe_for_client": true,
+                "allow_subscribe_for_anonymous": true,
+                "presence": true,
+            }] },
         }),
     };
     if let Some(Certificate { folder, .. }) = tls {

@@ -10,6 +10,7 @@ mod loads;
 mod performance;
 mod rows;
 mod servers;
+mod small_channels;
 mod turns;
 mod variant;
 
@@ -56,7 +57,10 @@ fn positive() -> RangedU64ValueParser<usize> {
 
 impl Arguments {
     fn select(&self) -> Result<Vec<Row>> {
-        let is_fixed = matches!(self.set, Set::Delivery | Set::Cluster | Set::Durable);
+        let is_fixed = matches!(
+            self.set,
+            Set::Delivery | Set::Cluster | Set::Channels | Set::Durable
+        );
         let is_ignored = is_fixed && self.clients.is_some();
         ensure!(!is_ignored, "this set has a fixed number of clients");
         let is_short = self.set == Set::Performance && self.seconds.is_some_and(|it| it < 3);
@@ -87,7 +91,7 @@ impl Arguments {
             _ if self.compare => 5,
             Set::Delivery | Set::Durable | Set::Http2 => 1,
             Set::Performance => 3,
-            Set::Wss | Set::Centrifuge | Set::History | Set::Cluster => 5,
+            Set::Wss | Set::Centrifuge | Set::History | Set::Cluster | Set::Channels => 5,
         })
     }
 }

@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use serde_json::json;
 
 use crate::rows::{ACKS, CENTRIFUGE, CPU, DELIVERIES, MEMORY, P50, P99, RATE};
+use crate::small_channels::LOADS;
 use crate::turns::{self, Row};
 use crate::variant::Program::Centrifugo;
 use crate::variant::{CLUSTER, SERVER, Shape, Variant};
@@ -63,7 +64,7 @@ pub(crate) fn rows(clients: usize, seconds: usize) -> Vec<Row> {
     let flood = format!("flood --subscribers {half} --window 16 --no-floor {timed}");
     let recover = format!("recover --connections {clients} --channels {tenth} --missed 20");
     let publish = format!("publish --in-flight 64 {timed}");
-    vec![
+    let mut rows = vec![
         spread(SIZES[0], channels.div_ceil(10)),
         spread(SIZES[1], channels),
         row(
@@ -78,7 +79,9 @@ pub(crate) fn rows(clients: usize, seconds: usize) -> Vec<Row> {
         Row::bench("publish", publish, &[SERVER, CLUSTER])
             .config(CENTRIFUGE)
             .shows(&[ACKS]),
-    ]
+    ];
+    rows.extend(LOADS.iter().map(|load| load.row(seconds)));
+    rows
 }
 
 pub(crate) async fn run(rows: &[Row], runs: usize, is_complete: bool) -> Result<bool> {

@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 
 use crate::loads::Load;
+use crate::small_channels::LOADS;
 use crate::turns::Limit::{self, Above, Least, LeastTimes, Most, Size, Times};
 use crate::turns::Row;
 use crate::variant::Program::{Centrifugo, Older};
@@ -36,6 +37,8 @@ pub(crate) enum Set {
     Delivery,
     /// An idle cluster, its failovers, and many small channels
     Cluster,
+    /// Many small channels in a cluster, beside Centrifugo
+    Channels,
     /// Durable channels, on the disk of TMPDIR
     Durable,
     /// TLS and compression
@@ -61,6 +64,7 @@ impl Set {
         match self {
             Self::Delivery => delivery(time(10), time(20), runs),
             Self::Cluster => cluster(time(4)),
+            Self::Channels => Vec::from_iter(LOADS.iter().map(|load| load.row_with_bars(time(5)))),
             Self::Durable => durable(time(4)),
             Self::Wss => wss(clients.unwrap_or(4_000), time(10)),
             Self::Http2 => http2(clients.unwrap_or(1_000), time(5)),
@@ -97,7 +101,7 @@ impl Row {
         self
     }
 
-    fn bar(mut self, figure: &'static str, variant: Variant, limit: Limit) -> Self {
+    pub(crate) fn bar(mut self, figure: &'static str, variant: Variant, limit: Limit) -> Self {
         if !self.figures.contains(&figure) {
             self.figures.push(figure);
         }
@@ -109,8 +113,6 @@ impl Row {
 fn delivery(short_s: usize, long_s: usize, runs: usize) -> Vec<Row> {
     /// Most bytes that may wait for one client, in the outbox and in the kernel.
     const OUTBOX_BYTES: f64 = (1_024.0 + 64.0) * 1_024.0;
-    /// The bars of `many` are 15 and 30 us where a bare `send(2)` takes this long.
-    const FLOOR_US: f64 = 5.4;
     let row = |name, more: &str| Row::bench(name, format!("{name} {more}"), &[DEV, CLUSTER]);
     let (short, long) = (
         format!("--seconds {short_s}"),
@@ -130,8 +132,8 @@ fn delivery(short_s: usize, long_s: usize, runs: usize) -> Vec<Row> {
         ),
         row("many", &short)
             .shows(&[CPU])
-            .bar(TO_FLOOR, DEV, Most(15.0 / FLOOR_US))
-            .bar(TO_FLOOR, CLUSTER, Most(30.0 / FLOOR_US)),
+            .bar(TO_FLOOR, DEV, Most(1.5))
+            .bar(TO_FLOOR, CLUSTER, Most(5.5)),
         row("idle", "")
             .bar(MEMORY, DEV, Size(4_096.0))
             .bar(GIVEN_BACK, DEV, Least(80.0)),

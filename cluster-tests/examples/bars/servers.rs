@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use cluster_tests::certificate::Certificate;
 use cluster_tests::cluster::{APP, Cluster};
+use cluster_tests::eventually;
 use cluster_tests::nats::Folder;
 use cluster_tests::process::{Dev, command, command_of};
 use cluster_tests::services::Service;
@@ -19,7 +20,8 @@ pub(crate) struct Servers {
     pub(crate) single: Option<Dev>,
     pub(crate) cluster: Option<Cluster>,
     centrifugos: Vec<Centrifugo>,
-    redis: Option<Service>,
+    /// The primary comes first.
+    redis: Vec<Service>,
     pub(crate) variant: Variant,
     pub(crate) config: &'static str,
     pub(crate) certificate: Certificate,
@@ -32,7 +34,7 @@ impl Servers {
             single: None,
             cluster: None,
             centrifugos: Vec::new(),
-            redis: None,
+            redis: Vec::new(),
             variant,
             config,
             certificate: Certificate::new()?,
@@ -87,10 +89,23 @@ impl Servers {
 
     async fn start_centrifugo(&mut self, program: &Path) -> Result<()> {
         if self.variant.shape.gateways() > 1 {
-            self.redis = Some(Service::redis("").await?);
+            self.redis
+                .push(Service::redis("repl-diskless-sync-delay 0").await?);
+        }
+        if self.variant.has_replica {
+            let replica =
+                Service::redis(&format!("replicaof 127.0.0.1 {}", self.redis[0].port)).await?;
+            let follows = async || {
+                replica
+                    .ask(&["INFO", "replication"])
+                    .ok()
+                    .filter(|info| info.contains("master_link_status:up"))
+            };
+            eventually("the replica follows", follows).await;
+            self.redis.push(replica);
         }
         let tls = self.variant.has_tls.then_some(&self.certificate);
-        let config = centrifugo::config(self.has_apps(), tls, self.redis.as_ref());
+        let config = centrifugo::config(self.has_apps(), tls, self.redis.first());
         for _ in 0..self.variant.shape.gateways() {
             let server = Centrifugo::start(program, config.clone()).await?;
             self.centrifugos.push(server);
@@ -142,7 +157,7 @@ impl Servers {
             let nodes = cluster.nodes.values().map(|node| node.pid());
             pids.extend(nodes.chain(cluster.nats.pid()));
         }
-        if let Some(redis) = &self.redis {
+        for redis in &self.redis {
             let info = redis.ask(&["INFO", "server"])?;
             let pid = info.lines().find_map(|it| it.strip_prefix("process_id:"));
             pids.push(pid.context("Redis names no process id")?.parse()?);

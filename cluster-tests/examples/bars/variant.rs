@@ -58,6 +58,8 @@ pub(crate) struct Variant {
     pub(crate) shape: Shape,
     pub(crate) has_tls: bool,
     pub(crate) has_compression: bool,
+    /// Whether the Redis of Centrifugo has a replica.
+    pub(crate) has_replica: bool,
     /// More arguments for the load.
     pub(crate) arguments: &'static str,
     pub(crate) program: Program,
@@ -73,6 +75,7 @@ impl Variant {
             shape,
             has_tls: false,
             has_compression: false,
+            has_replica: false,
             arguments: "",
             program: Program::Dunlin,
         }
@@ -91,6 +94,11 @@ impl Variant {
         self
     }
 
+    pub(crate) const fn replicated(mut self) -> Self {
+        self.has_replica = true;
+        self
+    }
+
     pub(crate) const fn compressed(mut self) -> Self {
         self.has_compression = true;
         self
@@ -100,6 +108,7 @@ impl Variant {
 impl fmt::Display for Variant {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = vec![format!("{:?} {:?}", self.program, self.shape).to_lowercase()];
+        words.extend(self.has_replica.then(|| "replica".into()));
         words.extend(self.has_tls.then(|| "tls".into()));
         words.extend(self.has_compression.then(|| "deflate".into()));
         words.extend(self.arguments.split_whitespace().map(str::to_owned));

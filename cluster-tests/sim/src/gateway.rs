@@ -487,10 +487,15 @@ impl Gateway {
                 }
                 Effect::PublishReply(answer) => serving.published(answer, out),
                 Effect::QueryReply { ticket, result } => serving.queried(now, ticket, result, out),
-                Effect::Beat(mut beat) => {
+                Effect::Beat(beat) => out.send(
+                    Address::GatewayBeats,
+                    serving.edge.format(),
+                    &Message::GatewayBeat(beat),
+                ),
+                Effect::Digests(owner, mut beat) => {
                     mistakes::beat(self.mistake, &mut beat);
                     out.send(
-                        Address::GatewayBeats,
+                        Address::Node(owner),
                         serving.edge.format(),
                         &Message::GatewayBeat(beat),
                     );
@@ -501,7 +506,7 @@ impl Gateway {
                 }
                 Effect::Probes(record) => serving.vitals.probes = record,
                 // The simulation does not count deliveries.
-                Effect::Counts(_)
+                Effect::Counts(..)
                 | Effect::LinkGap { .. }
                 | Effect::SharedEntries { .. }
                 | Effect::LinkRepaired { .. }

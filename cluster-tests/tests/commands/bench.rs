@@ -320,3 +320,51 @@ async fn only_whole_pages_of_a_history_are_measured() -> Result<()> {
     .await?;
     fails(&server, "bench history --publications 99", 64, "--limit").await
 }
+
+#[tokio::test]
+async fn each_way_of_publishing_to_small_channels_is_counted() -> Result<()> {
+    let server =
+        Dev::start_configured(include_str!("../../examples/bars/centrifuge.toml"), &[]).await?;
+    let of_server = format!("--protocol centrifugo --seconds 1 --pid {}", server.pid());
+    for (way, each) in [
+        ("--random --rate 200 --no-floor", 200),
+        ("--in-flight 4", 1),
+        ("--in-flight 1 --broadcast 7", 7),
+        ("--in-flight 1 --batch 9", 9),
+    ] {
+        let line = format!("bench many --channels 10 --followers 2 {way} {of_server}");
+        let report = report(&server, &line).await?;
+        let deliveries = number(&report, "/deliveries")? as u64;
+        assert!(
+            deliveries > 0 && deliveries.is_multiple_of(2 * each),
+            "{report}"
+        );
+        assert_eq!(report["deliveries_expected"], deliveries);
+        assert!(number(&report, "/server_cpu_us_per_publication")? > 0.0);
+    }
+    for flags in ["--batch 9 --rate 5", "--broadcast 9 --random"] {
+        let line = format!("bench many {flags} {of_server}");
+        fails(&server, &line, 64, "cannot be used with").await?;
+    }
+    fails(
+        &server,
+        "bench many --in-flight 1 --batch 9",
+        64,
+        "needs --protocol centrifugo",
+    )
+    .await
+}
+
+#[tokio::test]
+async fn subscribing_and_leaving_is_measured() -> Result<()> {
+    let server =
+        Dev::start_configured(include_str!("../../examples/bars/centrifuge.toml"), &[]).await?;
+    let line = format!(
+        "bench churn --protocol centrifugo --connections 2 --seconds 1 --pid {} --namespace",
+        server.pid()
+    );
+    let report = report(&server, &format!("{line} members")).await?;
+    assert!(number(&report, "/subscriptions")? >= 2.0);
+    assert!(number(&report, "/server_cpu_us_per_subscription")? > 0.0);
+    fails(&server, &format!("{line} unknown"), 69, "unknown channel").await
+}

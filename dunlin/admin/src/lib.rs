@@ -44,7 +44,7 @@ use proto::shard::ShardId;
 use reporter::Parts;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tower_service::Service;
 use watcher::Watcher;
@@ -380,7 +380,15 @@ async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Respon
 async fn metrics(State(admin): State<Admin>) -> Response {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let ready = (admin.ready)().is_ok();
-    (headers, admin.exporter.text(ready)).into_response()
+    // On another thread, because a node with one would stand still for the series of all shards.
+    static SCRAPES: Semaphore = Semaphore::const_new(1);
+    let turn = SCRAPES.acquire().await;
+    let page = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        admin.exporter.text(ready)
+    });
+    let page = page.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR);
+    page.map(|page| (headers, page)).into_response()
 }
 
 /// The figure for an autoscaler.

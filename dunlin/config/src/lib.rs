@@ -770,10 +770,12 @@ pub fn threads_beside_workers(configured: u8) -> usize {
 }
 
 /// Size of the main runtime of a node, whose workers are tasks. More threads than cores would
-/// only wake each other. But with one thread, a long task delays the beats and echoes of a node
-/// that is short of CPU, and the node loses its standbys.
+/// only wake each other. Two threads do so for most publications, so a small node has one.
 pub fn threads(configured: u8) -> usize {
-    workers(configured).min(workers(0)).max(2)
+    match workers(configured).min(workers(0)) {
+        ..=2 => 1,
+        threads => threads,
+    }
 }
 
 /// The number of workers; 0 means one per core.

@@ -379,10 +379,9 @@ fn flags<C: Config>(typed: &[&str]) -> Flags<C> {
 #[test]
 fn the_main_runtime_has_threads_by_workers_and_cores() {
     let cores = workers(0);
-    assert_eq!(
-        (threads(0), threads(1), threads(64)),
-        (cores.max(2), 2, cores.clamp(2, 64))
-    );
+    assert_eq!((threads(1), threads(2)), (1, 1));
+    let of_cores = if cores > 2 { cores } else { 1 };
+    assert_eq!((threads(0), threads(64)), (of_cores, of_cores.min(64)));
     assert_eq!(
         (threads_beside_workers(1), threads_beside_workers(2)),
         (1, 1)

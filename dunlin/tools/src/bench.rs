@@ -5,6 +5,7 @@
 //! subscribers) and a `pace` (the rate of publishing), and fills a `report`.
 
 mod bus;
+mod churn;
 mod compare;
 mod crowd;
 mod dialect;
@@ -22,6 +23,7 @@ mod process;
 mod publish;
 mod reconnect;
 mod report;
+mod saturation;
 mod setup;
 mod slow;
 mod spread;
@@ -60,8 +62,10 @@ enum Scenario {
     Flood(flood::Options),
     /// Measure how much a large channel delays the messages of small channels.
     Victim(victim::Options),
-    /// Measure the memory of idle connections, and how much is freed when they close.
+    /// Measure the memory of idle connections, how much is freed when they close, and the CPU time afterwards.
     Idle(idle::Options),
+    /// Measure CPU time for Centrifuge clients that subscribe to new channels and leave them, at `--url`.
+    Churn(churn::Options),
     /// Measure reconnects after all connections were dropped at once.
     Storm(storm::Options),
     /// Measure reconnects of Centrifuge clients that recover what they have missed.
@@ -96,6 +100,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         Some(Scenario::Flood(options)) => print(&flood::run(options)?),
         Some(Scenario::Victim(options)) => print(&victim::run(options)?),
         Some(Scenario::Idle(options)) => print(&idle::run(options)?),
+        Some(Scenario::Churn(options)) => print(&churn::run(options)?),
         Some(Scenario::Storm(options)) => print(&storm::run(options)?),
         Some(Scenario::Recover(options)) => print(&reconnect::recover(options)?),
         Some(Scenario::Private(options)) => print(&reconnect::private(options)?),

@@ -553,8 +553,7 @@ impl Edge {
             self.joins.due_recounts.append(&mut self.joins.recounts);
             self.beats.send(
                 now,
-                &self.me,
-                &self.cluster,
+                (&self.me, &self.cluster, &self.owners),
                 (&self.channels, &mut self.passes),
                 effects,
             );

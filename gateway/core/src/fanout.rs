@@ -27,6 +27,8 @@ const TOGETHER: usize = 64;
 /// [Places](Broadcast::places) for waiting publications. At this limit the worker takes no more
 /// from the edge, the edge waits, and finally the bus drops messages.
 const WAITING_MAX: usize = 4_096;
+/// Queues that are kept for later jobs at most.
+const SPARE_MAX: usize = 256;
 
 /// Jobs of one worker.
 #[derive(Debug, Default)]
@@ -37,6 +39,8 @@ pub struct Fanout {
     /// Connections visited by small jobs since the last slice of a large one.
     small_run: usize,
     waiting: usize,
+    /// Empty queues of jobs that have ended, for the next ones.
+    spare: Vec<VecDeque<Arc<Broadcast>>>,
 }
 
 #[derive(Debug, Default)]
@@ -74,7 +78,8 @@ impl Fanout {
             job.waiting.push_back(broadcast);
             return;
         }
-        let waiting = VecDeque::from([broadcast]);
+        let mut waiting = self.spare.pop().unwrap_or_default();
+        waiting.push_back(broadcast);
         self.jobs.insert(
             channel,
             Job {
@@ -128,7 +133,9 @@ impl Fanout {
         let job = self.jobs.get_mut(&channel)?;
         if job.sweep.is_none() {
             let count = job.waiting.len().min(TOGETHER);
-            let broadcasts: Arc<[_]> = job.waiting.drain(..count).collect();
+            // From a range, whose length is certain, so that they are not collected twice.
+            let next = |_| job.waiting.pop_front().expect("they were counted");
+            let broadcasts: Arc<[_]> = (0..count).map(next).collect();
             self.waiting -= places(&*broadcasts);
             let before = hub.observe_sweep(channel, &broadcasts);
             if let Some(last) = broadcasts.last() {
@@ -181,7 +188,11 @@ impl Fanout {
         job.sweep = None;
         if unfollowed.is_some() || job.waiting.is_empty() {
             self.waiting -= places(&job.waiting);
-            self.jobs.remove(&channel);
+            let mut queue = self.jobs.remove(&channel)?.waiting;
+            if self.spare.len() < SPARE_MAX && queue.capacity() <= TOGETHER {
+                queue.clear();
+                self.spare.push(queue);
+            }
         } else if hub.audience(channel) <= SLICE {
             self.small.push_back(channel);
         } else {

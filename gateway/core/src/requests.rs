@@ -1,5 +1,7 @@
 //! Divides requests into messages that are small enough for the bus.
 
+use std::collections::VecDeque;
+
 use proto::codec::PAYLOAD_BYTES_MAX;
 use proto::inspection::Question;
 use proto::message::{QueryKind, Request};
@@ -17,36 +19,37 @@ const SHARD_BYTES: usize = 3;
 const SPAN_BYTES: usize = 20;
 
 /// Divides the requests for one node into batches, in order. No batch is empty.
-pub fn batches(
-    requests: impl IntoIterator<Item = Request>,
-    limit: PayloadLimit,
-) -> Vec<Vec<Request>> {
-    let mut batches: Vec<Vec<Request>> = Vec::new();
-    let mut room = 0;
-    for request in requests {
-        let bytes = estimate(&request);
-        // A node of the preview release does not know this request, and rejects the whole message.
-        let is_alone = matches!(
-            request,
-            Request::Inspect {
-                question: Question::Latest { .. },
-                ..
-            }
-        );
-        match batches.last_mut() {
-            Some(batch) if bytes <= room && !is_alone => batch.push(request),
-            _ => {
-                batches.push(vec![request]);
-                room = limit.share(BATCH_BYTES_MAX);
-            }
-        }
-        room = if is_alone {
+pub fn batches(requests: Vec<Request>, limit: PayloadLimit) -> impl Iterator<Item = Vec<Request>> {
+    let mut rest = VecDeque::from(requests);
+    std::iter::from_fn(move || {
+        let first = rest.front()?;
+        let mut room = if is_alone(first) {
             0
         } else {
-            room.saturating_sub(bytes)
+            limit.share(BATCH_BYTES_MAX).saturating_sub(estimate(first))
         };
-    }
-    batches
+        let fitting = rest.iter().skip(1).take_while(|request| {
+            let left = room
+                .checked_sub(estimate(request))
+                .filter(|_| !is_alone(request));
+            left.inspect(|left| room = *left).is_some()
+        });
+        Some(match 1 + fitting.count() {
+            all if all == rest.len() => std::mem::take(&mut rest).into(),
+            count => rest.drain(..count).collect(),
+        })
+    })
+}
+
+/// A node of the preview release does not know this request, and rejects the whole message.
+fn is_alone(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Inspect {
+            question: Question::Latest { .. },
+            ..
+        }
+    )
 }
 
 /// Upper bound for the encoded size of a request.
@@ -128,9 +131,7 @@ mod tests {
             ask(Question::Nodes),
             ask(Question::Nodes),
         ];
-        let sizes = batches(all, PayloadLimit::default())
-            .into_iter()
-            .map(|batch| batch.len());
+        let sizes = batches(all, PayloadLimit::default()).map(|batch| batch.len());
         assert_eq!(sizes.collect::<Vec<_>>(), [1, 1, 2]);
     }
 
@@ -139,7 +140,7 @@ mod tests {
         #[test]
         fn every_batch_fits_and_order_is_kept(sizes in prop::collection::vec(0..=PAYLOAD_BYTES_LIMIT, 0..20)) {
             let requests: Vec<Request> = (u64::MAX - 20..).zip(&sizes).map(|(n, size)| publish(n, *size)).collect();
-            let batches = batches(requests.clone(), PayloadLimit::default());
+            let batches = Vec::from_iter(batches(requests.clone(), PayloadLimit::default()));
             for batch in &batches {
                 prop_assert!(!batch.is_empty());
                 let message = Message::Requests(Requests {

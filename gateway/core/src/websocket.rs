@@ -20,7 +20,7 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
-use tungstenite::protocol::frame::{CloseFrame, Frame};
+use tungstenite::protocol::frame::{CloseFrame, FrameHeader};
 use tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
 use tungstenite::{Error, Message as Received};
 
@@ -46,9 +46,16 @@ pub fn binary_frame(payload: &[u8]) -> Bytes {
 }
 
 fn data_frame(kind: Data, payload: &[u8]) -> Bytes {
-    let frame = Frame::message(Bytes::copy_from_slice(payload), OpCode::Data(kind), true);
-    let mut bytes = Vec::with_capacity(payload.len() + 10);
-    frame.format(&mut bytes).expect("a Vec takes everything");
+    let header = FrameHeader {
+        opcode: OpCode::Data(kind),
+        ..FrameHeader::default()
+    };
+    let length = payload.len() as u64;
+    let mut bytes = Vec::with_capacity(header.len(length) + payload.len());
+    header
+        .format(length, &mut bytes)
+        .expect("a Vec takes everything");
+    bytes.extend_from_slice(payload);
     bytes.into()
 }
 

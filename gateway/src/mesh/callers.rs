@@ -1,7 +1,6 @@
 //! Shell: the callers that wait for answers of the edge, by ticket.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
 
 use proto::console::Event;
 use proto::error::ErrorCode;
@@ -9,32 +8,47 @@ use proto::inspection::Answer;
 use proto::message::QueryAnswer;
 use proto::outcome::{Operation, Outcome};
 
-use super::handle::Caller;
+use super::handle::{Backend, Caller, Results};
 use crate::core::uplink::{Accepted, Ticket};
 use crate::core::worker::{self, Publisher};
 use crate::metrics::Metrics;
-use crate::work::Reservation;
 use crate::worker::Mailbox;
 
 /// Each caller stays until its answer, which the edge gives by a deadline. A caller that no longer
 /// waits is not an error.
 #[derive(Default)]
 pub(super) struct Callers {
-    /// The reservation counts the bytes of a publish until its answer.
-    waiting: HashMap<Ticket, (Caller, Option<Arc<Reservation>>)>,
+    waiting: HashMap<Ticket, Caller>,
+    /// By their first ticket.
+    requests: BTreeMap<Ticket, Request>,
     /// The publishes that have begun during a trace.
     traced: HashMap<Ticket, Box<Event>>,
 }
 
+/// The results that a backend waits for.
+struct Request {
+    backend: Backend,
+    results: Results,
+    unanswered: usize,
+}
+
 impl Callers {
-    pub(super) fn insert(
-        &mut self,
-        ticket: Ticket,
-        caller: Caller,
-        reservation: Option<Arc<Reservation>>,
-    ) {
-        let earlier = self.waiting.insert(ticket, (caller, reservation));
+    pub(super) fn insert(&mut self, ticket: Ticket, caller: Caller) {
+        let earlier = self.waiting.insert(ticket, caller);
         assert!(earlier.is_none(), "a ticket is issued once");
+    }
+
+    /// The backend waits for this many tickets, from `first` on.
+    pub(super) fn insert_request(&mut self, first: Ticket, count: usize, backend: Backend) {
+        let results = vec![Err(ErrorCode::UnknownOutcome); count];
+        self.requests.insert(
+            first,
+            Request {
+                backend,
+                results,
+                unanswered: count,
+            },
+        );
     }
 
     pub(super) fn trace(&mut self, ticket: Ticket, event: Event) {
@@ -55,35 +69,37 @@ impl Callers {
             event.reason = result.err().map(|code| code.as_str().into());
             metrics.recorder.observe(event);
         }
-        match self.take(ticket) {
-            Some(Caller::Backend(answer)) => drop(answer.send(result)),
-            Some(Caller::Client(publisher, app)) => {
-                let outcome = result.map_or_else(Outcome::from, |_| Outcome::ACCEPTED);
-                metrics
-                    .outcomes
-                    .count(Some(&app), Operation::Publish, outcome);
-                if let Err(code) = result {
-                    reject(publisher, code, workers);
-                }
+        if let Some((&first, request)) = self.requests.range_mut(..=ticket).next_back()
+            && let Some(place) = request.results.get_mut((ticket.0 - first.0) as usize)
+        {
+            *place = result;
+            request.unanswered -= 1;
+            if request.unanswered == 0
+                && let Some(request) = self.requests.remove(&first)
+            {
+                let _ = request.backend.answer.send(request.results);
             }
-            _ => {}
+        } else if let Some(Caller::Client { publisher, app, .. }) = self.waiting.remove(&ticket) {
+            let outcome = result.map_or_else(Outcome::from, |_| Outcome::ACCEPTED);
+            metrics
+                .outcomes
+                .count(Some(&app), Operation::Publish, outcome);
+            if let Err(code) = result {
+                reject(publisher, code, workers);
+            }
         }
     }
 
     pub(super) fn answer_query(&mut self, ticket: Ticket, result: Result<QueryAnswer, ErrorCode>) {
-        if let Some(Caller::Query(answer)) = self.take(ticket) {
+        if let Some(Caller::Query(answer)) = self.waiting.remove(&ticket) {
             let _ = answer.send(result);
         }
     }
 
     pub(super) fn answer_inspector(&mut self, ticket: Ticket, answer: Answer) {
-        if let Some(Caller::Inspector(inspector)) = self.take(ticket) {
+        if let Some(Caller::Inspector(inspector)) = self.waiting.remove(&ticket) {
             let _ = inspector.send(answer);
         }
-    }
-
-    fn take(&mut self, ticket: Ticket) -> Option<Caller> {
-        self.waiting.remove(&ticket).map(|(caller, _)| caller)
     }
 }
 

@@ -13,7 +13,7 @@ use proto::message::{CommandKind, QueryAnswer, QueryKind};
 use proto::shard::ShardId;
 use proto::time::UnixTime;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
@@ -31,22 +31,50 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// Memory of a publish in addition to its data.
 const ORDER_BYTES: usize = 512;
 
-/// An input for the edge, and the caller that waits for the answer.
+/// What the mesh receives from other tasks.
 #[derive(Debug)]
-pub(super) struct Mail {
-    pub(super) input: Input,
-    pub(super) caller: Option<(Ticket, Caller)>,
-    /// Counts a publish until the edge has answered it.
-    pub(super) reservation: Option<Arc<Reservation>>,
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation for each input"
+)]
+pub(super) enum Mail {
+    /// An input for the edge, and the caller that waits for the answer.
+    Input(Input, Option<(Ticket, Caller)>),
+    /// The orders of one request. Their tickets follow each other from this one on.
+    Orders(Ticket, Vec<Order>, Backend),
+}
+
+impl Mail {
+    /// The number of inputs for the edge.
+    pub(super) fn inputs(&self) -> usize {
+        match self {
+            Self::Input(..) => 1,
+            Self::Orders(_, orders, _) => orders.len(),
+        }
+    }
+}
+
+/// The result of each order of a request.
+pub(super) type Results = Vec<Result<Accepted, ErrorCode>>;
+
+/// A request that waits for the results of all its orders.
+#[derive(Debug)]
+pub(super) struct Backend {
+    pub(super) answer: oneshot::Sender<Results>,
+    /// Counts the orders until the edge has answered them.
+    pub(super) _reservation: Reservation,
 }
 
 /// Where the answer to a ticket goes.
 #[derive(Debug)]
 pub(super) enum Caller {
-    /// A backend that publishes.
-    Backend(oneshot::Sender<Result<Accepted, ErrorCode>>),
     /// A client that publishes. It receives only failures.
-    Client(Publisher, AppId),
+    Client {
+        publisher: Publisher,
+        app: AppId,
+        /// Counts the order until the edge has answered it.
+        _reservation: Reservation,
+    },
     /// A query of a backend.
     Query(oneshot::Sender<Result<QueryAnswer, ErrorCode>>),
     /// An operator's question.
@@ -108,34 +136,28 @@ impl Handle {
         &self,
         party: Party,
         orders: Vec<Order>,
-    ) -> Result<Vec<Result<Accepted, ErrorCode>>, NoRoom> {
+    ) -> Result<Results, NoRoom> {
         let Some(first) = orders.first() else {
             return Ok(Vec::new());
         };
         let mut reservation = self.publishes.reservation(&first.key.app, party);
         reservation.grow(orders.iter().map(bytes_of).sum()).await?;
-        let reservation = Arc::new(reservation);
-        let (mut sent, patience) = (Vec::with_capacity(orders.len()), Instant::now() + WAIT_MAX);
-        for order in orders {
-            let input = |ticket| Input::Publish { ticket, order };
-            let room = self.room(patience).await;
-            sent.push(room.map(|room| {
-                self.send(room, input, Caller::Backend, Some(Arc::clone(&reservation)))
-            }));
-        }
-        let deadline = Instant::now() + DEADLINE + MARGIN;
-        let mut results = Vec::with_capacity(sent.len());
-        for answered in sent {
-            results.push(match answered {
-                Ok(answered) => match timeout_at(deadline, answered).await {
-                    Ok(Ok(result)) => result,
-                    _ => Err(ErrorCode::UnknownOutcome),
-                },
-                Err(CallError::Full) => Err(ErrorCode::Overloaded),
-                Err(_) => Err(ErrorCode::Unavailable),
-            });
-        }
-        Ok(results)
+        let count = orders.len();
+        let room = match self.room().await {
+            Ok(room) => room,
+            Err(CallError::Full) => return Ok(vec![Err(ErrorCode::Overloaded); count]),
+            Err(_) => return Ok(vec![Err(ErrorCode::Unavailable); count]),
+        };
+        let (answer, answered) = oneshot::channel();
+        let backend = Backend {
+            answer,
+            _reservation: reservation,
+        };
+        room.send(Mail::Orders(self.tickets(count), orders, backend));
+        Ok(match timeout(DEADLINE + MARGIN, answered).await {
+            Ok(Ok(results)) => results,
+            _ => vec![Err(ErrorCode::UnknownOutcome); count],
+        })
     }
 
     /// Closes all connections of a user, at all gateways. The command is a publication in the
@@ -191,12 +213,13 @@ impl Handle {
         if !reservation.try_grow(bytes_of(&order)) {
             return false;
         }
-        let (ticket, app) = (self.ticket(), order.key.app.clone());
-        let mail = Mail {
-            input: Input::Publish { ticket, order },
-            caller: Some((ticket, Caller::Client(publisher, app))),
-            reservation: Some(Arc::new(reservation)),
+        let (ticket, app) = (self.tickets(1), order.key.app.clone());
+        let client = Caller::Client {
+            publisher,
+            app,
+            _reservation: reservation,
         };
+        let mail = Mail::Input(Input::Publish { ticket, order }, Some((ticket, client)));
         self.mailbox.try_send(mail).is_ok()
     }
 
@@ -210,11 +233,7 @@ impl Handle {
             let Some(input) = next() else {
                 return true;
             };
-            room.send(Mail {
-                input,
-                caller: None,
-                reservation: None,
-            });
+            room.send(Mail::Input(input, None));
         }
     }
 
@@ -225,9 +244,10 @@ impl Handle {
         input: impl FnOnce(Ticket) -> Input,
         caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
     ) -> Result<T, CallError> {
-        let room = self.room(Instant::now() + WAIT_MAX).await?;
-        let answered = self.send(room, input, caller, None);
-        match tokio::time::timeout(time_limit + MARGIN, answered).await {
+        let room = self.room().await?;
+        let (ticket, (answer, answered)) = (self.tickets(1), oneshot::channel());
+        room.send(Mail::Input(input(ticket), Some((ticket, caller(answer)))));
+        match timeout(time_limit + MARGIN, answered).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(_)) => Err(CallError::Dropped),
             Err(_) => Err(CallError::TimedOut),
@@ -235,37 +255,20 @@ impl Handle {
     }
 
     /// A place in the mailbox.
-    async fn room(&self, patience: Instant) -> Result<mpsc::Permit<'_, Mail>, CallError> {
+    async fn room(&self) -> Result<mpsc::Permit<'_, Mail>, CallError> {
         if let Ok(room) = self.mailbox.try_reserve() {
             return Ok(room);
         }
         // Boxed, so that requests that do not wait have no room for the timer.
-        let waited = Box::pin(timeout_at(patience, self.mailbox.reserve())).await;
+        let waited = Box::pin(timeout(WAIT_MAX, self.mailbox.reserve())).await;
         waited
             .map_err(|_| CallError::Full)?
             .map_err(|_| CallError::Ended)
     }
 
-    fn send<T>(
-        &self,
-        room: mpsc::Permit<'_, Mail>,
-        input: impl FnOnce(Ticket) -> Input,
-        caller: impl FnOnce(oneshot::Sender<T>) -> Caller,
-        reservation: Option<Arc<Reservation>>,
-    ) -> oneshot::Receiver<T> {
-        let (answer, answered) = oneshot::channel();
-        let ticket = self.ticket();
-        let mail = Mail {
-            input: input(ticket),
-            caller: Some((ticket, caller(answer))),
-            reservation,
-        };
-        room.send(mail);
-        answered
-    }
-
-    fn ticket(&self) -> Ticket {
-        Ticket(self.tickets.fetch_add(1, Ordering::Relaxed) + 1)
+    /// Takes this many tickets, and returns the first.
+    fn tickets(&self, count: usize) -> Ticket {
+        Ticket(self.tickets.fetch_add(count as u64, Ordering::Relaxed) + 1)
     }
 }
 

@@ -198,13 +198,14 @@ impl Seeker {
             shortcut: Shortcut::default(),
             without_bus: None,
             probes_end: None,
+            requests: Default::default(),
         }
     }
 }
 
 /// Without a map only operators have a handle. The answers to all others are dropped.
 fn refuse(mail: Mail) {
-    if let Some((_, Caller::Inspector(answer))) = mail.caller {
+    if let Mail::Input(_, Some((_, Caller::Inspector(answer)))) = mail {
         let why = "the gateway has not found a node yet";
         let _ = answer.send(Answer::Unavailable(why.into()));
     }

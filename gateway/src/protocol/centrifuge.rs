@@ -9,6 +9,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use axum::Router;
+use axum::body::Body;
+use axum::http::Method;
 use axum::http::request::Parts;
 use axum::routing::any;
 use bytes::Bytes;
@@ -23,9 +25,9 @@ use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
 
-use super::{Frontend, Opaque};
+use super::{DirectAnswer, Frontend, Opaque};
 use crate::answers::AnswerRoom;
-use crate::context::Context;
+use crate::context::{Context, Slot};
 use crate::core::access::PublishQuestion;
 use crate::core::admission::emulation::EmulationRates;
 use crate::core::work::Party;
@@ -73,10 +75,31 @@ impl Frontend for CentrifugeFrontend {
                         &format!("{app}/emulation"),
                         any(clients::emulate).with_state(Arc::clone(shell)),
                     )
-                    .route(&format!("{app}/api"), any(api::handle))
-                    .route(&format!("{app}/api/{{method}}"), any(api::handle))
+                    .route(
+                        &format!("{app}/api"),
+                        any(api::route).with_state(Arc::clone(shell)),
+                    )
+                    .route(
+                        &format!("{app}/api/{{method}}"),
+                        any(api::route).with_state(Arc::clone(shell)),
+                    )
             });
         counted(routes, context)
+    }
+
+    fn answer_directly<'a>(
+        &self,
+        _: &'a Context,
+        (head, slot): (&'a Parts, &'a Slot),
+        body: &mut Body,
+    ) -> Option<DirectAnswer<'a>> {
+        let target = api::Target::of(head.uri.path()).filter(|_| head.method == Method::POST)?;
+        let shell = Arc::clone(self.shell.get()?);
+        let response = api::handle(shell, target, head, std::mem::take(body), Some(slot));
+        Some(DirectAnswer {
+            route: target.route(),
+            response: Box::pin(response),
+        })
     }
 
     fn look_up(&self, question: &Opaque) -> Option<BoxFuture<'static, Opaque>> {
@@ -137,7 +160,7 @@ impl Shell {
                     content: content.clone(),
                     idempotency_key: key.clone(),
                 };
-                owners::publish(context, Party::Clients, vec![message])
+                owners::publish(context, Party::Clients, [message])
                     .await
                     .remove(0)?;
                 Found::Reply(question.encode(Reply {
@@ -195,35 +218,31 @@ struct Route {
     method: Option<String>,
 }
 
-impl Route {
-    /// The app that a request is for, also if it lacks this protocol.
-    fn named_app(&self, context: &Context) -> Option<Arc<App>> {
-        let apps = context.apps();
-        self.key
-            .as_ref()
-            .map_or_else(|| apps.of_bare_paths(), |key| apps.by_key(key))
-            .cloned()
-    }
+/// The app that a request is for, also if it lacks this protocol. `key`: the one in its path.
+fn named_app(context: &Context, key: Option<&str>) -> Option<Arc<App>> {
+    let apps = context.apps();
+    key.map_or_else(|| apps.of_bare_paths(), |key| apps.by_key(key))
+        .cloned()
+}
 
-    /// The app of a request, and its settings for this protocol.
-    fn app(
-        &self,
-        context: &Context,
-        request: &Parts,
-    ) -> Result<(Arc<App>, Arc<Settings>), Problem> {
-        let app = self.named_app(context).ok_or_else(|| match self.key {
-            Some(_) => Problem::new(ErrorCode::UnknownApp, "no app has this key"),
-            None => Problem::unknown_route(request.uri.path()),
-        })?;
-        let is_off = || {
-            Problem::new(
-                ErrorCode::UnknownRoute,
-                "this app has no [apps.centrifuge] in its configuration",
-            )
-        };
-        let settings = app.centrifuge.clone().ok_or_else(is_off)?;
-        Ok((app, settings))
-    }
+/// The app of a request, and its settings for this protocol.
+fn app_of(
+    context: &Context,
+    key: Option<&str>,
+    request: &Parts,
+) -> Result<(Arc<App>, Arc<Settings>), Problem> {
+    let app = named_app(context, key).ok_or_else(|| match key {
+        Some(_) => Problem::new(ErrorCode::UnknownApp, "no app has this key"),
+        None => Problem::unknown_route(request.uri.path()),
+    })?;
+    let is_off = || {
+        Problem::new(
+            ErrorCode::UnknownRoute,
+            "this app has no [apps.centrifuge] in its configuration",
+        )
+    };
+    let settings = app.centrifuge.clone().ok_or_else(is_off)?;
+    Ok((app, settings))
 }
 
 /// The protocol needs the names and the messages of format 2. SDKs try again after this error.

@@ -19,7 +19,7 @@ use hyper::body::Body as _;
 
 use super::{Close, CloseReason, DirectAnswer, Frontend};
 use crate::connect::{Attempt, websocket};
-use crate::context::Context;
+use crate::context::{Context, Slot};
 use crate::core::worker::Transport;
 use crate::metrics::Metrics;
 use crate::problem::{Problem, refused, shown_path};
@@ -47,7 +47,7 @@ impl Frontend for PusherFrontend {
     fn answer_directly<'a>(
         &self,
         context: &'a Context,
-        head: &'a Parts,
+        (head, _): (&'a Parts, &'a Slot),
         body: &mut Body,
     ) -> Option<DirectAnswer<'a>> {
         let (kind, id) = api::publishing::Kind::of(head.uri.path())?;

@@ -43,7 +43,8 @@ impl Routes {
         let (mut head, body) = request.into_parts();
         let mut body = Body::new(body);
         for frontend in self.frontends.iter() {
-            if let Some(answer) = frontend.answer_directly(&self.context, &head, &mut body) {
+            if let Some(answer) = frontend.answer_directly(&self.context, (&head, &slot), &mut body)
+            {
                 let (method, began) = (known_method(&head.method), Instant::now());
                 let response = answer.response.await;
                 record(

@@ -7,6 +7,9 @@ use proto::format::Format;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// The first allocation for a value.
+const USUAL_BYTES: usize = 128;
+
 /// Encodes a value, after the version byte 1.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
     encode_in(Format::One, value)
@@ -14,9 +17,19 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
 
 /// Encodes a value, after the version byte of a format.
 pub fn encode_in(format: Format, value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![format.into()];
-    rmp_serde::encode::write(&mut bytes, value).expect("our types always encode into memory");
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    append_in(format, &mut bytes, value);
     bytes
+}
+
+/// Like [`encode`], at the end of a buffer.
+pub fn append(bytes: &mut Vec<u8>, value: &impl Serialize) {
+    append_in(Format::One, bytes, value);
+}
+
+fn append_in(format: Format, bytes: &mut Vec<u8>, value: &impl Serialize) {
+    bytes.push(format.into());
+    rmp_serde::encode::write(bytes, value).expect("our types always encode into memory");
 }
 
 /// Decodes a value. The bytes may be anything.

@@ -15,7 +15,7 @@ use crate::core::cluster::Cluster;
 use crate::core::cluster::lease::{Grant, LeaseTable};
 use crate::raft::Consensus;
 
-/// How often a busy node checks for renewals that need a quorum round.
+/// How often a node with trouble checks for renewals that need a quorum round.
 const TICK: Duration = Duration::from_millis(50);
 /// Longest duration of a quorum round.
 const ROUND: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ impl Leases {
     /// Grants leases whenever this node leads.
     pub(super) async fn grant(&self, consensus: &Consensus) -> Infallible {
         let cluster = consensus.cluster();
-        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut tick = Ticker::for_trouble(TICK, ticks::QUIET_STEP);
         let mut since: Option<Instant> = None;
         loop {
             tick.tick().await;

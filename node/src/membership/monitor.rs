@@ -18,7 +18,7 @@ use crate::core::cluster::raft_status::RaftStatus;
 use crate::core::cluster::{Cluster, RaftId};
 use crate::peers::wire::Beat;
 
-/// A member that is silent for this long has missed a beat. The process is then busy, long before
+/// A member that is silent for this long has missed a beat. That counts as trouble, long before
 /// the member can count as dead.
 const LATE: Duration = Duration::from_millis(150);
 
@@ -41,7 +41,7 @@ impl Monitor {
             .disk
             .is_some_and(|disk| disk.is_full || Duration::from_millis(disk.sync_ms) >= SLOW_SYNC);
         if beat.leaves || !beat.has_lease || has_bad_disk {
-            ticks::mark_busy();
+            ticks::mark_trouble();
         }
         let (mut observations, now) = (self.lock(), Timestamp::now());
         if let Some(disk) = beat.disk {
@@ -76,7 +76,7 @@ impl Monitor {
                 .any(|silence| *silence >= LATE)
         };
         if status.voters.contains(&self.me) && is_any_late() {
-            ticks::mark_busy();
+            ticks::mark_trouble();
         }
     }
 
@@ -107,7 +107,7 @@ impl Monitor {
 
     /// Records a node's report of silent gateways. For the leader.
     pub(super) fn report(&self, node: NodeRef, silence: Silence) {
-        ticks::mark_busy();
+        ticks::mark_trouble();
         self.lock().report(Timestamp::now(), node, silence);
     }
 

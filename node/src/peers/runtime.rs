@@ -2,7 +2,7 @@
 //!
 //! Several tasks send a beat to the same node at the common tick. Tokio runs a task that was just
 //! woken next, so each beat would leave in a packet of its own, and wake the other node again.
-//! A pause of a millisecond lets them share a packet. A busy process never pauses.
+//! A pause of a millisecond lets them share a packet. A process with traffic or trouble never pauses.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,10 +1,15 @@
 //! A stream between an owner and a standby that stays open. It carries frames in both
 //! directions, each after its length in four bytes, big-endian.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quinn::{ReadExactError, RecvStream, SendStream};
-use tokio::time::timeout;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::core::wire;
 
 /// The first byte of such a stream. A call begins with the version of the protocol instead.
 pub(crate) const TAG: u8 = b'w';
@@ -21,29 +26,103 @@ pub(crate) struct Stream {
 /// that is silent for as long.
 const STUCK: Duration = Duration::from_secs(3);
 
-/// Writes frames in order. `false`: the stream has broken.
-pub(crate) async fn write(send: &mut SendStream, frames: &[Vec<u8>]) -> bool {
-    let mut bytes = Vec::with_capacity(frames.iter().map(|frame| 4 + frame.len()).sum());
-    for frame in frames {
-        bytes.extend((frame.len() as u32).to_be_bytes());
-        bytes.extend(frame);
-    }
-    matches!(timeout(STUCK, send.write_all(&bytes)).await, Ok(Ok(())))
+/// A buffer that has grown beyond this is freed after its use.
+const KEPT_BYTES_MAX: usize = 64 * 1_024;
+
+/// Writes frames in order, and never waits.
+pub(crate) struct Writer {
+    send: SendStream,
+    frames: Vec<u8>,
+    /// How many of these bytes the stream has taken.
+    written: usize,
+    /// Since when it has taken none.
+    full_since: Option<Instant>,
+    is_broken: bool,
 }
 
-/// Reads the next frame.
-///
-/// # Errors
-/// Why there is none, for the log.
-pub(crate) async fn read(receive: &mut RecvStream) -> Result<Vec<u8>, String> {
-    let broken = |error: ReadExactError| error.to_string();
-    let mut length = [0; 4];
-    receive.read_exact(&mut length).await.map_err(broken)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > FRAME_BYTES_MAX {
-        return Err(format!("a frame of {length} bytes is too long"));
+impl Writer {
+    pub(crate) fn new(send: SendStream) -> Self {
+        Self {
+            send,
+            frames: Vec::new(),
+            written: 0,
+            full_since: None,
+            is_broken: false,
+        }
     }
-    let mut frame = vec![0; length];
-    receive.read_exact(&mut frame).await.map_err(broken)?;
-    Ok(frame)
+
+    /// Adds a frame for the next [`Self::write`]. `false`: the stream has broken, or does not keep up.
+    pub(crate) fn push(&mut self, value: &impl Serialize) -> bool {
+        let is_stuck = self
+            .full_since
+            .is_some_and(|since| since.elapsed() >= STUCK);
+        if self.is_broken || is_stuck || self.frames.len() - self.written > FRAME_BYTES_MAX {
+            return false;
+        }
+        let start = self.frames.len();
+        self.frames.extend([0; 4]);
+        wire::append(&mut self.frames, value);
+        let length = (self.frames.len() - start - 4) as u32;
+        self.frames[start..start + 4].copy_from_slice(&length.to_be_bytes());
+        true
+    }
+
+    /// Writes as much as the stream takes.
+    pub(crate) fn write(&mut self, task: &mut Context<'_>) {
+        while !self.is_broken && !self.frames.is_empty() {
+            match Pin::new(&mut self.send).poll_write(task, &self.frames[self.written..]) {
+                Poll::Ready(Ok(bytes)) => {
+                    (self.written, self.full_since) = (self.written + bytes, None)
+                }
+                Poll::Ready(Err(_)) => self.is_broken = true,
+                Poll::Pending => {
+                    self.full_since.get_or_insert_with(Instant::now);
+                    return;
+                }
+            }
+            // From the half on, so that each byte is moved once on average.
+            if self.written >= self.frames.len() / 2 {
+                self.frames.drain(..std::mem::take(&mut self.written));
+                self.frames
+                    .shrink_to(KEPT_BYTES_MAX.max(2 * self.frames.len()));
+            }
+        }
+    }
+}
+
+/// Reads frames into one buffer.
+pub(crate) struct Reader {
+    receive: RecvStream,
+    frame: Vec<u8>,
+}
+
+impl Reader {
+    pub(crate) fn new(receive: RecvStream) -> Self {
+        Self {
+            receive,
+            frame: Vec::new(),
+        }
+    }
+
+    /// Reads the next frame.
+    ///
+    /// # Errors
+    /// Why there is none, for the log.
+    pub(crate) async fn next(&mut self) -> Result<&[u8], String> {
+        let broken = |error: ReadExactError| error.to_string();
+        self.frame.clear();
+        self.frame.shrink_to(KEPT_BYTES_MAX);
+        let mut length = [0; 4];
+        self.receive.read_exact(&mut length).await.map_err(broken)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > FRAME_BYTES_MAX {
+            return Err(format!("a frame of {length} bytes is too long"));
+        }
+        self.frame.resize(length, 0);
+        self.receive
+            .read_exact(&mut self.frame)
+            .await
+            .map_err(broken)?;
+        Ok(&self.frame)
+    }
 }

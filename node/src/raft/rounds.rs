@@ -22,9 +22,9 @@ use super::network::KEEP_ALIVE_PACE;
 use super::{Consensus, Peer};
 use crate::core::cluster::RaftId;
 
-/// How often elections are allowed or held back, while the process is busy.
+/// How often elections are allowed or held back, while there is trouble.
 const TICK: Duration = Duration::from_millis(50);
-/// A leader that is silent for this long has missed a heartbeat. The process is then busy, long
+/// A leader that is silent for this long has missed a heartbeat. That counts as trouble, long
 /// before an election can begin.
 const LATE: Duration = Duration::from_millis(150);
 /// Time after which another round begins beside one that has not succeeded.
@@ -65,7 +65,7 @@ impl Consensus {
     /// Holds elections back, and sends keep-alives as the leader, while disks are slow. It has to
     /// run as long as Raft does.
     pub(crate) async fn supervise(&self) -> Infallible {
-        let mut tick = Ticker::new(TICK, ticks::QUIET_STEP);
+        let mut tick = Ticker::for_trouble(TICK, ticks::QUIET_STEP);
         let mut rounds = FuturesUnordered::new();
         let mut sent_at = Timestamp(0);
         loop {
@@ -90,7 +90,7 @@ impl Consensus {
                 None => led_at.is_none_or(|at| now.since(at) >= LATE),
             };
             if is_late {
-                ticks::mark_busy();
+                ticks::mark_trouble();
             }
             if is_needed
                 && now.since(sent_at) >= KEEP_ALIVE_PACE

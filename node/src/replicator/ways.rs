@@ -1,23 +1,21 @@
-//! The tasks of a stream between an owner and a standby: one reads, one writes.
+//! The streams between owners and standbys. A task reads and decodes each. The replicator writes
+//! them itself, because QUIC takes most frames at once.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
 use proto::id::{NodeId, NodeRef};
+use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc;
 
+use super::{OwnerStream, StandbyStream};
 use crate::agreement::MapWatch;
 use crate::core::cluster::lease::Grant;
 use crate::core::serving::pairs::{Batch, Echo};
-use crate::core::wire;
-use crate::peers::streams::{Stream, read, write};
+use crate::peers::streams::{Reader, Stream};
 
-/// Encoded frames for the task that writes them.
-pub(super) type Frames = mpsc::Sender<Vec<u8>>;
-
-/// Most frames that wait. Beyond it, the stream is closed.
-const FRAMES: usize = 1_024;
-/// Most frames that are written together.
-const TOGETHER: usize = 64;
 /// How soon to try again when a stream could not be opened.
 const AGAIN: Duration = Duration::from_millis(50);
 
@@ -27,7 +25,7 @@ pub(super) enum Event {
     Opened {
         to: NodeRef,
         number: u64,
-        frames: Frames,
+        send: SendStream,
     },
     /// A standby has sent an echo.
     Echo {
@@ -41,7 +39,7 @@ pub(super) enum Event {
     Batch {
         from: NodeId,
         number: u64,
-        batch: Box<Batch>,
+        batch: Batch,
     },
     /// A stream from an owner has broken.
     Left { from: NodeId, number: u64 },
@@ -59,22 +57,18 @@ pub(super) async fn open(
     events: mpsc::Sender<Event>,
 ) {
     match agreement.open(&to).await {
-        Ok(Stream { send, mut receive }) => {
-            let (frames, out) = mpsc::channel(FRAMES);
+        Ok(Stream { send, receive }) => {
+            let mut reader = Reader::new(receive);
             let opened = Event::Opened {
                 to: to.clone(),
                 number,
-                frames,
+                send,
             };
-            let writing = tokio::spawn(write_all(send, out));
             if events.send(opened).await.is_err() {
                 return;
             }
             let why = loop {
-                let echo = match read(&mut receive)
-                    .await
-                    .and_then(|frame| wire::decode(&frame))
-                {
+                let echo = match reader.next().await.and_then(Echo::decode) {
                     Ok(echo) => echo,
                     Err(why) => break why,
                 };
@@ -83,7 +77,7 @@ pub(super) async fn open(
                     break "the node stops".into();
                 }
             };
-            writing.abort();
+
             tracing::debug!(to = %to.id, why, "a stream to a standby has broken");
         }
         Err(why) => {
@@ -95,23 +89,19 @@ pub(super) async fn open(
     let _ = events.send(Event::Broke { to, number }).await;
 }
 
-/// Reads batches from a stream that an owner has opened. Returns the queue for echoes.
+/// Reads batches from a stream that an owner has opened, until the result is dropped.
 pub(super) fn accept(
-    way: Stream,
+    receive: RecvStream,
     from: NodeId,
     number: u64,
     events: mpsc::Sender<Event>,
-) -> Frames {
-    let Stream { send, mut receive } = way;
-    let (frames, out) = mpsc::channel(FRAMES);
+) -> Arc<()> {
+    let in_use = Arc::new(());
+    let (mut reader, users) = (Reader::new(receive), Arc::downgrade(&in_use));
     tokio::spawn(async move {
-        let writing = tokio::spawn(write_all(send, out));
         let why = loop {
-            let batch = match read(&mut receive)
-                .await
-                .and_then(|frame| Batch::decode(&frame))
-            {
-                Ok(batch) => Box::new(batch),
+            let batch = match reader.next().await.and_then(Batch::decode) {
+                Ok(batch) => batch,
                 Err(why) => break why,
             };
             let event = Event::Batch {
@@ -120,25 +110,27 @@ pub(super) fn accept(
                 batch,
             };
             // The stream was replaced by another, or the node stops.
-            if writing.is_finished() || events.send(event).await.is_err() {
+            if users.strong_count() == 0 || events.send(event).await.is_err() {
                 break "it is no longer used".into();
             }
         };
-        writing.abort();
+
         tracing::debug!(%from, why, "a stream from an owner has ended");
         // The replicator has ended if the node stops.
         let _ = events.send(Event::Left { from, number }).await;
     });
-    frames
+    in_use
 }
 
-/// Writes frames until the queue is closed or the stream breaks.
-async fn write_all(mut send: quinn::SendStream, mut out: mpsc::Receiver<Vec<u8>>) {
-    let mut frames = Vec::with_capacity(TOGETHER);
-    while out.recv_many(&mut frames, TOGETHER).await > 0 {
-        if !write(&mut send, &frames).await {
-            return;
-        }
-        frames.clear();
-    }
+/// Writes the frames that wait. The task is woken when a full stream has room again.
+pub(super) fn write(
+    outgoing: &mut BTreeMap<NodeRef, StandbyStream>,
+    incoming: &mut BTreeMap<NodeId, OwnerStream>,
+    task: &mut Context<'_>,
+) {
+    let to_standbys = outgoing.values_mut().filter_map(|way| way.writer.as_mut());
+    let to_owners = incoming.values_mut().map(|way| &mut way.writer);
+    to_owners
+        .chain(to_standbys)
+        .for_each(|writer| writer.write(task));
 }

@@ -27,6 +27,7 @@
 //! - **A switch** to another server replaces the connection with one that a [`search`] has
 //!   opened.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
 use std::path::PathBuf;
@@ -77,6 +78,9 @@ const WAITING_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 /// queue of the subscription.
 const PUMP_MESSAGES_MAX: usize = 65_536;
 
+/// Most subjects that are remembered. Gateways come and go, and each has its own.
+const NAMES_MAX: usize = 8_192;
+
 /// How to connect to NATS.
 #[derive(Clone, Default)]
 pub struct NatsOptions {
@@ -109,6 +113,8 @@ pub struct NatsBus {
     reporter: Arc<Reporter>,
     refusals: Arc<Refusals>,
     pumps: Mutex<Vec<Pump>>,
+    /// The subjects that messages were sent to, as the library takes them.
+    names: Mutex<BTreeMap<Subject, async_nats::Subject>>,
     /// The task of the [`keeper`].
     keeper: AbortHandle,
     /// The runtime of the connection and the pumps.
@@ -148,6 +154,7 @@ impl NatsBus {
             keeper: tokio::spawn(keeper::run(Weak::clone(bus))).abort_handle(),
             refusals,
             pumps: Mutex::default(),
+            names: Mutex::default(),
             runtime: Handle::current(),
         }))
     }
@@ -186,6 +193,20 @@ impl NatsBus {
         }
     }
 
+    fn name_of(&self, subject: &Subject) -> async_nats::Subject {
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(name) = names.get(subject) {
+            return name.clone();
+        }
+        if names.len() >= NAMES_MAX {
+            names.clear();
+        }
+        names
+            .entry(subject.clone())
+            .or_insert(subject.to_string().into())
+            .clone()
+    }
+
     fn unsent(&self) {
         self.counters.unsent.fetch_add(1, Ordering::Relaxed);
     }
@@ -216,7 +237,7 @@ impl Bus for NatsBus {
         }
         let publish = connection
             .client
-            .publish(subject.to_string(), Bytes::from_owner(waiting));
+            .publish(self.name_of(subject), Bytes::from_owner(waiting));
         // Without `unconstrained`, a task that has used its budget would see a full bus
         // that is not full.
         match unconstrained(publish).now_or_never() {

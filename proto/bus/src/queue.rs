@@ -105,6 +105,11 @@ impl Subscription {
         Some(payload)
     }
 
+    /// Whether a message has arrived that is not taken yet.
+    pub fn has_more(&self) -> bool {
+        !self.receiver.is_empty()
+    }
+
     /// The next message, if one has already arrived.
     pub fn try_next(&mut self) -> Option<Bytes> {
         let payload = self.receiver.try_recv().ok()?;

@@ -4,10 +4,16 @@
 //! one moment, and their periods are multiples of [`STEP`]. Each process has its own moment, so
 //! the processes of a cluster do not send their beats at the same time.
 //!
-//! A process is **busy** for a second after any of its tasks has called [`mark_busy`], because it
-//! has traffic or waits for a deadline. Otherwise it is **quiet**, and its [`Ticker`]s slow down.
-//! The state belongs to the process, because its tasks share the threads that are woken. No safety
-//! rule may depend on it: a missing mark only makes a tick late.
+//! A [`Ticker`] is fast only while there is a reason, which lasts for a second after a task has
+//! marked it:
+//!
+//! - **Traffic** ([`mark_traffic`]) speeds up the timers that publications depend on: beats to
+//!   standbys, and links.
+//! - **Trouble** ([`mark_trouble`]) speeds up all timers. Something is late or has changed, so a
+//!   deadline may follow.
+//!
+//! Without both, the process is **quiet**. The state belongs to the process, because its tasks share
+//! the threads that are woken. No safety rule may depend on it: a missing mark only makes a tick late.
 //!
 //! Slow ticks at all times would need no state, but leases would end after a shorter stall just on
 //! the loaded machines that stall. Even fewer beats would make each failover longer.
@@ -23,24 +29,52 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sle
 pub const STEP: Duration = Duration::from_millis(25);
 /// The shortest period of a quiet process.
 pub const QUIET_STEP: Duration = Duration::from_millis(100);
-/// For how long a process stays busy after a mark, in ms.
-const BUSY_MS: u64 = 1_000;
+/// For how long a mark lasts, in ms.
+const MARK_MS: u64 = 1_000;
 /// The time in which the tasks of a tick usually do their work.
 const TICK_WORK: Duration = Duration::from_millis(1);
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-/// In ms since [`ORIGIN`].
-static BUSY_UNTIL_MS: AtomicU64 = AtomicU64::new(BUSY_MS);
+static TROUBLE: Mark = Mark(AtomicU64::new(MARK_MS));
+
+/// Trouble sets it too.
+static TRAFFIC: Mark = Mark(AtomicU64::new(MARK_MS));
+
 /// Until when the tasks of the last quiet tick work, in µs since [`ORIGIN`].
 static TICKING_UNTIL_US: AtomicU64 = AtomicU64::new(0);
 
-/// Keeps the process busy for a second. Tickers that already sleep notice it at their next tick.
-pub fn mark_busy() {
-    let until_ms = since_origin_ms(Instant::now()) + BUSY_MS;
-    // Most calls only read, so that threads do not compete for the cache line.
-    if until_ms > BUSY_UNTIL_MS.load(Ordering::Relaxed) {
-        BUSY_UNTIL_MS.fetch_max(until_ms, Ordering::Relaxed);
+/// The time until which a mark lasts, in ms since [`ORIGIN`].
+#[derive(Debug)]
+struct Mark(AtomicU64);
+
+impl Mark {
+    fn set(&self) {
+        let until_ms = since_origin_ms(Instant::now()) + MARK_MS;
+        // Most calls only read, so that threads do not compete for the cache line.
+        if until_ms > self.0.load(Ordering::Relaxed) {
+            self.0.fetch_max(until_ms, Ordering::Relaxed);
+        }
     }
+
+    fn is_set_at(&self, time: Instant) -> bool {
+        since_origin_ms(time) < self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Speeds up the tickers for traffic. Those that already sleep notice it at their next tick.
+pub fn mark_traffic() {
+    TRAFFIC.set();
+}
+
+/// Speeds up all tickers.
+pub fn mark_trouble() {
+    TRAFFIC.set();
+    TROUBLE.set();
+}
+
+/// Whether the process has had trouble within a second.
+pub fn has_trouble() -> bool {
+    TROUBLE.is_set_at(Instant::now())
 }
 
 /// Whether the process has had no traffic and no trouble for a second.
@@ -61,11 +95,11 @@ pub fn lag_period() -> Duration {
     Duration::from_millis(if is_quiet() { 1_000 } else { 200 })
 }
 
-/// For the timers of libraries. In a quiet process, returns the common tick that follows the
+/// For the timers of libraries. Without trouble, returns the common tick that follows the
 /// deadline within one [`STEP`], if there is one.
 pub fn align(deadline: Instant) -> Instant {
     let common = next_multiple(deadline, QUIET_STEP);
-    if is_quiet() && common <= deadline + STEP {
+    if !has_trouble() && common <= deadline + STEP {
         common
     } else {
         deadline
@@ -80,11 +114,12 @@ pub fn every(period: Duration) -> Interval {
     ticks
 }
 
-/// Like [`every`], but with a longer period while the process is quiet.
+/// Like [`every`], but with a longer period while there is no reason for the short one.
 #[derive(Debug)]
 pub struct Ticker {
-    busy: Duration,
-    quiet: Duration,
+    reason: &'static Mark,
+    fast: Duration,
+    slow: Duration,
     last: Instant,
     /// A tick outside the period.
     extra: Option<Instant>,
@@ -92,23 +127,31 @@ pub struct Ticker {
 }
 
 impl Ticker {
-    /// Ticks at once, and then with the period for the state of the process. Must be called in a
-    /// runtime.
-    pub fn new(busy: Duration, quiet: Duration) -> Self {
-        debug_assert!(busy.as_millis().is_multiple_of(STEP.as_millis()));
-        debug_assert!(quiet.as_millis().is_multiple_of(QUIET_STEP.as_millis()));
+    /// Ticks at once, and then fast while there is trouble. Must be called in a runtime.
+    pub fn for_trouble(fast: Duration, slow: Duration) -> Self {
+        debug_assert!(fast.as_millis().is_multiple_of(STEP.as_millis()));
+        debug_assert!(slow.as_millis().is_multiple_of(QUIET_STEP.as_millis()));
         Self {
-            busy,
-            quiet,
+            reason: &TROUBLE,
+            fast,
+            slow,
             last: *ORIGIN,
             extra: Some(*ORIGIN),
             sleep: Box::pin(sleep_until(*ORIGIN)),
         }
     }
 
+    /// The same, but also fast while there is traffic.
+    pub fn for_traffic(fast: Duration, slow: Duration) -> Self {
+        Self {
+            reason: &TRAFFIC,
+            ..Self::for_trouble(fast, slow)
+        }
+    }
+
     /// Whether the long period follows the last tick. Between two ticks it can only become false.
-    pub fn is_quiet(&self) -> bool {
-        is_quiet_at(self.last)
+    pub fn is_slow(&self) -> bool {
+        !self.reason.is_set_at(self.last)
     }
 
     /// Adds a tick after this time, in place of the one that was added before.
@@ -118,11 +161,7 @@ impl Ticker {
 
     /// Waits for the next tick. A call that is cancelled loses none.
     pub async fn tick(&mut self) {
-        let period = if self.is_quiet() {
-            self.quiet
-        } else {
-            self.busy
-        };
+        let period = if self.is_slow() { self.slow } else { self.fast };
         let regular = next_multiple(self.last, period);
         let due = self.extra.map_or(regular, |extra| extra.min(regular));
         if self.sleep.deadline() != due {
@@ -131,14 +170,14 @@ impl Ticker {
         self.sleep.as_mut().await;
         self.last = Instant::now().max(due);
         self.extra.take_if(|extra| *extra <= self.last);
-        if self.is_quiet() {
+        if is_quiet_at(self.last) {
             TICKING_UNTIL_US.fetch_max(since_origin_us(self.last + TICK_WORK), Ordering::Relaxed);
         }
     }
 }
 
 fn is_quiet_at(time: Instant) -> bool {
-    since_origin_ms(time) >= BUSY_UNTIL_MS.load(Ordering::Relaxed)
+    !TRAFFIC.is_set_at(time)
 }
 
 fn since_origin_ms(time: Instant) -> u64 {
@@ -168,17 +207,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ticker_is_slow_only_while_the_process_is_quiet() {
-        let mut ticker = Ticker::new(STEP, QUIET_STEP * 1_000_000);
-        while !ticker.is_quiet() {
-            ticker.tick().await;
+    async fn traffic_speeds_up_only_its_tickers_and_trouble_all() {
+        let slow = QUIET_STEP * 1_000_000;
+        let mut for_traffic = Ticker::for_traffic(STEP, slow);
+        while !for_traffic.is_slow() {
+            for_traffic.tick().await;
         }
-        assert!(pause(&mut ticker) > QUIET_STEP);
-        ticker.add_tick(STEP);
-        ticker.tick().await;
-        assert!(pause(&mut ticker) > QUIET_STEP, "one tick was added");
-        mark_busy();
-        assert!(pause(&mut ticker) <= STEP);
+        assert!(pause(&mut for_traffic) > QUIET_STEP);
+        for_traffic.add_tick(STEP);
+        for_traffic.tick().await;
+        assert!(pause(&mut for_traffic) > QUIET_STEP, "one tick was added");
+        let mut for_trouble = Ticker::for_trouble(STEP, slow);
+        for_trouble.tick().await;
+        mark_traffic();
+        assert!(pause(&mut for_traffic) <= STEP);
+        assert!(pause(&mut for_trouble) > QUIET_STEP);
+        mark_trouble();
+        assert!(pause(&mut for_trouble) <= STEP);
     }
 
     #[tokio::test]

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::channel::ChannelKey;
-use crate::content::Publisher;
+use crate::content::{Content, Publisher};
 use crate::deliveries::{Audience, DeliveryDetails, GatewayDeliveries};
 use crate::id::{ClusterUuid, ConnectionId, GatewayRef, Incarnation, NodeRef};
 use crate::inspection::*;
@@ -1257,7 +1257,10 @@ fn foreign_bytes_are_refused_with_a_reason() {
     assert!(matches!(decode(b"\x01\xc1"), Err(Error::Malformed(_))));
     let mut bytes = encode(Format::One, &requests(Request::Map { since: 4 })).to_vec();
     bytes.push(0);
-    assert!(matches!(decode(&bytes), Err(Error::Trailing(1))));
+    for extra in 0..=u8::MAX {
+        *bytes.last_mut().unwrap() = extra;
+        assert!(matches!(decode(&bytes), Err(Error::Trailing)), "{extra}");
+    }
 }
 
 #[test]

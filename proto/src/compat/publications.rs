@@ -21,6 +21,7 @@ use crate::position::{Epoch, Offset};
 use crate::presence::Change;
 use crate::probe::Echo;
 use crate::publication::{Body, Publication};
+use crate::shared;
 use crate::time::UnixTime;
 
 const CLIENT_PREFIX: &str = "client-";
@@ -28,7 +29,9 @@ const CLIENT_PREFIX: &str = "client-";
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PublicationWire {
     offset: Offset,
+    #[serde(deserialize_with = "shared::name")]
     event: Arc<str>,
+    #[serde(deserialize_with = "shared::text")]
     data: Arc<str>,
     exclude: Option<ConnectionId>,
     accepted_at: UnixTime,
@@ -52,7 +55,9 @@ enum Mark {
 pub(crate) struct PublishWire {
     place: SequenceNumber,
     key: ChannelKey,
+    #[serde(deserialize_with = "shared::name")]
     event: Arc<str>,
+    #[serde(deserialize_with = "shared::text")]
     data: Arc<str>,
     exclude: Option<ConnectionId>,
     accepted_at: UnixTime,

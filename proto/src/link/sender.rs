@@ -1,5 +1,6 @@
 //! The sending end of a link.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -86,19 +87,21 @@ impl Sender {
 
     /// Sends the pending entries in batches that fit the bus.
     pub fn seal(&mut self, now: Timestamp, mut send: impl FnMut(Batch)) {
-        let mut entries = std::mem::take(&mut self.pending).into_iter().peekable();
-        while entries.peek().is_some() {
-            let first = self.ring.end();
-            let mut bytes = 0;
-            let mut batch = Vec::new();
-            // At least one entry per batch, even if it exceeds the limit.
-            while let Some(entry) =
-                entries.next_if(|e| batch.is_empty() || bytes + e.len() <= self.limit.batch())
-            {
-                bytes += entry.len() + ENTRY_FRAME_BYTES;
+        let mut entries = VecDeque::from(std::mem::take(&mut self.pending));
+        while !entries.is_empty() {
+            let (first, mut bytes, mut count) = (self.ring.end(), 0, 0);
+            for entry in &entries {
+                // At least one entry per batch, even if it exceeds the limit.
+                if count > 0 && bytes + entry.len() > self.limit.batch() {
+                    break;
+                }
+                (bytes, count) = (bytes + entry.len() + ENTRY_FRAME_BYTES, count + 1);
                 self.ring.push(now, entry.clone());
-                batch.push(entry);
             }
+            let batch = match count == entries.len() {
+                true => std::mem::take(&mut entries).into(),
+                false => entries.drain(..count).collect(),
+            };
             send(self.batch(first, batch));
             self.last_at = now;
             self.beats = 0;

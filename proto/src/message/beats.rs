@@ -37,7 +37,7 @@ pub struct GatewayBeat {
     pub namespaces: u64,
     /// Number of connected clients.
     pub connections: u32,
-    /// Digests for some of the shards. The next beats have the others.
+    /// Digests for shards of the receiver. Empty in a beat to all nodes, except in those of 0.2.0.
     pub interest: Vec<ShardInterest>,
 }
 

@@ -114,5 +114,6 @@ pub struct Entry {
     /// The channel's epoch.
     pub epoch: Epoch,
     /// The publication.
+    #[serde(deserialize_with = "crate::shared::value")]
     pub publication: Arc<Publication>,
 }

@@ -5,6 +5,7 @@ use anyhow::Result;
 use super::results::{Results, rounded, with_commas};
 use super::{COMPARED, FLOOR, SIZES, SPREAD, TOTAL_MEMORY};
 use crate::rows::{ACKS, CPU, DELIVERIES, MEMORY, P50, P99, RATE};
+use crate::small_channels::{LOADS, VARIANTS};
 use crate::variant::{Program, SERVER, Variant};
 
 const HEAD: &str = "| | floor | Dunlin, one process | Centrifugo, one process | Dunlin, cluster | Centrifugo, cluster |\n|---|--:|--:|--:|--:|--:|";
@@ -27,6 +28,7 @@ pub(super) fn markdown(results: &Results) -> Result<String> {
     Ok([
         introduction,
         large_channel(results)?,
+        small_channels(results)?,
         other_loads(results)?,
         connections(results)?,
     ]
@@ -70,6 +72,23 @@ fn large_channel(results: &Results) -> Result<String> {
                 has_tls,
                 figure,
             )?;
+        }
+    }
+    Ok(text)
+}
+
+fn small_channels(results: &Results) -> Result<String> {
+    let mut text = "### Many small channels in a cluster\n\nThe CPU time of all servers, without TLS. Paced publications arrive at random.\n\n| | Dunlin | Centrifugo, Redis with a replica | Centrifugo, one Redis |\n|---|--:|--:|--:|".to_owned();
+    for load in &LOADS {
+        let latency = load.is_paced().then_some(("their latency p50, ms", P50));
+        for (title, figure) in [(load.title, load.figure)].into_iter().chain(latency) {
+            text += &format!("\n| {title} |");
+            for variant in VARIANTS {
+                text += &format!(
+                    " {} |",
+                    rounded(results.median(load.name, variant, figure)?)
+                );
+            }
         }
     }
     Ok(text)

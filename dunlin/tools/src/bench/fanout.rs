@@ -11,6 +11,7 @@ use super::floor::{self, Rounds};
 use super::pace::{self, Pace, Progress};
 use super::process::{check_file_limit, now_ns};
 use super::report::Report;
+use super::saturation::{Group, Saturation};
 use super::setup::{ServerOptions, progress};
 use super::spread::Crowds;
 use crate::client::Server;
@@ -44,6 +45,18 @@ pub(crate) struct ManyOptions {
     /// Publications per second for all channels together.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
+    /// Publish at random times to random channels, instead of evenly and in turns.
+    #[arg(long)]
+    random: bool,
+    /// Publish as fast as the server acknowledges, with this many concurrent requests. There is no floor.
+    #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..=4_096), conflicts_with_all = ["rate", "random"])]
+    in_flight: Option<u32>,
+    /// Make each request a Centrifuge `broadcast` to this many channels. It needs `--in-flight`, `--url` and a Centrifuge `--protocol`.
+    #[arg(long, value_name = "CHANNELS", value_parser = clap::value_parser!(u32).range(1..=10_000), requires = "in_flight", conflicts_with_all = ["rate", "random"])]
+    broadcast: Option<u32>,
+    /// Make each request a parallel Centrifuge `batch` of this many publishes. It needs the same flags as `--broadcast`.
+    #[arg(long, value_name = "COMMANDS", value_parser = clap::value_parser!(u32).range(1..=10_000), requires = "in_flight", conflicts_with_all = ["rate", "random", "broadcast"])]
+    batch: Option<u32>,
     #[command(flatten)]
     common: CommonOptions,
 }
@@ -72,6 +85,9 @@ struct Load<'a> {
     subscribers: usize,
     channels: u32,
     rate: u32,
+    is_random: bool,
+    /// Replaces the rate.
+    saturation: Option<Saturation>,
     common: &'a CommonOptions,
 }
 
@@ -90,6 +106,8 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
         subscribers: options.subscribers,
         channels: options.channels,
         rate: options.rate,
+        is_random: false,
+        saturation: None,
         common: &options.common,
     })
 }
@@ -98,8 +116,24 @@ pub(super) fn run_many(options: &ManyOptions) -> Result<Report, Failure> {
     if options.followers == 0 {
         return Err(Exit::Usage.because("--followers must be at least 1"));
     }
+    let group = options
+        .broadcast
+        .map(Group::Broadcast)
+        .or(options.batch.map(Group::ParallelBatch));
+    if group.is_some() {
+        options
+            .common
+            .server
+            .require_centrifuge("--broadcast or --batch")?;
+    }
+    let in_flight = options.in_flight.unwrap_or_default() as usize;
+    check_file_limit(in_flight).map_err(|problem| Exit::Usage.because(problem))?;
     start(&Load {
         bench: "many",
+        is_random: options.random,
+        saturation: options
+            .in_flight
+            .map(|in_flight| Saturation { in_flight, group }),
         subscribers: options.followers * options.channels as usize,
         channels: options.channels,
         rate: options.rate,
@@ -152,12 +186,18 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
             per_s: load.rate,
             size: common.size,
             most: publications,
+            is_random: load.is_random,
         };
         let published = Progress::default();
         let began_ns = now_ns();
-        pace::block_on(pace::publish(&setup, pace, &published, |done| {
-            bar.set_position(done)
-        }))?;
+        match load.saturation {
+            Some(saturation) => {
+                pace::block_on(saturation.publish(&setup, pace, common.seconds, &published))?
+            }
+            None => pace::block_on(pace::publish(&setup, pace, &published, |done| {
+                bar.set_position(done)
+            }))?,
+        }
         let each = load.subscribers as u64 / u64::from(load.channels);
         let expected = published.published() * each;
         let received = crowds.wait_for(expected)?;
@@ -167,7 +207,7 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         drop(crowds);
         drop(setup);
 
-        let floor = if common.no_floor {
+        let floor = if common.no_floor || load.saturation.is_some() {
             None
         } else {
             let bar = progress("floor", publications);
@@ -185,13 +225,24 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
 
         report.count("subscribers", "subscribers", load.subscribers as u64);
         report.count("channels", "channels", load.channels.into());
-        report.value("rate", load.rate);
+        let pace = match load.saturation {
+            Some(Saturation { in_flight, group }) => {
+                let each = group.map_or(1, Group::publications);
+                report.value("in_flight", in_flight);
+                report.value("publications_per_request", each);
+                format!("{in_flight} requests in flight, each with {each}")
+            }
+            None => {
+                report.value("rate", load.rate);
+                format!("{}/s", load.rate)
+            }
+        };
         report.value("size_bytes", common.size);
         report.value("seconds", common.seconds);
-        let (rate, size, seconds) = (load.rate, common.size, common.seconds);
+        let (size, seconds) = (common.size, common.seconds);
         report.note(
             "publications",
-            format!("{rate}/s of {size} B for {seconds} s"),
+            format!("{pace} of {size} B for {seconds} s"),
         );
         report.count("refused", "  refused", published.refused());
         report.deliveries(&received, expected);
@@ -205,6 +256,12 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
         report.latencies(&received);
         report.traffic(&received);
         report.cpu(idle, loaded, received.deliveries);
+        report.cpu_each(
+            "server_cpu_us_per_publication",
+            "server CPU per publication",
+            idle.zip(loaded),
+            published.published(),
+        );
         report.floor(floor);
         let grown = before.zip(idle).map(|(before, idle)| {
             (idle.rss_bytes as f64 - before.rss_bytes as f64) / load.subscribers as f64

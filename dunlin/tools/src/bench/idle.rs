@@ -58,12 +58,17 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
     bar.finish_and_clear();
     let bar = progress("wait", options.wait.into());
     let closed = Instant::now();
+    // In the first half, the server is still closing connections.
+    let (half, mut at_half) = (options.wait / 2, None);
     for second in 1..=u64::from(options.wait) {
+        if second == u64::from(half) + 1 {
+            at_half = setup.usage()?;
+        }
         let due = closed + Duration::from_secs(second);
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         bar.set_position(second);
     }
-    let after = rss()?;
+    let (after, at_end) = (rss()?, setup.usage()?);
     bar.finish_and_clear();
 
     let grown = before.zip(idle).map(|(before, idle)| idle - before);
@@ -89,5 +94,15 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
     report.files(files_before, files, options.connections);
     let percent = freed.zip(grown).map(|(freed, grown)| 100.0 * freed / grown);
     report.figure("given_back_percent", "  freed after closing", percent, "%");
+    let seconds = f64::from(options.wait - half);
+    let cpu = at_half
+        .zip(at_end)
+        .map(|(from, to)| to.cpu_since(&from) * 1e3 / seconds);
+    report.figure(
+        "server_cpu_ms_per_s",
+        "server CPU without clients",
+        cpu,
+        "ms/s",
+    );
     Ok(report)
 }

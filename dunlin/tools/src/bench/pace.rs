@@ -1,6 +1,6 @@
 //! Publishes at a fixed rate, for a number of publications or until it is stopped.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use super::dialect::Publisher;
 use super::process::now_ns;
 use super::setup::Setup;
 use crate::client::problem;
+use crate::random::Random;
 
 /// Number of connections to the API, so that a publication need not wait for the previous
 /// acknowledgement.
@@ -34,6 +35,8 @@ pub(super) struct Pace<'a> {
     pub(super) size: u32,
     /// Maximum number of publications.
     pub(super) most: u64,
+    /// Whether times and channels are random, like those of independent publishers.
+    pub(super) is_random: bool,
 }
 
 /// The progress, readable from other threads.
@@ -97,8 +100,9 @@ pub(super) async fn publish(
     mut on_each: impl FnMut(u64),
 ) -> anyhow::Result<()> {
     let interval = Duration::from_secs(1) / pace.per_s;
-    let (began, next) = (Instant::now(), Cell::new(0_u64));
-    let on_each = std::cell::RefCell::new(&mut on_each);
+    let (next, next_due) = (Cell::new(0_u64), Cell::new(Instant::now()));
+    let random = RefCell::new(Random::new(now_ns(), 0));
+    let on_each = RefCell::new(&mut on_each);
     let lane = async || {
         let mut connection = Publisher::connect(setup).await?;
         loop {
@@ -107,12 +111,18 @@ pub(super) async fn publish(
                 return Ok(());
             }
             next.set(number + 1);
-            let due = interval.mul_f64(number as f64);
-            tokio::time::sleep_until(began + due).await;
+            let (pause, turn) = match (pace.is_random, &mut *random.borrow_mut()) {
+                (true, random) => (
+                    random.until(interval),
+                    random.below(pace.channels as usize) as u64,
+                ),
+                (false, _) => (interval, number),
+            };
+            tokio::time::sleep_until(next_due.replace(next_due.get() + pause)).await;
             if progress.is_enough() {
                 return Ok(());
             }
-            let in_turn = (number % u64::from(pace.channels)) as u32;
+            let in_turn = (turn % u64::from(pace.channels)) as u32;
             let channel = channel(pace.run, in_turn);
             let publishing = progress.publish(setup, &mut connection, &channel, pace.size);
             publishing.await?;

@@ -175,6 +175,19 @@ impl Report {
         self.figure("server_user_us_per_delivery", label, user, "us");
     }
 
+    /// CPU time of the server between two moments, for each of `count` operations.
+    pub(super) fn cpu_each(
+        &mut self,
+        key: &'static str,
+        label: &'static str,
+        usage: Option<(Usage, Usage)>,
+        count: u64,
+    ) {
+        let usage = usage.filter(|_| count > 0);
+        let each = usage.map(|(from, to)| to.cpu_since(&from) * 1e6 / count as f64);
+        self.figure(key, label, each, "us");
+    }
+
     /// The floor, and the ratio of the server's cost to it.
     pub(super) fn floor(&mut self, floor: Option<Floor>) {
         let sockets = floor.map(|floor| floor.sends as f64 / floor.rounds as f64);

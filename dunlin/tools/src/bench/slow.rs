@@ -99,6 +99,7 @@ fn measure(options: &Options, setup: &Setup, without: Option<Duration>) -> anyho
         per_s: options.rate,
         size: options.size,
         most: u64::MAX,
+        is_random: false,
     };
     let began = Instant::now();
     let ends = began + without.unwrap_or(Duration::from_secs(options.patience.into()));

@@ -75,6 +75,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
         per_s: STAYING_RATE,
         size: 128,
         most: u64::MAX,
+        is_random: false,
     };
     std::thread::scope(|scope| -> anyhow::Result<()> {
         let publishing =

@@ -73,6 +73,7 @@ fn measure(options: &Options, setup: &Setup) -> anyhow::Result<Report> {
         per_s,
         size: options.size,
         most: u64::from(per_s) * u64::from(seconds),
+        is_random: false,
     };
     let published = Progress::default();
     let alone = pace::publish(setup, pace(options.rate, 5), &published, |done| {

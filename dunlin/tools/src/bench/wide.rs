@@ -405,6 +405,9 @@ impl Follower {
                     }
                 }
                 Effect::Beat(beat) => self.send(Address::GatewayBeats, &Message::GatewayBeat(beat)),
+                Effect::Digests(owner, beat) => {
+                    self.send(Address::Node(owner), &Message::GatewayBeat(beat))
+                }
                 Effect::PublishReply((_, Ok(_))) => {
                     self.arrived.acks.set(self.arrived.acks.get() + 1);
                 }

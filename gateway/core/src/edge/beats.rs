@@ -1,13 +1,15 @@
-//! Beats of this gateway, with a digest of the followed channels per shard. Each beat
-//! covers an eighth of all shards, and those whose owners still lack a digest. An owner with a different digest asks for a restatement.
-//! The deliveries in the same shards are sent along, for the owners to count.
+//! Beats of this gateway, and its reports to the owners of shards.
+//!
+//! Each beat goes to all nodes, and is small. At every eighth, an owner also receives a digest of
+//! the followed channels for each of its shards. An owner with a different digest asks for a
+//! restatement. The counts of deliveries go with the digests, if they have changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::deliveries::{DeliveryDetails, GatewayDeliveries};
-use proto::id::GatewayRef;
+use proto::id::{GatewayRef, NodeId};
 use proto::message::{Fanout, GatewayBeat, ShardCounts, ShardInterest};
 use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
@@ -15,6 +17,7 @@ use proto::time::Timestamp;
 use super::channels::Channels;
 use super::cluster::Cluster;
 use super::effect::Effect;
+use super::owners::Owners;
 use super::passes::{Kind, Passes};
 use crate::attachment::Attachment;
 use crate::deliveries::{Deliveries, Totals};
@@ -22,17 +25,20 @@ use crate::workers::{WorkerId, Workers};
 
 /// How often the gateway sends a beat.
 pub const BEAT: Duration = Duration::from_millis(500);
-/// Beats until every shard was included.
-const ROTATION: usize = 8;
-/// Most shards that a beat has out of their turn.
-const ADDED_MAX: usize = 1_024;
+/// Beats until every owner has had its turn.
+const ROTATION: u64 = 8;
+
+/// Rotations after which unchanged counts are sent again, because the last ones may be lost.
+const REPEAT_AFTER: u64 = 16;
+
+/// Most shards in one message, which then fits the smallest limit of the bus.
+const SHARDS_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Beats {
     due: Timestamp,
-    /// The shard with which the next beat begins.
-    next_shard: usize,
-    is_first: bool,
+    /// The number of beats so far.
+    sent: u64,
     /// By shard.
     deliveries: Vec<ShardDeliveries>,
 }
@@ -43,6 +49,8 @@ struct ShardDeliveries {
     shard: ShardId,
     fence: Fence,
     totals: Totals,
+    /// Whether they have changed since the last report.
+    is_changed: bool,
 }
 
 impl Beats {
@@ -51,11 +59,11 @@ impl Beats {
             shard: ShardId(shard),
             fence: Fence(0),
             totals: Totals::default(),
+            is_changed: false,
         });
         Self {
             due: Timestamp(0),
-            next_shard: 0,
-            is_first: true,
+            sent: 0,
             deliveries: deliveries.collect(),
         }
     }
@@ -67,53 +75,87 @@ impl Beats {
     pub(super) fn send(
         &mut self,
         now: Timestamp,
-        me: &GatewayRef,
-        cluster: &Cluster,
+        (me, cluster, owners): (&GatewayRef, &Cluster, &Owners),
         (channels, passes): (&Channels, &mut Passes),
         effects: &mut Vec<Effect>,
     ) {
-        let (first, count) = (self.next_shard, self.deliveries.len());
-        let end = first + count.div_ceil(ROTATION);
-        let added: Vec<_> = match self.is_first {
-            true => self
-                .deliveries
-                .iter()
-                .map(|known| known.shard)
-                .take(ADDED_MAX)
-                .collect(),
-            false => passes.rejoined(now).take(ADDED_MAX).collect(),
-        };
-        (self.due, self.next_shard, self.is_first) = (now + BEAT, end % count, false);
-        let in_turn = (first..end).map(|at| &self.deliveries[at % count]);
-        // Shards without channels are included, because an owner may still have interest of
-        // this gateway.
-        let shards = BTreeSet::from_iter(in_turn.clone().map(|known| known.shard).chain(added));
-        let interest = shards
-            .into_iter()
-            .filter(|shard| passes.kind(*shard) != Some(Kind::Rejoin))
-            .map(|shard| ShardInterest {
-                shard,
-                digest: channels.digest(shard),
-            });
-        effects.push(Effect::Beat(GatewayBeat {
+        let beat = |interest| GatewayBeat {
             from: me.clone(),
             cluster: cluster.uuid,
             map_version: cluster.map_version(),
             namespaces: cluster.namespaces_digest(),
             connections: 0,
-            interest: interest.collect(),
-        }));
-        let counted = in_turn.filter(|shard| shard.totals.fanout != Fanout::default());
-        let (counts, details): (Vec<_>, Vec<_>) =
-            counted.map(|shard| shard.report(channels)).unzip();
-        if !counts.is_empty() {
-            effects.push(Effect::Counts(GatewayDeliveries {
-                from: me.clone(),
-                cluster: cluster.uuid,
-                counts,
-                details,
-            }));
+            interest,
+        };
+        effects.push(Effect::Beat(beat(Vec::new())));
+        for (owner, shards) in self.shards_in_turn(now, owners, passes) {
+            for shards in shards.chunks(SHARDS_MAX) {
+                // Shards without channels are included, because an owner may still have interest of
+                // this gateway.
+                let settled = shards
+                    .iter()
+                    .filter(|shard| passes.kind(**shard) != Some(Kind::Rejoin));
+                let digest = |&shard| ShardInterest {
+                    shard,
+                    digest: channels.digest(shard),
+                };
+                let interest = Vec::from_iter(settled.map(digest));
+                if !interest.is_empty() {
+                    effects.push(Effect::Digests(owner.clone(), beat(interest)));
+                }
+                let reports = shards
+                    .iter()
+                    .filter_map(|shard| self.report(*shard, channels));
+                let (counts, details): (Vec<_>, Vec<_>) = reports.unzip();
+                if !counts.is_empty() {
+                    let report = GatewayDeliveries {
+                        from: me.clone(),
+                        cluster: cluster.uuid,
+                        counts,
+                        details,
+                    };
+                    effects.push(Effect::Counts(owner.clone(), report));
+                }
+            }
         }
+        (self.due, self.sent) = (now + BEAT, self.sent + 1);
+    }
+
+    /// The shards that this beat reports, by owner. The first beat has all, and each beat has those
+    /// whose new owners wait for a digest.
+    fn shards_in_turn<'a>(
+        &self,
+        now: Timestamp,
+        owners: &'a Owners,
+        passes: &mut Passes,
+    ) -> BTreeMap<&'a NodeId, Vec<ShardId>> {
+        // By its name, so that the turn of an owner stays when others come and go.
+        let turn_of =
+            |owner: &NodeId| owner.as_str().bytes().map(u64::from).sum::<u64>() % ROTATION;
+        let rejoined = BTreeSet::from_iter(passes.rejoined(now));
+        let mut shards: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for route in owners.iter() {
+            let owner = &route.owner.id;
+            if self.sent == 0
+                || turn_of(owner) == self.sent % ROTATION
+                || rejoined.contains(&route.shard)
+            {
+                shards.entry(owner).or_default().push(route.shard);
+            }
+        }
+        shards
+    }
+
+    /// The deliveries in a shard, if its owner should receive them now.
+    fn report(
+        &mut self,
+        shard: ShardId,
+        channels: &Channels,
+    ) -> Option<(ShardCounts, DeliveryDetails)> {
+        let known = &mut self.deliveries[usize::from(shard.0)];
+        let is_repeated = (self.sent / ROTATION + u64::from(shard.0)).is_multiple_of(REPEAT_AFTER);
+        let is_due = std::mem::take(&mut known.is_changed) || is_repeated;
+        (is_due && known.totals.fanout != Fanout::default()).then(|| known.report(channels))
     }
 
     /// Adds deliveries of a worker. A new fence starts from zero: each owner counts only what it
@@ -133,6 +175,7 @@ impl Beats {
         }
         if fence == known.fence {
             known.totals.add(worker, deliveries);
+            known.is_changed = true;
         }
     }
 
@@ -152,6 +195,7 @@ impl ShardDeliveries {
             shard,
             fence,
             ref totals,
+            ..
         } = *self;
         let following = |key: &ChannelKey| {
             channels

@@ -39,8 +39,10 @@ pub enum Effect {
     },
     /// Announce this gateway to all nodes. The driver fills in the number of connections.
     Beat(GatewayBeat),
-    /// Report the deliveries to all nodes.
-    Counts(GatewayDeliveries),
+    /// Send such a beat, with digests, to the owner of their shards.
+    Digests(NodeId, GatewayBeat),
+    /// Report deliveries to the owner of their shards.
+    Counts(NodeId, GatewayDeliveries),
     /// Send a step to its workers.
     Step {
         /// The channel.

@@ -21,8 +21,8 @@ use super::channels::Channels;
 use super::context::{ChannelAddress, Context};
 use crate::attachment::{Ask, Attachment};
 
-/// For this time after a rejoin, each beat has the digest of the shard. It shows the new owner that
-/// it knows all channels of this gateway.
+/// For this time after a rejoin, the digest of the shard goes with each beat. It shows the new
+/// owner that it knows all channels of this gateway.
 const ANNOUNCED: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug)]

@@ -82,6 +82,7 @@ struct Bench {
     edge: Edge,
     effects: Vec<Effect>,
     beats: Vec<GatewayBeat>,
+    digests: Vec<(NodeId, GatewayBeat)>,
     silences: Vec<(NodeId, bool)>,
 }
 
@@ -91,6 +92,7 @@ impl Bench {
             edge: Edge::new(me(), &map(1, "a", FENCE.0).since(0), Namespaces::default()),
             effects: Vec::new(),
             beats: Vec::new(),
+            digests: Vec::new(),
             silences: Vec::new(),
         }
     }
@@ -102,6 +104,7 @@ impl Bench {
         for effect in effects {
             match effect {
                 Effect::Beat(beat) => self.beats.push(beat),
+                Effect::Digests(owner, beat) => self.digests.push((owner, beat)),
                 Effect::Silence { node, silent } => self.silences.push((node, silent)),
                 effect => self.effects.push(effect),
             }

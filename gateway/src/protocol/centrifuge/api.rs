@@ -1,6 +1,10 @@
 //! The server API: `POST /api/METHOD`, and the older `POST /api`.
 
+mod replies;
+
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Write;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody};
@@ -11,21 +15,23 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use gateway_core::protocol::centrifuge::Refusal;
-use gateway_core::protocol::centrifuge::api::{self, Broadcast, Call, Invalid, Line, Message};
+use gateway_core::protocol::centrifuge::api::{self, Batch, Call, Invalid, Line, Message};
 use proto::app::App;
 use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
+use proto::position::Position;
 use serde::Serialize;
 use serde_json::json;
-use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
+use self::replies::Replies;
 use super::codes::error;
-use super::messages::{Error, StreamPosition};
-use super::{Route, check_format, owners};
+use super::messages::Error;
+use super::{Route, Shell, app_of, check_format, named_app, owners};
 use crate::answers::{self, AnswerRoom, AnswerSink};
 use crate::body::{RequestBody, read_body};
-use crate::context::Context;
+use crate::context::{Context, Slot};
 use crate::core::access::{Caller, Principal};
 use crate::core::work::Party;
 use crate::problem::{Problem, refused};
@@ -34,55 +40,90 @@ use crate::request::parameter;
 
 /// Most bytes of a request. Batches and broadcasts have no other bound.
 const BODY_BYTES_MAX: usize = 16 * 1_024 * 1_024;
-/// Most publications of a broadcast, and their bytes, that are on their way together.
-const SLICE: usize = 512;
-const SLICE_BYTES: usize = 1_024 * 1_024;
 /// The label of publishes, as for Pusher's API.
 const SOURCE: &str = "http";
 
-/// The answer to one channel of a broadcast, or to a command that has failed.
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Said<T> {
-    Result(T),
-    Error(Error),
+/// Room for the answer to a publish.
+const ANSWER_BYTES: usize = 72;
+
+/// The app and the method that a path names.
+#[derive(Clone, Copy)]
+pub(super) struct Target<'a> {
+    key: Option<&'a str>,
+    method: Option<&'a str>,
 }
 
-/// What a command has led to.
-enum Performed {
-    /// The JSON of its result.
-    Json(Bytes),
-    /// It is performed while its result is written.
-    Broadcast(Box<Broadcast>),
+impl<'a> Target<'a> {
+    /// `None`: the path is not of this API, or needs decoding.
+    pub(super) fn of(path: &'a str) -> Option<Self> {
+        let (key, rest) = match path.strip_prefix("/app/") {
+            Some(rest) => rest.split_once('/').map(|(key, rest)| (Some(key), rest))?,
+            None => (None, path.strip_prefix('/')?),
+        };
+        let method = match rest.strip_prefix("api")? {
+            "" => None,
+            rest => Some(rest.strip_prefix('/')?),
+        };
+        let is_plain = |part: &str| !part.is_empty() && !part.contains(['%', '/']);
+        (key.is_none_or(is_plain) && method.is_none_or(is_plain)).then_some(Self { key, method })
+    }
+
+    /// The template of its route.
+    pub(super) fn route(self) -> &'static str {
+        match (self.key, self.method) {
+            (None, None) => "/api",
+            (None, Some(_)) => "/api/{method}",
+            (Some(_), None) => "/app/{key}/api",
+            (Some(_), Some(_)) => "/app/{key}/api/{method}",
+        }
+    }
 }
 
 #[derive(Clone)]
 struct Api {
-    context: Context,
+    shell: Arc<Shell>,
     app: Arc<App>,
 }
 
-pub(super) async fn handle(
-    State(context): State<Context>,
+pub(super) async fn route(
+    State(shell): State<Arc<Shell>>,
     Path(route): Path<Route>,
     request: Request,
 ) -> Response {
-    let (head, mut body) = request.into_parts();
-    let answered = match route.app(&context, &head) {
+    let (head, body) = request.into_parts();
+    let target = Target {
+        key: route.key.as_deref(),
+        method: route.method.as_deref(),
+    };
+    handle(shell, target, &head, body, None).await
+}
+
+/// `slot`: that of a request which has bypassed the router, and so lacks it.
+pub(super) async fn handle(
+    shell: Arc<Shell>,
+    target: Target<'_>,
+    head: &Parts,
+    mut body: Body,
+    slot: Option<&Slot>,
+) -> Response {
+    let context = &shell.context;
+    let answered = match app_of(context, target.key, head) {
         Ok((app, settings)) => {
-            Api {
-                context: context.clone(),
+            let api = Api {
+                shell: Arc::clone(&shell),
                 app,
-            }
-            .answer(route.method.as_deref(), &settings, &head, &mut body)
-            .await
+            };
+            api.answer(target.method, &settings, head, &mut body).await
         }
         Err(problem) => Err(problem),
     };
     answered.unwrap_or_else(|problem| {
-        let app = route.named_app(&context);
+        let (app, mut head) = (named_app(context, target.key), head.clone());
+        if let Some(slot) = slot {
+            head.extensions.insert(slot.clone());
+        }
         context.refuse(
-            operation(route.method.as_deref().unwrap_or("publish")),
+            operation(target.method.unwrap_or("publish")),
             app.as_deref(),
             Some(&head),
             &problem,
@@ -103,10 +144,10 @@ impl Api {
         if head.method != Method::POST {
             return Err(Problem::method_not_allowed("POST"));
         }
-        check_format(&self.context)?;
-        self.context.admit_request(&self.app, Party::Backend)?;
+        check_format(self.context())?;
+        self.context().admit_request(&self.app, Party::Backend)?;
         let reservation = self
-            .context
+            .context()
             .bodies
             .reservation(&self.app.id, Party::Backend);
         let body = read_body(
@@ -124,26 +165,33 @@ impl Api {
         let mode = head.headers.get("x-centrifugo-error-mode");
         let wants_status =
             settings.api_errors_as_status || mode.is_some_and(|mode| mode == "transport");
-        let refusal = match self.perform(method, utf8(&body)?, true).await {
-            Ok(Performed::Json(result)) if !answers::is_large(result.len()) => {
-                return Ok(answers::json([br#"{"result":"#, &*result, b"}"].concat()));
-            }
-            Ok(performed) => {
-                return Ok(Box::pin(AnswerSink::respond(async move |mut sink| {
-                    self.write_result("{\"result\":", performed, &mut sink)
-                        .await;
+        let performed = match self.parse(method, utf8(&body)?).await {
+            Ok(Call::Broadcast(broadcast)) => {
+                return Ok(Box::pin(AnswerSink::respond(async move |sink| {
+                    let mut replies = Replies::new(&self, sink, false);
+                    replies.push("{");
+                    replies.broadcast("result", &broadcast).await;
+                    replies.push("}");
                     drop(body);
-                    sink
+                    replies.end().await
                 }))
                 .await);
             }
+            Ok(Call::Publish(message)) => self.publish(message).await.map_err(Invalid::from),
+            Ok(call) => Box::pin(self.respond(method, call))
+                .await
+                .map_err(Invalid::from),
+            Err(invalid) => Err(invalid),
+        };
+        let refusal = match performed {
+            Ok(response) => return Ok(response),
             Err(Invalid::Method) => return Err(Problem::unknown_route(head.uri.path())),
             Err(Invalid::Json(why)) => return Err(bad(why)),
             Err(refusal) => self.error(method, refusal),
         };
         Ok(match wants_status {
             true => (status(&refusal), answers::json(text(&refusal))).into_response(),
-            false => answers::json(text(&Said::<()>::Error(refusal))),
+            false => answers::json(format!(r#"{{"error":{}}}"#, text(&refusal))),
         })
     }
 
@@ -154,11 +202,10 @@ impl Api {
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("apikey"));
         let shown = header("x-api-key")
             .or(in_scheme.map(|(_, key)| key.trim()))
-            .map(str::to_owned)
-            .or_else(|| parameter(&head.uri, "api_key"));
+            .map(Cow::Borrowed)
+            .or_else(|| parameter(&head.uri, "api_key").map(Cow::Owned));
         let (reason, code, message) = match (shown, &settings.api_key) {
-            // Digests, so that the time of the comparison says nothing about the key.
-            (Some(shown), Some(key)) if Sha256::digest(&shown) == Sha256::digest(key.expose()) => {
+            (Some(shown), Some(key)) if is_key(&shown, key.expose()) => {
                 return Ok(());
             }
             (_, None) => (
@@ -177,27 +224,29 @@ impl Api {
                 "this is not the api_key of the app",
             ),
         };
-        self.context.metrics.count_auth_failure(reason);
+        self.context().metrics.count_auth_failure(reason);
         Err(Problem::new(code, message))
     }
 
-    /// Performs the commands in order, also after an error.
+    /// Performs all commands, also after an error.
     async fn batch(self, body: RequestBody) -> Result<Response, Problem> {
         let bytes = body.text().len();
         let read = move || {
-            api::batch(utf8(&body)?)
-                .map(|list| (list, body.into_reservation()))
+            Batch::parse(utf8(&body)?)
+                .map(|batch| (batch, body.into_reservation()))
                 .map_err(|why| bad(error::BAD_REQUEST.because(why).message))
         };
-        let (list, reservation) = answers::compute(bytes, read).await?;
-        Ok(AnswerSink::respond(async move |mut sink| {
-            sink.push(r#"{"replies":["#);
-            for (at, (method, request)) in api::commands(&list).enumerate() {
-                sink.push(if at == 0 { "" } else { "," });
-                self.write_command(&method, request, ["{", &method], &mut sink)
-                    .await;
+        let (batch, reservation) = answers::compute(bytes, read).await?;
+        Ok(AnswerSink::respond(async move |sink| {
+            let mut replies = Replies::new(&self, sink, batch.is_parallel);
+            replies.push(r#"{"replies":["#);
+            for (at, (method, request)) in batch.commands().enumerate() {
+                replies.push(if at == 0 { "{" } else { ",{" });
+                replies.command(&method, request, true).await;
+                replies.push("}");
             }
-            sink.push("]}");
+            replies.push("]}");
+            let sink = replies.end().await;
             drop(reservation);
             sink
         })
@@ -219,50 +268,22 @@ impl Api {
         let body = answers::compute(bytes, check).await?;
         Ok(AnswerSink::respond(async move |mut sink| {
             sink.remove_line_breaks();
+            let mut replies = Replies::new(&self, sink, false);
             for (at, Line { id, method, params }) in api::lines(utf8(&body).unwrap_or_default())
                 .flatten()
                 .enumerate()
             {
-                sink.push(if at == 0 { "" } else { "\n" });
-                let head = id.map_or("{".into(), |id| format!(r#"{{"id":{id},"#));
+                replies.push(if at == 0 { "{" } else { "\n{" });
+                if let Some(id) = id {
+                    replies.push(&format!(r#""id":{id},"#));
+                }
                 let request = params.as_ref().map_or("{}", |params| params.get());
-                self.write_command(&method, request, [&head, "result"], &mut sink)
-                    .await;
+                replies.command(&method, request, false).await;
+                replies.push("}");
             }
-            sink
+            replies.end().await
         })
         .await)
-    }
-
-    /// Performs a command of several. Its answer begins with `head`, and its result has this name.
-    async fn write_command(
-        &self,
-        method: &str,
-        request: &str,
-        [head, name]: [&str; 2],
-        sink: &mut AnswerSink,
-    ) {
-        match self.perform(method, request, sink.has_reader()).await {
-            Ok(performed) => {
-                self.write_result(&format!("{head}\"{name}\":"), performed, sink)
-                    .await
-            }
-            Err(invalid) => {
-                sink.write(
-                    format!("{head}\"error\":{}}}", text(&self.error(method, invalid))).into(),
-                )
-                .await
-            }
-        }
-    }
-
-    async fn write_result(&self, head: &str, performed: Performed, sink: &mut AnswerSink) {
-        sink.push(head);
-        match performed {
-            Performed::Json(result) => sink.write(result).await,
-            Performed::Broadcast(broadcast) => self.broadcast(&broadcast, sink).await,
-        }
-        sink.push("}");
     }
 
     /// Records a refusal, and returns the error for the backend.
@@ -272,7 +293,7 @@ impl Api {
             Invalid::Json(why) => error::BAD_REQUEST.because(why).into(),
             Invalid::Refused(refusal) => refusal,
         };
-        self.context.record_refusal(
+        self.context().record_refusal(
             Some(&self.app),
             None,
             refusal.describe(operation(method), None),
@@ -281,30 +302,45 @@ impl Api {
     }
 
     fn caller(&self) -> Caller<'_> {
-        self.context.caller(&self.app, Principal::ApiKey)
+        self.context().caller(&self.app, Principal::ApiKey)
     }
 
-    /// Without a reader of the response, nothing is read from owners.
-    async fn perform(
-        &self,
-        method: &str,
-        request: &str,
-        has_reader: bool,
-    ) -> Result<Performed, Invalid> {
-        let call = if answers::is_large(request.len()) {
-            let (api, method, request) = (self.clone(), method.to_owned(), request.to_owned());
-            answers::compute(request.len(), move || {
-                api::call(&method, &request, api.caller())
-            })
-            .await?
-        } else {
-            api::call(method, request, self.caller())?
-        };
-        let Self { context, app } = self;
+    fn context(&self) -> &Context {
+        &self.shell.context
+    }
+
+    async fn parse(&self, method: &str, request: &str) -> Result<Call, Invalid> {
+        if !answers::is_large(request.len()) {
+            return api::call(method, request, self.caller());
+        }
+        let (api, method, request) = (self.clone(), method.to_owned(), request.to_owned());
+        answers::compute(request.len(), move || {
+            api::call(&method, &request, api.caller())
+        })
+        .await
+    }
+
+    /// The response to a request with one call that publishes nothing.
+    async fn respond(&self, method: &str, call: Call) -> Result<Response, Refusal> {
+        let result = self.perform(method, call, true).await?;
+        if !answers::is_large(result.len()) {
+            return Ok(answers::json([br#"{"result":"#, &*result, b"}"].concat()));
+        }
+        Ok(AnswerSink::respond(async move |mut sink| {
+            sink.push(r#"{"result":"#);
+            sink.write(result).await;
+            sink.push("}");
+            sink
+        })
+        .await)
+    }
+
+    /// Returns the JSON of the result of a call that publishes nothing. Without a reader of the
+    /// response, nothing is read from owners.
+    async fn perform(&self, method: &str, call: Call, has_reader: bool) -> Result<Bytes, Refusal> {
+        let (context, app) = (self.context(), &self.app);
         let json = match call {
-            Call::Broadcast(broadcast) => return Ok(Performed::Broadcast(broadcast.into())),
-            Call::Publish(message) => text(&self.publish(vec![message]).await.remove(0)?).into(),
-            Call::Order(order) => owners::publish(context, Party::Backend, vec![order])
+            Call::Order(order) => owners::publish(context, Party::Backend, [order])
                 .await
                 .remove(0)
                 .map(|_| "{}".into())?,
@@ -317,11 +353,11 @@ impl Api {
             call => Box::pin(self.read(call)).await?,
         };
         context.accept(operation(method), app);
-        Ok(Performed::Json(json))
+        Ok(json)
     }
 
     async fn read(&self, call: Call) -> Result<Bytes, Refusal> {
-        let Self { context, app } = self;
+        let (context, app) = (self.context(), &self.app);
         let mut room = AnswerRoom::new(&context.answers, &app.id, Party::Backend);
         Ok(match call {
             Call::Presence(authorization) => {
@@ -352,78 +388,56 @@ impl Api {
         })
     }
 
-    /// Publishes for the backend. A position is only shown for a publication in a history.
-    async fn publish(&self, all: Vec<Message>) -> Vec<Result<StreamPosition, Refusal>> {
-        let Self { context, app } = self;
-        if let Err(problem) = check_rate(context, app, Party::Backend, all.len()) {
-            return vec![Err(problem.code.into()); all.len()];
-        }
-        let is_kept = |message: &Message| {
-            context
-                .config
-                .namespaces
-                .rules(message.authorization.key())
-                .history
-                .publications
-                > 0
-                && !message.content.keeping().is_transient
-        };
-        let are_kept: Vec<_> = all.iter().map(is_kept).collect();
-        let results = owners::publish(context, Party::Backend, all).await;
-        context
-            .metrics
-            .requests
-            .count_publish(SOURCE, results.iter().all(Result::is_ok));
-        let shown = results.into_iter().zip(are_kept).map(|(result, is_kept)| {
-            let shown = result.map(|position| StreamPosition {
-                offset: position.offset.0,
-                epoch: position.epoch.to_string(),
-            })?;
-            Ok(if is_kept {
-                shown
-            } else {
-                StreamPosition::default()
-            })
-        });
-        shown.collect()
+    /// The response to a request with one publish.
+    async fn publish(&self, message: Message) -> Result<Response, Refusal> {
+        self.check_rate(1)?;
+        let is_kept = self.is_kept(&message);
+        let result = owners::publish(self.context(), Party::Backend, [message])
+            .await
+            .remove(0);
+        self.count_publish(result.is_ok());
+        let mut answer = String::with_capacity(ANSWER_BYTES);
+        answer.push('{');
+        self.write_position(&mut answer, "result", Some(result?).filter(|_| is_kept));
+        answer.push('}');
+        Ok(answers::json(answer))
     }
 
-    async fn broadcast(&self, broadcast: &Broadcast, sink: &mut AnswerSink) {
-        let slice = (SLICE_BYTES / broadcast.content.bytes().max(1)).clamp(1, SLICE);
-        let (mut messages, mut separator) = (broadcast.messages(self.caller()).peekable(), "");
-        sink.push(r#"{"responses":["#);
-        while messages.peek().is_some() {
-            let (mut valid, mut refusals) = (Vec::new(), Vec::new());
-            for message in messages.by_ref().take(slice) {
-                refusals.push(message.map(|message| valid.push(message)).err());
-            }
-            let mut results = if valid.is_empty() {
-                Vec::new()
-            } else {
-                self.publish(valid).await
-            }
-            .into_iter();
-            for result in refusals
-                .into_iter()
-                .filter_map(|refusal| refusal.map(Err).or_else(|| results.next()))
-            {
-                let said = match result {
-                    Ok(position) => {
-                        self.context.accept(Operation::Publish, &self.app);
-                        Said::Result(position)
-                    }
-                    Err(refusal) => Said::Error(self.error("broadcast", refusal.into())),
-                };
-                sink.push(std::mem::replace(&mut separator, ","));
-                sink.write(text(&said).into()).await;
-            }
-        }
-        sink.push("]}");
+    fn check_rate(&self, publications: usize) -> Result<(), Refusal> {
+        let checked = check_rate(self.context(), &self.app, Party::Backend, publications);
+        checked.map_err(|problem| problem.code.into())
+    }
+
+    /// Whether a history keeps the message. Only then is its position shown.
+    fn is_kept(&self, message: &Message) -> bool {
+        let rules = self
+            .context()
+            .config
+            .namespaces
+            .rules(message.authorization.key());
+        rules.history.publications > 0 && !message.content.keeping().is_transient
+    }
+
+    fn count_publish(&self, is_ok: bool) {
+        self.context().metrics.requests.count_publish(SOURCE, is_ok);
+    }
+
+    /// Counts an accepted publication, and writes its result as a member with this name.
+    fn write_position(&self, answer: &mut String, name: &str, position: Option<Position>) {
+        self.context().accept(Operation::Publish, &self.app);
+        // Writing to a string cannot fail.
+        let _ = match position {
+            Some(Position { epoch, offset }) => write!(
+                answer,
+                r#""{name}":{{"offset":{offset},"epoch":"{epoch}"}}"#
+            ),
+            None => write!(answer, r#""{name}":{{}}"#),
+        };
     }
 
     /// Only this gateway. No gateway asks the others; `dunlin status` shows the cluster.
     fn info(&self) -> serde_json::Value {
-        let context = &self.context;
+        let context = self.context();
         let (id, subscriptions) = (&context.config.gateway.id, &context.metrics.subscriptions);
         json!({ "nodes": [{
             "uid": id,
@@ -435,6 +449,17 @@ impl Api {
             "uptime": context.started.elapsed().as_secs(),
         }] })
     }
+}
+
+/// The time of the comparison depends only on the length of `shown`, and so says nothing about the key.
+fn is_key(shown: &str, key: &str) -> bool {
+    let pairs = shown.bytes().zip(key.bytes().cycle());
+    let is_as_long = shown.len().ct_eq(&key.len());
+    pairs
+        .fold(is_as_long, |is_equal, (one, other)| {
+            is_equal & one.ct_eq(&other)
+        })
+        .into()
 }
 
 fn operation(method: &str) -> Operation {
@@ -465,4 +490,37 @@ fn utf8(body: &RequestBody) -> Result<&str, Problem> {
 
 fn text(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("texts and numbers always encode into memory")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_whole_key_is_accepted() {
+        assert!(is_key("abc", "abc"));
+        for shown in ["", "ab", "abcabc", "abd", "xbc"] {
+            assert!(!is_key(shown, "abc"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn only_plain_paths_of_the_api_bypass_the_router() {
+        let of = |path| Target::of(path).map(|target| (target.key, target.method));
+        assert_eq!(of("/api"), Some((None, None)));
+        assert_eq!(of("/api/publish"), Some((None, Some("publish"))));
+        assert_eq!(of("/app/k/api/batch"), Some((Some("k"), Some("batch"))));
+        for path in [
+            "/api/",
+            "/apix",
+            "/api/a/b",
+            "/api/%70",
+            "/app//api",
+            "/app/%6b/api",
+            "/app/api",
+            "/apps/k/api",
+        ] {
+            assert_eq!(of(path), None, "{path}");
+        }
+    }
 }

@@ -20,7 +20,7 @@ use proto::outcome::Operation;
 use proto::time::Timestamp;
 
 use super::messages::EmulationRequest;
-use super::{Form, Opening, Route, Shell, check_format, owners, session};
+use super::{Form, Opening, Route, Shell, app_of, check_format, named_app, owners, session};
 use crate::admission::Denial;
 use crate::body::read_body;
 use crate::connect::{Attempt, RefusalCause, event_source, websocket};
@@ -68,12 +68,12 @@ pub(super) async fn connect(
         || is_named("cf_protocol")
         || has_octets(&head);
     let form = Form::of(route.transport.as_deref().unwrap_or_default(), is_protobuf);
-    let (form, app, settings) = match (form, route.app(&context, &head)) {
+    let (form, app, settings) = match (form, app_of(&context, route.key.as_deref(), &head)) {
         (Some(form), Ok((app, settings))) => (form, app, settings),
         (_, Err(problem)) if route.key.is_some() => {
             context.refuse(
                 Operation::Connect,
-                route.named_app(&context).as_deref(),
+                named_app(&context, route.key.as_deref()).as_deref(),
                 Some(&head),
                 &problem,
             );
@@ -247,7 +247,7 @@ pub(super) async fn emulate(
 ) -> Response {
     let context = &shell.context;
     let (head, body) = request.into_parts();
-    let app = match route.app(context, &head) {
+    let app = match app_of(context, route.key.as_deref(), &head) {
         Ok((app, _)) => app,
         Err(problem) => return refused(problem, !body.is_end_stream()),
     };

@@ -46,9 +46,9 @@ impl From<NoRoom> for Refusal {
 pub(super) async fn publish(
     context: &Context,
     party: Party,
-    all: Vec<Message>,
+    all: impl IntoIterator<Item = Message>,
 ) -> Vec<Result<Position, Refusal>> {
-    let (accepted_at, count) = (UnixTime::now(), all.len());
+    let accepted_at = UnixTime::now();
     let order = |Message {
                      authorization,
                      content,
@@ -59,11 +59,9 @@ pub(super) async fn publish(
             .map(|own| own.in_channel(authorization.key(), Digest(0))),
         ..authorization.order(content, accepted_at)
     };
-    match context
-        .mesh
-        .publish_all(party, all.into_iter().map(order).collect())
-        .await
-    {
+    let orders = Vec::from_iter(all.into_iter().map(order));
+    let count = orders.len();
+    match context.mesh.publish_all(party, orders).await {
         Ok(results) => results
             .into_iter()
             .map(|result| Ok(result?.position))

@@ -73,6 +73,8 @@ pub struct Ingress {
     pub neighbours: Neighbours,
     /// The live gateways, as the workers know them.
     live_gateways: Arc<LiveGateways>,
+    /// The inputs of each worker from the present message.
+    mail: Vec<Vec<shards::Input>>,
 }
 
 impl Ingress {
@@ -82,6 +84,7 @@ impl Ingress {
             neighbours: Neighbours::new(me, namespaces.digest()),
             gateways: Gateways::default(),
             live_gateways: Arc::default(),
+            mail: (0..workers).map(|_| Vec::new()).collect(),
             namespaces,
             workers,
             limit: PayloadLimit::default(),
@@ -133,7 +136,7 @@ impl Ingress {
         if !self.admit(now, &from, state, effects) {
             return;
         }
-        let (mut mail, mut answers) = (self.empty_mail(), Vec::new());
+        let (mut mail, mut answers) = (std::mem::take(&mut self.mail), Vec::new());
         for request in requests {
             let from = from.clone();
             if let Route::Shard(shard) = route(&map.sharding, &request) {
@@ -172,7 +175,7 @@ impl Ingress {
                 _ => {}
             }
         }
-        send_mail(mail, effects);
+        self.send_mail(mail, effects);
         effects.extend((!answers.is_empty()).then_some(Effect::Egress(answers)));
     }
 
@@ -194,12 +197,12 @@ impl Ingress {
         if !self.admit(now, &beat.from, state, effects) {
             return;
         }
-        let mut mail = self.empty_mail();
+        let mut mail = std::mem::take(&mut self.mail);
         for interest in beat.interest {
             let from = beat.from.clone();
             mail[self.worker_of(interest.shard)].push(shards::Input::Beat { from, interest });
         }
-        send_mail(mail, effects);
+        self.send_mail(mail, effects);
     }
 
     fn deliveries(&self, map: &ShardMap, report: GatewayDeliveries, effects: &mut Vec<Effect>) {
@@ -290,19 +293,18 @@ impl Ingress {
         }
     }
 
-    fn empty_mail(&self) -> Vec<Vec<shards::Input>> {
-        (0..self.workers).map(|_| Vec::new()).collect()
+    /// Sends the inputs of each worker, and keeps the list for the next message.
+    fn send_mail(&mut self, mut mail: Vec<Vec<shards::Input>>, effects: &mut Vec<Effect>) {
+        let filled = mail
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, inputs)| !inputs.is_empty());
+        effects
+            .extend(filled.map(|(worker, inputs)| Effect::Worker(worker, std::mem::take(inputs))));
+        self.mail = mail;
     }
 
     fn send_to_all(&self, input: impl Fn() -> shards::Input, effects: &mut Vec<Effect>) {
         effects.extend((0..self.workers).map(|worker| Effect::Worker(worker, vec![input()])));
     }
-}
-
-fn send_mail(mail: Vec<Vec<shards::Input>>, effects: &mut Vec<Effect>) {
-    let mail = mail
-        .into_iter()
-        .enumerate()
-        .filter(|(_, inputs)| !inputs.is_empty());
-    effects.extend(mail.map(|(worker, inputs)| Effect::Worker(worker, inputs)));
 }

@@ -78,6 +78,16 @@ pub struct Echo {
     pub refused_apps: Refused,
 }
 
+impl Echo {
+    /// Like [`wire::decode`], but copies no text.
+    ///
+    /// # Errors
+    /// What is wrong with the bytes, for the log.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        rmp_serde::from_slice(wire::body(bytes)?).map_err(wire::invalid)
+    }
+}
+
 /// What a standby has of one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirmation {

@@ -77,7 +77,8 @@ pub struct Replicas {
     me: NodeRef,
     namespaces: Arc<Namespaces>,
     agreed: Arc<Agreed>,
-    replicas: BTreeMap<ShardId, Replica>,
+    /// In boxes, so that a search of the tree touches little memory.
+    replicas: BTreeMap<ShardId, Box<Replica>>,
     /// Shards that this node owns and does not serve yet.
     coming: BTreeMap<ShardId, PendingTakeover>,
     /// Shards that this node has taken over, or is about to, with their fences.
@@ -196,7 +197,7 @@ impl Replicas {
             let mut replica = Replica::new(self.me.clone(), fence, 0, shard);
             // An earlier incarnation of this node may have sent an echo until just now.
             replica.waits_until = waits.then(|| may_serve_from(now));
-            self.replicas.insert(id, replica);
+            self.replicas.insert(id, Box::new(replica));
         }
     }
 
@@ -217,7 +218,7 @@ impl Replicas {
         let kept = self
             .replicas
             .extract_if(.., |id, _| keeps_all || coming.contains_key(id));
-        let checkpoint = |(id, replica): (ShardId, Replica)| ShardCheckpoint {
+        let checkpoint = |(id, replica): (ShardId, Box<Replica>)| ShardCheckpoint {
             shard: id,
             fence: coming.get(&id).map_or(replica.fence, |coming| coming.fence),
             waits: true,
@@ -252,7 +253,11 @@ impl Replicas {
                 let is_over = |replica: &Replica| {
                     (replica.fence < fence || replica.owner == self.me) && !stays
                 };
-                if self.replicas.get(&id).is_some_and(is_over) {
+                if self
+                    .replicas
+                    .get(&id)
+                    .is_some_and(|replica| is_over(replica))
+                {
                     self.drop_replica(id);
                 }
             } else if !replicas.promoted {
@@ -378,13 +383,14 @@ impl Replicas {
             lost: Vec::new(),
             refused_apps: self.refused_apps.clone(),
         };
-        let shards: Vec<ShardId> = batch.parts.iter().map(|part| part.shard).collect();
+        let shards = batch.parts.iter().map(|part| part.shard);
+        let coming = Vec::from_iter(shards.filter(|shard| self.coming.contains_key(shard)));
         for part in batch.parts {
             self.part(now, &batch.from, part, &mut echo);
         }
         self.owners.entry(batch.from).or_default().echoed = Some(now);
         effects.push(Effect::Echo(echo));
-        for shard in shards {
+        for shard in coming {
             self.begin_one(now, shard, effects);
         }
     }
@@ -462,7 +468,11 @@ impl Replicas {
         } = part;
         if matches!(records.first().map(Arc::as_ref), Some(Record::Dismiss)) {
             let is_meant = |known: &Replica| (known.fence, known.fill) == (fence, fill);
-            if self.replicas.get(&shard).is_some_and(is_meant) {
+            if self
+                .replicas
+                .get(&shard)
+                .is_some_and(|known| is_meant(known))
+            {
                 self.drop_replica(shard);
             }
             return;
@@ -499,7 +509,7 @@ impl Replicas {
                     let shard_state = Shard::new(tenure(), Arc::clone(&self.namespaces));
                     let mut replica = Replica::new(from.clone(), fence, fill, shard_state);
                     (replica.is_on_disk, replica.is_filling) = (self.unwritten.is_some(), true);
-                    self.replicas.insert(shard, replica);
+                    self.replicas.insert(shard, Box::new(replica));
                 }
                 (Some(Record::Attach(held)), Some(known)) if known.holds(held) => {
                     known.owner = from.clone();

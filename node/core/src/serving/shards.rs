@@ -162,7 +162,8 @@ pub struct Shards {
     leases: Arc<Leases>,
     live_gateways: Arc<LiveGateways>,
     member_reports: MemberReports,
-    served: BTreeMap<ShardId, Shard>,
+    /// In boxes, so that a search of the tree touches little memory.
+    served: BTreeMap<ShardId, Box<Shard>>,
     unsettled: leases::UnsettledShards,
     /// The shards that have work left, each once, the next one first.
     unfinished: IndexSet<ShardId>,
@@ -305,7 +306,7 @@ impl Shards {
                     self.one(now, shard, shard::Input::Settle(settlement), effects);
                 }
             }
-            Input::Feed(fed) if self.served.get(&fed.shard).is_some_and(has_room) => {
+            Input::Feed(fed) if self.shard(fed.shard).is_some_and(has_room) => {
                 self.one(now, fed.shard, shard::Input::Feed(fed), effects);
             }
             Input::Feed(fed) => effects.push(Effect::Worker(ToWorker::Dropped(fed))),
@@ -353,12 +354,16 @@ impl Shards {
 
     /// The shards that this node serves.
     pub fn served(&self) -> impl Iterator<Item = (ShardId, &Shard)> {
-        self.served.iter().map(|(id, shard)| (*id, shard))
+        self.served.iter().map(|(id, shard)| (*id, &**shard))
     }
 
     /// The fence under which a shard is served. `None`: it is not served here.
     pub fn fence(&self, shard: ShardId) -> Option<Fence> {
-        self.served.get(&shard).map(Shard::fence)
+        self.shard(shard).map(Shard::fence)
+    }
+
+    fn shard(&self, id: ShardId) -> Option<&Shard> {
+        self.served.get(&id).map(|shard| &**shard)
     }
 
     /// Applies an input to all shards, and passes their decisions through their gates.

@@ -38,6 +38,8 @@ pub(super) struct Appended {
     pub(super) is_unreplicated: bool,
     /// Whether no gateway can ask for its repair.
     pub(super) is_unfollowed: bool,
+    /// Whether its channel has a timer already.
+    has_timer: bool,
 }
 
 impl<'a> Appender<'a> {
@@ -67,7 +69,9 @@ impl<'a> Appender<'a> {
             self.branch_if_closed(&key)?;
         }
         let appended = self.append_in_epoch(key, make)?;
-        self.channels.schedule(self.now, &appended.key);
+        if !appended.has_timer {
+            self.channels.schedule(self.now, &appended.key);
+        }
         Ok(appended)
     }
 
@@ -87,7 +91,7 @@ impl<'a> Appender<'a> {
         let publication = open.append(now, self.replication.clock(now), is_unfollowed, make);
 
         let (position, to) = (open.channel.position(), open.channel.interest.recipients());
-        let is_unreplicated = open.channel.is_unreplicated;
+        let (is_unreplicated, has_timer) = (open.channel.is_unreplicated, open.channel.has_timer);
         let is_wide = to.are_many(self.census.sharing);
         if is_wide {
             self.work.shared_copy(publication.data().len());
@@ -110,6 +114,7 @@ impl<'a> Appender<'a> {
             publication,
             is_unreplicated,
             is_unfollowed,
+            has_timer,
         })
     }
 

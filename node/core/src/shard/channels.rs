@@ -189,12 +189,16 @@ impl Channels {
         tenure: &Tenure,
         replication: &mut Replication,
     ) -> Result<OpenChannel<'a>, Refusal> {
-        if !self.by_key.contains_key(key) {
-            self.create(key, tenure, replication)?;
-        }
+        let index = match self.by_key.get_index_of(key) {
+            Some(index) => index,
+            None => {
+                self.create(key, tenure, replication)?;
+                self.by_key.len() - 1
+            }
+        };
         Ok(OpenChannel {
             key,
-            channel: self.by_key.get_mut(key).expect("it was just put there"),
+            channel: &mut self.by_key[index],
             namespaces: &self.namespaces,
             caches: &mut self.caches,
             repair: &mut self.repair,

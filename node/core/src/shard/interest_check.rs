@@ -8,8 +8,8 @@
 //!     └── the owner knows what the last beat said ─────────────────────┘   └────┘ ask again
 //! ```
 //!
-//! Beats and joins use different subjects, so a beat may overtake joins that were
-//! sent before it. One differing beat therefore proves nothing. When the joins
+//! A beat may overtake joins that it counts, because they wait in a window or are
+//! repeated. One differing beat therefore proves nothing. When the joins
 //! arrive, there is a moment at which the owner knows exactly what the beat reported,
 //! and that clears the doubt however busy the shard is. A real difference never
 //! passes through such a moment.

@@ -38,6 +38,7 @@ pub struct Changes {
     /// The number of the first record.
     pub first: u64,
     /// The records.
+    #[serde(deserialize_with = "proto::shared::values")]
     pub records: Vec<Arc<Record>>,
 }
 
@@ -210,6 +211,7 @@ pub struct PublishRecord {
     /// Its epoch.
     pub epoch: Epoch,
     /// The publication.
+    #[serde(deserialize_with = "proto::shared::value")]
     pub publication: Arc<Publication>,
     /// The idempotency key.
     pub idempotency: Option<Idempotency>,

@@ -2,6 +2,7 @@
 //! the subscription, and subscribes again after the server has refused permission, or
 //! after a switch to another server.
 
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 
 use async_nats::{Client, SubscribeError, Subscriber};
@@ -53,12 +54,14 @@ pub(super) async fn run(
             },
             () = feed.gone() => return,
         };
+        // Outside the loop, because each takes a lock when it begins to wait.
+        let (mut again, mut gone) = (pin!(source.again.notified()), pin!(feed.gone()));
         loop {
             let message = tokio::select! {
                 biased;
                 message = subscriber.next() => message,
-                () = source.again.notified() => break,
-                () = feed.gone() => return,
+                () = &mut again => break,
+                () = &mut gone => return,
             };
             let Some(message) = message else { return };
             if feed.feed(message.payload, &counters.dropped) == FeedOutcome::Gone {

@@ -252,10 +252,13 @@ pub(super) fn bodies(bytes: &[u8]) {
         .take_while(Result::is_ok)
         .for_each(drop);
     let (body, app) = (String::from_utf8_lossy(bytes), app());
-    let (namespaces, batch) = (Default::default(), api::batch(&body).unwrap_or_default());
+    let (namespaces, batch) = (
+        Default::default(),
+        api::Batch::parse(&body).unwrap_or_default(),
+    );
     let caller = Caller::new(&app, &namespaces, Principal::ApiKey);
     let calls = METHODS.split(' ').map(|method| (method.to_owned(), &*body));
-    for (method, body) in calls.chain(api::commands(&batch)) {
+    for (method, body) in calls.chain(batch.commands()) {
         let message = match api::call(&method, body, caller) {
             Ok(Call::Publish(message) | Call::Order(message)) => Some(message),
             Ok(Call::Broadcast(broadcast)) => broadcast.messages(caller).flatten().last(),

@@ -42,7 +42,8 @@ impl Bench {
         let mut all = Vec::new();
         for at in (from..from + 4_000).step_by(20) {
             for effect in self.tell(at, Input::Tick) {
-                if let Effect::Counts(counts) = effect {
+                if let Effect::Counts(owner, counts) = effect {
+                    assert_eq!(owner.as_str(), "a");
                     assert_eq!((&counts.from, counts.cluster), (&me(), ClusterUuid(1)));
                     all.push(counts.clone());
                 }
@@ -53,7 +54,7 @@ impl Bench {
 }
 
 #[test]
-fn deliveries_are_reported_once_in_eight_beats_until_the_owner_changes() {
+fn deliveries_are_reported_after_a_change_and_then_once_a_minute() {
     let mut bench = Bench::new();
     assert_eq!(bench.counted(0), []);
     let (shard, other) = (ShardId(7), ShardId(900));
@@ -70,14 +71,14 @@ fn deliveries_are_reported_once_in_eight_beats_until_the_owner_changes() {
     first.sort_by_key(|counts| counts.shard);
     assert_eq!(first, told);
     // The counts are sent repeatedly, because a message can be lost.
-    assert_eq!(bench.counted(8_000).len(), 2);
+    let mut repeated = Vec::from_iter((2..18).flat_map(|round| bench.counted(round * 4_000)));
+    repeated.sort_by_key(|counts| counts.shard);
+    assert_eq!(repeated, told);
     bench.spread(shard, LATER, 4);
     // One count is too late, and the other is for a shard that does not exist.
     bench.spread(shard, FENCE, 9);
     bench.spread(ShardId(u16::MAX), FENCE, 9);
-    let last = bench.counted(12_000);
-    assert!(last.contains(&counts(shard, LATER, 4)), "{last:?}");
-    assert_eq!(last.len(), 2);
+    assert_eq!(bench.counted(72_000), [counts(shard, LATER, 4)]);
 }
 
 #[test]
@@ -90,7 +91,7 @@ fn a_new_incarnation_counts_deliveries_from_zero() {
     let all = (0..4_000).step_by(20).flat_map(|at| {
         let effects = bench.tell(at, Input::Tick);
         let counts = effects.iter().filter_map(|effect| match effect {
-            Effect::Counts(counts) => Some(counts.clone()),
+            Effect::Counts(_, counts) => Some(counts.clone()),
             _ => None,
         });
         counts.collect::<Vec<_>>()

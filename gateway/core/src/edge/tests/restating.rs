@@ -62,35 +62,45 @@ fn end(shard: ShardId, since: u64) -> RestateEnd {
 }
 
 #[test]
-fn eight_beats_tell_of_every_shard_once() {
+fn each_owner_gets_the_digests_of_its_own_shards_once_in_eight_beats() {
+    let mut map = map(1, "a", FENCE.0);
+    map.nodes.extend([node("b"), node("c")]);
+    for (shard, row) in map.rows.iter_mut().enumerate() {
+        row.owner = shard as u16 % 3;
+    }
     let mut bench = Bench::new();
+    bench.edge = Edge::new(me(), &map.since(0), Namespaces::default());
     bench.follow(0, "c");
-    for at in (0..4_500).step_by(20) {
-        bench.tell(at, Input::Tick);
+    let mut followed = InterestDigest::default();
+    followed.insert(&key("c"));
+    for (times, beats) in [(0..500, 1), (500..4_500, 8), (4_500..8_500, 8)] {
+        for at in times.step_by(20) {
+            bench.tell(at, Input::Tick);
+        }
+        let common = std::mem::take(&mut bench.beats);
+        assert_eq!(common.len(), beats, "one each 500 ms");
+        assert!(common.iter().all(|beat| beat.interest.is_empty()));
+        let mut shards = Vec::new();
+        for (owner, beat) in std::mem::take(&mut bench.digests) {
+            assert_eq!(
+                (&beat.from, beat.cluster, beat.map_version),
+                (&me(), ClusterUuid(1), 1)
+            );
+            assert!(beat.interest.len() <= 128);
+            for ShardInterest { shard, digest } in beat.interest {
+                assert_eq!(map.owner(shard).unwrap().0.id, owner);
+                let expected = (shard == bench.shard()).then_some(followed);
+                assert_eq!(digest, expected.unwrap_or_default());
+                shards.push(shard.0);
+            }
+        }
+        shards.sort_unstable();
+        assert_eq!(
+            shards,
+            Vec::from_iter(0..1_024),
+            "those without channels as well"
+        );
     }
-    assert_eq!(
-        bench.beats.remove(0).interest.len(),
-        1_024,
-        "the first has all"
-    );
-    assert_eq!(bench.beats.len(), 8, "one each 500 ms");
-    let mut interest: Vec<ShardInterest> = Vec::new();
-    for beat in &bench.beats {
-        assert_eq!((&beat.from, beat.cluster), (&me(), ClusterUuid(1)));
-        assert_eq!(beat.map_version, 1);
-        assert_eq!(beat.interest.len(), 128);
-        interest.extend(&beat.interest);
-    }
-    let shards: BTreeSet<ShardId> = interest.iter().map(|entry| entry.shard).collect();
-    assert_eq!(shards.len(), 1_024, "those without channels as well");
-    let mut digest = InterestDigest::default();
-    digest.insert(&key("c"));
-    let followed: Vec<_> = interest
-        .into_iter()
-        .filter(|entry| entry.digest != InterestDigest::default())
-        .collect();
-    let shard = bench.shard();
-    assert_eq!(followed, [ShardInterest { shard, digest }]);
 }
 
 #[test]

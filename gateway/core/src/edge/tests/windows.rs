@@ -60,13 +60,15 @@ fn a_new_owner_gets_each_channel_once_and_the_digest_afterwards() {
         [],
         "the digests differ during a rejoin"
     );
+    bench.digests.clear();
     bench.tell(1_000, Input::Tick);
-    assert_eq!(bench.beats.pop().unwrap().interest, []);
+    assert_eq!(bench.digests, []);
     assert_eq!(answer_all(&mut bench, joins), (CHANNELS, vec![]));
     bench.tell(1_500, Input::Tick);
+    let (owner, beat) = bench.digests.pop().unwrap();
     assert_eq!(
-        bench.beats.pop().unwrap().interest[0].digest.count as usize,
-        CHANNELS
+        (owner.as_str(), beat.interest[0].digest.count as usize),
+        ("b", CHANNELS)
     );
 }
 

@@ -9,7 +9,7 @@ use proto::content::Content;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::backend_json::{FLAT, REQUEST, normalize};
+use super::backend_json::{FLAT, Name, REQUEST, normalize};
 use super::codes::error;
 use super::messages::{ChannelRequest, HistoryRequest, nullable};
 use super::orders::Target;
@@ -66,7 +66,7 @@ impl Broadcast {
         caller: Caller<'a>,
     ) -> impl Iterator<Item = Result<Message, Refusal>> + Send + 'a {
         elements(&self.channels).map(move |json| {
-            let name: String = serde_json::from_str(json).unwrap_or_default();
+            let Name(name) = serde_json::from_str(json).unwrap_or_default();
             let authorization = caller.require(&refusal::channel(&name)?)?;
             Ok(Message {
                 authorization,
@@ -93,37 +93,57 @@ impl<E: Into<Refusal>> From<E> for Invalid {
     }
 }
 
-/// The JSON of the list of commands in a batch, for [`commands`].
-///
-/// # Errors
-/// The body is no batch.
-pub fn batch(body: &str) -> Result<String, String> {
-    #[derive(Deserialize)]
-    struct Batch<'a> {
-        #[serde(default, borrow)]
-        commands: Option<&'a RawValue>,
-    }
-    let body = normalize(body, FLAT);
-    let batch: Batch<'_> = serde_json::from_str(&body).map_err(|error| error.to_string())?;
-    let list = batch.commands.map_or("[]", RawValue::get);
-    let is_valid = list.starts_with('[') && elements(list).all(|command| command.starts_with('{'));
-    is_valid
-        .then(|| list.into())
-        .ok_or_else(|| "commands: expected a list of objects".into())
+/// The commands of a batch.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The JSON of their list.
+    list: String,
+    /// Whether the backend needs no order between channels.
+    pub is_parallel: bool,
 }
 
-/// The method and the parameters of each command in such a list.
-pub fn commands(list: &str) -> impl Iterator<Item = (String, &str)> + Send {
-    elements(list).map(|command| {
-        let members: BTreeMap<String, &RawValue> =
-            serde_json::from_str(command).unwrap_or_default();
-        let mut requests = members
-            .into_iter()
-            .map(|(name, json)| (name.to_ascii_lowercase(), json.get()));
-        requests
-            .find(|(_, json)| json.starts_with('{'))
-            .unwrap_or_default()
-    })
+impl Batch {
+    /// Reads a batch, but not yet its commands.
+    ///
+    /// # Errors
+    /// The body is no batch.
+    pub fn parse(body: &str) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(default, borrow)]
+            commands: Option<&'a RawValue>,
+            #[serde(default, borrow)]
+            parallel: Option<&'a RawValue>,
+        }
+        let body = normalize(body, FLAT);
+        let fields: Fields<'_> = serde_json::from_str(&body).map_err(|error| error.to_string())?;
+        let list = fields.commands.map_or("[]", RawValue::get);
+        if !list.starts_with('[') || elements(list).any(|command| !command.starts_with('{')) {
+            return Err("commands: expected a list of objects".into());
+        }
+        let is_parallel = fields
+            .parallel
+            .is_some_and(|parallel| parallel.get() == "true");
+        Ok(Self {
+            list: list.into(),
+            is_parallel,
+        })
+    }
+
+    /// The method and the parameters of each command.
+    pub fn commands(&self) -> impl Iterator<Item = (String, &str)> + Send {
+        elements(&self.list).map(|command| {
+            let members: BTreeMap<String, &RawValue> =
+                serde_json::from_str(command).unwrap_or_default();
+            let (mut method, request) = members
+                .into_iter()
+                .find(|(_, json)| json.get().starts_with('{'))
+                .map(|(name, json)| (name, json.get()))
+                .unwrap_or_default();
+            method.make_ascii_lowercase();
+            (method, request)
+        })
+    }
 }
 
 /// The elements of a valid list in JSON, one after the other.

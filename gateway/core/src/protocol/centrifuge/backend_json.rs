@@ -23,6 +23,8 @@ pub(super) enum Shape {
     MapOf(&'static Self),
 }
 
+const FEW_MEMBERS: usize = 8;
+
 /// An object whose values are left alone.
 pub(super) const FLAT: Shape = Shape::Fields(&[]);
 
@@ -46,6 +48,9 @@ pub(super) fn normalize(json: &str, shape: Shape) -> Cow<'_, str> {
     let Ok(Members(members)) = serde_json::from_str(json) else {
         return json.into();
     };
+    if is_normal(&members, shape) {
+        return json.into();
+    }
     let (mut normal, mut is_changed) = (BTreeMap::new(), false);
     for (Name(mut name), value) in members {
         if !matches!(shape, Shape::MapOf(_)) && name.bytes().any(|byte| byte.is_ascii_uppercase()) {
@@ -72,11 +77,28 @@ pub(super) fn normalize(json: &str, shape: Shape) -> Cow<'_, str> {
     format!("{{{}}}", members.join(",")).into()
 }
 
+/// Whether a few members need no change, as those of most requests. Larger objects are not compared
+/// in pairs.
+fn is_normal(members: &[(Name<'_>, &RawValue)], shape: Shape) -> bool {
+    let Shape::Fields(nested) = shape else {
+        return false;
+    };
+    let is_plain = |(at, (Name(name), _)): (usize, &(Name<'_>, _))| {
+        !name.bytes().any(|byte| byte.is_ascii_uppercase())
+            && nested.iter().all(|(field, _)| field != name)
+            && members[..at]
+                .iter()
+                .all(|(Name(earlier), _)| earlier != name)
+    };
+    members.len() <= FEW_MEMBERS && members.iter().enumerate().all(is_plain)
+}
+
 /// The members of an object, in their order.
 struct Members<'a>(Vec<(Name<'a>, &'a RawValue)>);
 
-#[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+/// A text that is copied only if it has escapes.
+#[derive(Default, Deserialize)]
+pub(super) struct Name<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for Members<'de> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {

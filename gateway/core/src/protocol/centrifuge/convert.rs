@@ -1,5 +1,6 @@
 //! Messages and members between Dunlin's form and that of this protocol.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,8 +11,10 @@ use proto::channel::ChannelName;
 use proto::content::{Content, Keeping, Payload, Publisher};
 use proto::id::ConnectionId;
 use proto::publication;
+use proto::shared::intern;
 use proto::surrogates;
 use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
 use super::Terms;
 use super::codes::error;
@@ -48,10 +51,13 @@ pub fn content(
         // A slice would keep the whole message of the client alive.
         None => Bytes::copy_from_slice(data).into(),
     };
-    let tagged = event_name(options.tags.get("event").map(String::as_str), &app.bounds).ok();
+    let tagged = options
+        .tags
+        .get("event")
+        .and_then(|name| event_name(Some(name), &app.bounds).ok());
     let event = match tagged.filter(|name| !name.starts_with("client-")) {
-        _ if publisher.is_some() => CLIENT_EVENT.into(),
-        tagged => tagged.unwrap_or_else(|| EVENT.into()),
+        _ if publisher.is_some() => intern(CLIENT_EVENT),
+        tagged => tagged.unwrap_or_else(|| intern(EVENT)),
     };
     let tags = options
         .tags
@@ -125,6 +131,26 @@ pub fn publication(
     };
     shown.tags = tags.into_iter().map(tag).collect();
     Some(shown)
+}
+
+/// The data of a message, if clients get nothing else of it, and get it as it is: JSON in one line,
+/// without white space around it.
+pub(super) fn only_json(content: &Content) -> Option<&str> {
+    let Payload::Text(text) = &content.data else {
+        return None;
+    };
+    let is_bare = content.tags().is_empty()
+        && content.publisher().is_none()
+        && *content.keeping() == Keeping::default()
+        && &*content.event == EVENT;
+    let is_unchanged = || {
+        matches!(surrogates::replaced(text), Cow::Borrowed(_))
+            && !text.contains('\n')
+            && !text.contains('\r')
+            && serde_json::from_str::<&RawValue>(text)
+                .is_ok_and(|json| json.get().len() == text.len())
+    };
+    (is_bare && is_unchanged()).then_some(text)
 }
 
 /// The event of a message from another protocol, which clients get as the tag `event`.

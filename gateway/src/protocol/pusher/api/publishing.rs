@@ -31,7 +31,7 @@ use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
 use crate::protocol::pusher::event::{self, Item};
 use crate::request::{bearer, origin};
-use crate::{cors, publishing};
+use crate::{answers, cors, publishing};
 
 /// JSON can escape one byte as six.
 const ESCAPED: usize = 6;
@@ -276,8 +276,13 @@ async fn publish_all(
     })?;
     let accepted = receipt.results.iter().filter_map(|(_, result)| result.ok());
     let mut positions = accepted.map(|accepted| accepted.position);
-    let attributes = attributes(context, app, head.kind, &items, positions.clone()).await;
-    let mut response = Json(attributes).into_response();
+    let mut response = if items.iter().all(|item| item.event.info.is_empty()) {
+        answers::json("{}")
+    } else {
+        // Boxed, so that the usual request has no room for the queries.
+        let attributes = attributes(context, app, head.kind, &items, positions.clone());
+        Json(Box::pin(attributes).await).into_response()
+    };
     let headers = response.headers_mut();
     headers.insert(COPIES, u16::from(copies).into());
     if let (Some(only), None) = (positions.next(), positions.next())
@@ -297,9 +302,6 @@ async fn attributes(
     items: &[Item],
     mut positions: impl Iterator<Item = Position>,
 ) -> Value {
-    if items.iter().all(|item| item.event.info.is_empty()) {
-        return json!({});
-    }
     let mut of_items = Vec::new();
     for Item { event, .. } in items {
         let mut channels = Map::new();

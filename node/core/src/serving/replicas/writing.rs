@@ -29,7 +29,7 @@ impl Replicas {
                 // An earlier incarnation of this node may have sent an echo until just now.
                 replica.waits_until = Some(may_serve_from(now));
                 (replica.is_on_disk, replica.is_partial) = (is_on_disk, is_partial);
-                self.replicas.insert(label.shard, replica);
+                self.replicas.insert(label.shard, Box::new(replica));
             } else {
                 self.end_log(label.shard, label.fence);
             }
@@ -61,7 +61,7 @@ impl Replicas {
                 .replicas
                 .values_mut()
                 .filter(|replica| !replica.is_on_disk);
-            let write = |replica: &mut Replica| {
+            let write = |replica: &mut Box<Replica>| {
                 replica.is_on_disk = true;
                 replica.durable_state(now)
             };

@@ -43,9 +43,9 @@ impl Shards {
     /// The shards for which this node may act as the owner now, with their fences.
     pub fn acting(&self, now: Timestamp) -> impl Iterator<Item = (ShardId, Fence)> {
         let acts = move |shard: &Shard| shard.replication().acts(now, &self.leases);
-        let served = self.served.iter();
+        let served = self.served();
         let acting = served.filter(move |(_, shard)| acts(shard));
-        acting.map(|(id, shard)| (*id, shard.fence()))
+        acting.map(|(id, shard)| (id, shard.fence()))
     }
 
     /// The lease without which this node may not act as the owner of a shard that it
@@ -60,7 +60,7 @@ impl Shards {
         // Usually all leases hold, and the shards need not be checked.
         let mut pairs = self.leases.pairs.values();
         let are_all_held = pairs.all(|pair| pair.holds(now));
-        let mut served = self.served.values();
+        let mut served = self.served().map(|(_, shard)| shard);
         let waits = |shard: &Shard| !shard.replication().acts(now, &self.leases);
         (!are_all_held && served.any(waits)).then_some(Lease::Pair)
     }

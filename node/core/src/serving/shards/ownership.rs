@@ -128,7 +128,10 @@ impl Shards {
             "shard {id} belongs to another worker"
         );
         let fence = shard.fence();
-        let earlier = self.served.insert(id, shard).as_ref().map(Shard::fence);
+        let earlier = self
+            .served
+            .insert(id, Box::new(shard))
+            .map(|earlier| earlier.fence());
         assert!(
             earlier < Some(fence),
             "the fence of shard {id} goes from {earlier:?} to {fence:?}"

@@ -113,7 +113,7 @@ impl Shards {
         } = confirmed;
         let is_known = |served: &Shard| served.replication().has_recruited(node, fill);
         if self.agreed.format.is_one()
-            || self.served.get(&shard).is_none_or(is_known)
+            || self.shard(shard).is_none_or(is_known)
             || self.agreed.stands_by(shard, node)
         {
             return;

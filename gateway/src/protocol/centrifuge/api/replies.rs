@@ -1,0 +1,209 @@
+//! Performs several commands of one request, and writes their replies in order.
+//!
+//! Publications are collected in a group, which leaves together. The order within a channel always
+//! holds, because one gateway numbers its publishes. A client can also see the order across
+//! channels, so a group has several channels only in a `parallel` batch, or for one broadcast. Any
+//! other command waits for the group before it.
+
+use gateway_core::protocol::centrifuge::api::{Broadcast, Call, Invalid, Message};
+
+use super::{Api, owners, text};
+use crate::answers::{self, AnswerSink};
+use crate::core::work::Party;
+
+/// Most publications of a group, and their bytes.
+const GROUP_MAX: usize = 512;
+const GROUP_BYTES_MAX: usize = 1_024 * 1_024;
+
+pub(super) struct Replies<'a> {
+    api: &'a Api,
+    sink: AnswerSink,
+    is_parallel: bool,
+    group: Group,
+}
+
+/// Publications that have not left yet, and the text of the response around their results.
+#[derive(Default)]
+struct Group {
+    messages: Vec<Message>,
+    bytes: usize,
+    has_several_channels: bool,
+    text: String,
+    /// One for each message.
+    places: Vec<Place>,
+}
+
+/// Where the result of a publication belongs in the text.
+struct Place {
+    at: usize,
+    /// The name of the member, unless it is an error.
+    name: &'static str,
+    is_kept: bool,
+    /// Whether it is the last of those that count as one publish in the metrics.
+    is_last: bool,
+}
+
+impl<'a> Replies<'a> {
+    pub(super) fn new(api: &'a Api, sink: AnswerSink, is_parallel: bool) -> Self {
+        Self {
+            api,
+            sink,
+            is_parallel,
+            group: Group::default(),
+        }
+    }
+
+    /// Adds a short text.
+    pub(super) fn push(&mut self, text: &str) {
+        self.group.text.push_str(text);
+    }
+
+    /// Adds the member with the result of a command, or with its error. The result is named like
+    /// the method if `is_named`, and otherwise `result`.
+    pub(super) async fn command(&mut self, method: &str, request: &str, is_named: bool) {
+        let name = |of_method| if is_named { of_method } else { "result" };
+        match self.api.parse(method, request).await {
+            Ok(Call::Publish(message)) => self.publish(name("publish"), message).await,
+            Ok(Call::Broadcast(broadcast)) => self.broadcast(name("broadcast"), &broadcast).await,
+            Ok(call) => {
+                self.send_group().await;
+                match self.api.perform(method, call, self.sink.has_reader()).await {
+                    Ok(result) => {
+                        let name = if is_named { method } else { "result" };
+                        self.sink.push(&format!("\"{name}\":"));
+                        self.sink.write(result).await;
+                    }
+                    Err(refusal) => self.error(method, refusal.into()),
+                }
+            }
+            Err(invalid) => self.error(method, invalid),
+        }
+        self.pause().await;
+    }
+
+    /// Adds the member with the results of a broadcast.
+    pub(super) async fn broadcast(&mut self, name: &str, broadcast: &Broadcast) {
+        let bytes = broadcast.content.bytes().max(1);
+        let mut messages = broadcast.messages(self.api.caller()).peekable();
+        self.push(&format!(r#""{name}":{{"responses":["#));
+        let mut opening = "{";
+        while messages.peek().is_some() {
+            let most = (GROUP_BYTES_MAX / bytes).clamp(1, GROUP_MAX);
+            let slice = Vec::from_iter(messages.by_ref().take(most));
+            let mut left = slice.iter().flatten().count();
+            if !self.is_parallel || !self.group.has_room(left, left * bytes) {
+                self.send_group().await;
+            }
+            let allowed = if left == 0 {
+                Ok(())
+            } else {
+                self.api.check_rate(left)
+            };
+            for message in slice {
+                self.push(std::mem::replace(&mut opening, ",{"));
+                match message.and_then(|message| allowed.clone().map(|()| message)) {
+                    Ok(message) => {
+                        left -= 1;
+                        self.add("result", message, left == 0);
+                    }
+                    Err(refusal) => self.error("broadcast", refusal.into()),
+                }
+                self.push("}");
+            }
+            self.pause().await;
+        }
+        self.push("]}");
+    }
+
+    /// Completes the response.
+    pub(super) async fn end(mut self) -> AnswerSink {
+        self.send_group().await;
+        self.sink
+    }
+
+    async fn publish(&mut self, name: &'static str, message: Message) {
+        let may_overlap = self.is_parallel || self.group.has_only_channel_of(&message);
+        if !may_overlap || !self.group.has_room(1, message.content.bytes()) {
+            self.send_group().await;
+        }
+        match self.api.check_rate(1) {
+            Ok(()) => self.add(name, message, true),
+            Err(refusal) => self.error("publish", refusal.into()),
+        }
+    }
+
+    fn add(&mut self, name: &'static str, message: Message, is_last: bool) {
+        let (group, is_kept) = (&mut self.group, self.api.is_kept(&message));
+        group.has_several_channels = !group.has_only_channel_of(&message);
+        group.bytes += message.content.bytes();
+        group.places.push(Place {
+            at: group.text.len(),
+            name,
+            is_kept,
+            is_last,
+        });
+        group.messages.push(message);
+    }
+
+    fn error(&mut self, method: &str, invalid: Invalid) {
+        write_error(self.api, &mut self.group.text, method, invalid);
+    }
+
+    /// Lets other requests run, and bounds the text that errors can pile up.
+    async fn pause(&mut self) {
+        if answers::is_large(self.group.text.len()) {
+            self.send_group().await;
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+
+    /// Publishes the group, and writes its text with the results.
+    async fn send_group(&mut self) {
+        let Group {
+            messages,
+            text,
+            places,
+            ..
+        } = std::mem::take(&mut self.group);
+        let results = owners::publish(self.api.context(), Party::Backend, messages).await;
+        let (mut written, mut is_ok, mut member) = (0, true, String::new());
+        for (place, result) in places.into_iter().zip(results) {
+            is_ok &= result.is_ok();
+            if place.is_last {
+                self.api.count_publish(std::mem::replace(&mut is_ok, true));
+            }
+            member.clear();
+            match result {
+                Ok(position) => self.api.write_position(
+                    &mut member,
+                    place.name,
+                    place.is_kept.then_some(position),
+                ),
+                Err(refusal) => write_error(self.api, &mut member, "publish", refusal.into()),
+            }
+            self.sink
+                .push(&text[std::mem::replace(&mut written, place.at)..place.at]);
+            self.sink.push(&member);
+        }
+        self.sink.push(&text[written..]);
+        self.sink.send_if_large().await;
+    }
+}
+
+impl Group {
+    fn has_room(&self, messages: usize, bytes: usize) -> bool {
+        self.messages.len() + messages <= GROUP_MAX && self.bytes + bytes <= GROUP_BYTES_MAX
+    }
+
+    fn has_only_channel_of(&self, message: &Message) -> bool {
+        let is_same =
+            |first: &Message| first.authorization.channel() == message.authorization.channel();
+        !self.has_several_channels && self.messages.first().is_none_or(is_same)
+    }
+}
+
+/// Records a refusal, and writes it as the member `error`.
+fn write_error(api: &Api, answer: &mut String, method: &str, invalid: Invalid) {
+    answer.push_str(r#""error":"#);
+    answer.push_str(&text(&api.error(method, invalid)));
+}
