@@ -228,6 +228,8 @@ async fn run(
     loop {
         let wants_mail = !worker.is_full();
         let busy = worker.has_work();
+        // Waiting mail may be for a small channel, which must not wait for further slices.
+        let only_continues = busy && (inbox.is_empty() || !wants_mail);
         // Not biased: many new connections must not delay deliveries, nor the reverse.
         tokio::select! {
             _ = shutdown.wait_for(|stop| *stop), if !leaving => {
@@ -257,7 +259,7 @@ async fn run(
             }
             () = tokio::time::sleep(RETRY), if worker.has_news() && !busy => {}
             () = worker.mesh_was_full() => {}
-            () = std::future::ready(()), if busy => {}
+            () = std::future::ready(()), if only_continues => {}
         }
         worker.send_to_mesh();
         if worker.fan_out() && (worker.has_work() || !inbox.is_empty()) {

@@ -302,10 +302,13 @@ impl Worker {
     /// Delivers some of the waiting publications. Returns whether there were any.
     pub(super) fn fan_out(self: &Arc<Self>) -> bool {
         let visits = self.call(|state| self.sweep(state, ROUND_VISITS));
+        self.flush();
         if visits >= ROUND_VISITS {
             self.metrics.delivery.fanout_yields.inc();
+            // A thread that waits for this core may have a small channel. The kernel would let it
+            // run only after its own time slice, which can be 4 ms.
+            std::thread::yield_now();
         }
-        self.flush();
         visits > 0
     }
 
