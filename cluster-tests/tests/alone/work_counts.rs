@@ -193,7 +193,8 @@ async fn an_idle_cluster_sends_little_to_its_nodes() -> Result<()> {
     // Each gateway delivers in almost every shard. Publishing is the same for all eight.
     let urls = Vec::from_iter(cluster.gateways.values().map(|gateway| gateway.url())).join(",");
     let load = format!(
-        "--channels 2000 --followers 8 --in-flight 1 --broadcast 2000 --seconds 1 --spread {urls}"
+        "--channels 2000 --followers 8 --in-flight 1 --broadcast 2000 --seconds 1 \
+         --no-floor --spread {urls}"
     );
     publish(&cluster, &load).await?;
     eventually_within(

@@ -125,7 +125,7 @@ mod tests {
             app: "a".parse().unwrap(),
             channel: "c".parse().unwrap(),
         };
-        let all = [
+        let all = vec![
             ask(Question::Nodes),
             ask(Question::Latest { key }),
             ask(Question::Nodes),

@@ -152,6 +152,21 @@ fn arrived_clients(seen: &ClusterView<'_>, time: Duration) -> u64 {
     running.map(arrived).sum()
 }
 
+/// The gateways whose beats have stopped, and what that means for their clients.
+pub(super) fn without_beats(members: &Members) -> Option<(Vec<&str>, String)> {
+    let listed = members.gateways.iter();
+    let silent = listed.filter(|gateway| gateway.heard_ms >= SILENT_MS);
+    let names: Vec<_> = silent.map(|gateway| gateway.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        let why = format!(
+            "No beats arrive from {}. Clients there receive nothing.{}",
+            names_or_count(&names, "gateway"),
+            omitted_names(&names)
+        );
+        (names, why)
+    })
+}
+
 /// A gateway without vitals gives no evidence, whether or not it sends beats. One that has just stopped
 /// owes none.
 pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) -> Option<Answer> {
@@ -165,7 +180,10 @@ pub(super) fn without_current_vitals(seen: &ClusterView<'_>, members: &Members) 
     let unheard = listed.filter(|gateway| seen.board.gateway(&gateway.name).is_none());
     let mut names: Vec<_> = unheard.map(|gateway| gateway.name.as_str()).collect();
     names.retain(|name| !has_stopped(name));
-    (!names.is_empty()).then(|| Answer::without_vitals(seen, &names))
+    (!names.is_empty()).then(|| match without_beats(members) {
+        Some((_, cause)) => Answer::unknown(cause),
+        None => Answer::without_vitals(seen, &names),
+    })
 }
 
 /// An app whose recent requests all gateways together have refused. That is no reason against a restart.

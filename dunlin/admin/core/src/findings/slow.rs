@@ -1,5 +1,6 @@
 //! Is anything slow? [`delays`](crate::delays) has the rule.
 
+use super::gateways::without_beats;
 use super::{Answer, State, alerts};
 use crate::delays::{LASTING, stands_out};
 use crate::messages::Trend;
@@ -74,17 +75,7 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     if let Some(answer) = of_condition(&NODE_TROUBLES) {
         return answer;
     }
-    let silent = members
-        .gateways
-        .iter()
-        .filter(|info| info.heard_ms >= SILENT_MS);
-    let silent: Vec<_> = silent.map(|gateway| gateway.name.as_str()).collect();
-    if !silent.is_empty() {
-        let why = format!(
-            "No beats arrive from {}. Clients there receive nothing.{}",
-            names_or_count(&silent, "gateway"),
-            omitted_names(&silent)
-        );
+    if let Some((silent, why)) = without_beats(members) {
         return bad(&silent, of_gateways, why);
     }
     let (names, delay) = nodes(seen);

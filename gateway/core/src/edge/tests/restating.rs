@@ -1,7 +1,5 @@
 //! Beats with digests, and restatements of interest.
 
-use std::collections::BTreeSet;
-
 use proptest::prelude::*;
 use proto::message::{InterestDigest, ShardInterest};
 
