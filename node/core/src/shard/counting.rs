@@ -3,7 +3,7 @@
 //! Each gateway reports its own number of subscribers with its joins, and joins again
 //! when the number has changed. The owner sends the sum to all gateways that want it.
 //! The sum is neither replicated nor a publication. It becomes right again after any
-//! loss: gateways report all numbers to a new owner, and each sum is repeated for half a
+//! loss: gateways report all numbers to a new owner, and each sum is repeated for at least half a
 //! minute.
 //!
 //! A new owner sends no sum until all gateways have had time to join. Otherwise the sum would fall
@@ -32,7 +32,11 @@ const CROWD_PAUSE: Duration = Duration::from_secs(5);
 
 /// How often a count is repeated, because messages may have been lost.
 const AGAIN: Duration = Duration::from_secs(5);
-const REPEATS: u8 = 6;
+const REPEATS: u8 = 10;
+/// The first repeats follow sooner. Counts have no version, so an earlier one that the bus has delayed
+/// replaces this one at a gateway.
+const SOON: Duration = Duration::from_millis(1_500);
+const EARLY_REPEATS: u8 = 6;
 
 /// The channels whose counts gateways want, and when each count is sent next.
 #[derive(Debug, Default)]
@@ -57,6 +61,16 @@ struct LastCount {
     count: u32,
     at: Timestamp,
     repeats: u8,
+}
+
+impl LastCount {
+    fn repeat_at(self) -> Timestamp {
+        match (self.repeats, self.count) {
+            // A repeat carries the present count, so a crowd keeps its pause.
+            (..EARLY_REPEATS, ..CROWD) => self.at + SOON,
+            _ => self.at + AGAIN,
+        }
+    }
 }
 
 /// The sum of a channel's subscribers, which is to be sent now.
@@ -115,8 +129,8 @@ impl Counting {
             let repeats = match counter.last {
                 Some(last) if last.count != count => 0,
                 Some(last) if last.repeats == REPEATS => continue,
-                Some(last) if now.since(last.at) < AGAIN => {
-                    counter.schedule(last.at + AGAIN, key, &mut self.timers);
+                Some(last) if now < last.repeat_at() => {
+                    counter.schedule(last.repeat_at(), key, &mut self.timers);
                     continue;
                 }
                 Some(last) => last.repeats + 1,
@@ -127,9 +141,10 @@ impl Counting {
                 continue;
             }
             let at = now;
-            counter.last = Some(LastCount { count, at, repeats });
+            let last = LastCount { count, at, repeats };
+            counter.last = Some(last);
             if repeats < REPEATS {
-                counter.schedule(now + AGAIN, key.clone(), &mut self.timers);
+                counter.schedule(last.repeat_at(), key.clone(), &mut self.timers);
             }
             return Some(counter.sum(key, count, channels));
         }

@@ -139,8 +139,21 @@ fn a_count_is_told_seldom() {
     world.pass(1_000);
     assert_eq!(world.join("a", 100, true), ["a:100"]);
     assert_eq!(world.join("a", 99, true), NOBODY);
-    assert_eq!(world.pass(1_000), NOBODY, "less often for a crowd");
-    assert_eq!(world.pass(4_000), ["a:99"]);
+    assert_eq!(world.pass(4_000), NOBODY, "less often for a crowd");
+    assert_eq!(world.pass(1_000), ["a:99"]);
+}
+
+#[test]
+fn a_new_count_is_first_repeated_soon_in_case_an_earlier_one_arrives_after_it() {
+    let mut world = World::new();
+    world.join("a", 2, true);
+    world.join("a", 1, true);
+    assert_eq!(world.pass(500), ["a:1"]);
+    for _ in 0..EARLY_REPEATS {
+        assert_eq!(world.pass(1_500), ["a:1"]);
+    }
+    assert_eq!(world.pass(4_000), NOBODY);
+    assert_eq!(world.pass(1_000), ["a:1"]);
 }
 
 #[test]
