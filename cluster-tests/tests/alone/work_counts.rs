@@ -193,10 +193,13 @@ async fn an_idle_cluster_sends_little_to_its_nodes() -> Result<()> {
     // Each gateway delivers in almost every shard. Publishing is the same for all eight.
     let urls = Vec::from_iter(cluster.gateways.values().map(|gateway| gateway.url())).join(",");
     let load = format!(
-        "--channels 2000 --followers 8 --in-flight 1 --broadcast 2000 --seconds 1 \
+        "--channels 1000 --followers 8 --in-flight 1 --broadcast 1000 --seconds 1 \
          --no-floor --spread {urls}"
     );
-    publish(&cluster, &load).await?;
+    // Each run has other channels. One run with all of them takes long on a slow machine.
+    for _ in 0..2 {
+        publish(&cluster, &load).await?;
+    }
     eventually_within(
         SETTLES,
         "the nodes receive at most 60,000 bytes a second",
