@@ -14,6 +14,8 @@ import { CentrifugeWire, PusherWire, Wire, hmac, http, jwt, near, signed } from 
 const [app, neighbour] = [appOf("migrated"), appOf("plain")];
 const seed = Number(process.env.SEED ?? randomInt(1, 2 ** 31));
 const LARGE = ["large-1", "large-2", "large-3"];
+/** The load lasts until each app has had this many publications, also on a slow machine. */
+const PUBLICATIONS_MIN = 25;
 
 /** The draws of one actor. */
 function random(number) {
@@ -105,9 +107,11 @@ test(`random commands with SEED=${seed}`, async (t) => {
   t.after(() => listeners.forEach((wire) => wire.close()));
 
   const end = Date.now() + 1000 * Number(process.env.SECONDS);
+  const delays = [];
+  const continues = () => !t.signal.aborted && (Date.now() < end || delays.length < PUBLICATIONS_MIN);
   const act = async (_, number) => {
     const draws = random(number);
-    while (Date.now() < end) {
+    while (continues()) {
       // The gateway may refuse or close any of them.
       const opened = await Promise.resolve((number < 3 ? ACTORS.at(-1) : draws.pick([ACTORS[0], ...ACTORS.slice(0, -1)]))(draws)).catch(() => {});
       await sleep(500 + draws.below(6000));
@@ -115,8 +119,7 @@ test(`random commands with SEED=${seed}`, async (t) => {
     }
   };
   const actors = Promise.all(Array.from({ length: 60 }, act));
-  const delays = [];
-  for (let n = 0; Date.now() < end; n++, await sleep(50)) {
+  for (let n = 0; continues(); n++, await sleep(50)) {
     for (const [at, to] of [neighbour, app].entries()) {
       const [began, text] = [performance.now(), `number ${n}.`];
       const answer = await publish(to, "quiet", text);
@@ -129,6 +132,5 @@ test(`random commands with SEED=${seed}`, async (t) => {
   await actors;
   const metrics = (await http("/metrics", { at: new URL(`http://${process.env.DUNLIN_ADMIN}`) })).text;
   assert.match(metrics, /dunlin_errors_total\{kind="panic"\S* 0\n/);
-  assert.ok(delays.length > 20);
   t.diagnostic(`figure: p99 of the other app, of ${delays.length}: ${Math.round(delays.sort((a, b) => a - b)[Math.floor(delays.length * 0.99)])} ms`);
 });
