@@ -223,3 +223,13 @@ async fn each_command_of_a_parallel_batch_has_its_own_rate_check() -> Result<()>
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn an_error_behind_the_channels_of_a_broadcast_has_its_line_and_column() -> Result<()> {
+    let server = Dev::start_configured(APPS, &[]).await?;
+    let body = "{\"channels\": [\n\"a\",\n\"bb\"], \"data\": 1, \"tags\": {\"a\": 1}}";
+    let key = "x-api-key: api-key\r\n";
+    let answer = request(&server.clients, "POST", "/api/broadcast", key, body).await?;
+    assert!(answer.body.contains("line 3 column 33"), "{answer:?}");
+    Ok(())
+}

@@ -346,6 +346,9 @@ async fn each_way_of_publishing_to_small_channels_is_counted() -> Result<()> {
         let line = format!("bench many {flags} {of_server}");
         fails(&server, &line, 64, "cannot be used with").await?;
     }
+    let line = format!("bench many --channels 10 --followers 1 --in-flight 1 {of_server}");
+    let wide = format!("{line} --broadcast 11");
+    fails(&server, &wide, 64, "at most --channels").await?;
     fails(
         &server,
         "bench many --in-flight 1 --batch 9",

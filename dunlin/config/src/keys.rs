@@ -65,7 +65,7 @@ pub(crate) struct ServerKeys {
     pub metrics_sum_shards: Option<bool>,
     /// Number of workers, up to 64; 0 means one per core [default: 0].
     ///
-    /// In a gateway, a worker is a thread that serves connections. In a node, it is a task that serves a part of the shards. Everything else in the process shares at most as many threads. A node with one or two workers does its work on one thread.
+    /// In a gateway, a worker is a thread that serves connections. In a node, it is a task that serves a part of the shards. Everything else in the process shares at most as many threads. A node with one or two workers or cores does its work on one thread.
     #[arg(long, env = "DUNLIN_WORKERS", value_name = "N", value_parser = values::within(values::count::<u8>, 0..=64))]
     #[serde(deserialize_with = "written::count")]
     pub workers: Option<u8>,

@@ -64,7 +64,9 @@ enum Scenario {
     Victim(victim::Options),
     /// Measure the memory of idle connections, how much is freed when they close, and the CPU time afterwards.
     Idle(idle::Options),
-    /// Measure CPU time for Centrifuge clients that subscribe to new channels and leave them, at `--url`.
+    /// Measure CPU time for Centrifuge clients that subscribe to new channels and leave them.
+    ///
+    /// It needs `--url` and a Centrifuge `--protocol`, and publishes nothing.
     Churn(churn::Options),
     /// Measure reconnects after all connections were dropped at once.
     Storm(storm::Options),

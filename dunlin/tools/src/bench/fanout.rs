@@ -116,6 +116,9 @@ pub(super) fn run_many(options: &ManyOptions) -> Result<Report, Failure> {
     if options.followers == 0 {
         return Err(Exit::Usage.because("--followers must be at least 1"));
     }
+    if options.broadcast > Some(options.channels) {
+        return Err(Exit::Usage.because("--broadcast must be at most --channels"));
+    }
     let group = options
         .broadcast
         .map(Group::Broadcast)
@@ -234,7 +237,9 @@ fn measure(load: &Load<'_>) -> Result<Report, Failure> {
             }
             None => {
                 report.value("rate", load.rate);
-                format!("{}/s", load.rate)
+                report.value("random", load.is_random);
+                let arrivals = if load.is_random { " at random" } else { "" };
+                format!("{}/s{arrivals}", load.rate)
             }
         };
         report.value("size_bytes", common.size);

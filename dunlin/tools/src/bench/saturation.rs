@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
 use hyper::StatusCode;
 use serde_json::json;
@@ -92,9 +92,13 @@ impl Group {
                 )
             }
         };
+        let body = body.to_string();
+        let bytes = body.len();
+        // A server that refuses the size closes the connection, often before its answer is read.
         let (status, body) = connection
-            .post_with_api_key(path, &setup.app.secret, body.to_string())
-            .await?;
+            .post_with_api_key(path, &setup.app.secret, body)
+            .await
+            .with_context(|| format!("a request of {bytes} bytes failed, perhaps for its size"))?;
         // Errors of this API have the status 200.
         let refused = body.matches(r#""error":"#).count();
         ensure!(

@@ -32,7 +32,7 @@ kinds! {
         "requests_all_refused",
         Impact::Outage,
         "All recent requests of one kind are refused",
-        "`dunlin inspect errors` has the reasons. Check the app's secrets, tokens and proxies.",
+        "`dunlin inspect errors` has the reasons. If they are about access, check the app's secrets, tokens and proxies.",
     )
     .depth(Depth::Symptom);
     /// Many requests are wrong.

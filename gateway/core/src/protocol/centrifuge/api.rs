@@ -257,13 +257,18 @@ fn broadcast(body: &str, app: &App) -> Result<Broadcast, Invalid> {
         return Err(Invalid::Json("channels: expected a list of names".into()));
     }
     let at = channels.as_ptr().addr() - body.as_ptr().addr();
-    let rest = [
-        &body[..at],
-        if channels.is_empty() { "" } else { "[]" },
-        &body[at + channels.len()..],
-    ]
-    .concat();
-    let terms: Terms = parse(&normalized(&rest, app)?)?;
+    let with_list = |list: &str| [&body[..at], list, &body[at + channels.len()..]].concat();
+    let rest = with_list(if channels.is_empty() { "" } else { "[]" });
+    let terms: Terms = parse(&normalized(&rest, app)?).map_err(|invalid| {
+        // The error has a line and a column, which the names have to be counted in.
+        let blank = |(at, byte)| match byte {
+            b'\n' => '\n',
+            _ if at == 0 || at + 1 == channels.len() => char::from(byte),
+            _ => ' ',
+        };
+        let blanks = String::from_iter(channels.bytes().enumerate().map(blank));
+        parse::<Terms>(&with_list(&blanks)).err().unwrap_or(invalid)
+    })?;
     let content = convert::content(app, terms.data(), &terms, None)?;
     // Only a limit below the default binds, because Centrifugo has none.
     let most = Some(app.bounds.event_channels_max)
