@@ -25,20 +25,34 @@ pub(super) fn describe(centrifugo: &Path) -> Result<String> {
     let memory_kib: f64 =
         number_after(&fs::read_to_string("/proc/meminfo")?, "MemTotal:")?.parse()?;
     Ok(format!(
-        "**Machine:** {cores} {kind} ({model}), {:.1} GiB, Linux {}. **Versions:** Dunlin {}, nats-server {}, Centrifugo {}, Redis {}.",
+        "**Machine:** {cores} {kind} ({model}), {:.1} GiB, Linux {}. **Versions:** Dunlin at commit {}, nats-server {}, Centrifugo {}, Redis {}.",
         memory_kib / 1_048_576.0,
         number_after(&fs::read_to_string("/proc/version")?, "version")?,
-        version(binary(), "--version", "dunlin")?,
+        commit_of_dunlin()?,
         version(&nats::binary()?, "--version", ": v")?,
         version_of_centrifugo(centrifugo)?,
         version(Path::new("redis-server"), "--version", "v=")?,
     ))
 }
 
-fn version(program: &Path, argument: &str, label: &str) -> Result<String> {
+fn output_of(program: &Path, argument: &str) -> Result<String> {
     let output = Command::new(program).arg(argument).output();
     let output = output.with_context(|| format!("could not start {}", program.display()))?;
-    number_after(&String::from_utf8_lossy(&output.stdout), label)
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn version(program: &Path, argument: &str, label: &str) -> Result<String> {
+    number_after(&output_of(program, argument)?, label)
+}
+
+/// Between two releases, the version would name the earlier one.
+fn commit_of_dunlin() -> Result<String> {
+    let version = output_of(binary(), "--version")?;
+    let rest = version.split_once("commit ").map(|(_, rest)| rest);
+    let (commit, _) = rest
+        .and_then(|rest| rest.split_once(','))
+        .context("dunlin --version names no commit")?;
+    Ok(commit.to_owned())
 }
 
 /// After `go install`, Centrifugo calls itself 0.0.0, but Go has written the version into the file.
