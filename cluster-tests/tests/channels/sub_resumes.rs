@@ -49,7 +49,7 @@ async fn every_line_comes_once_and_in_order(channel: &str) -> Result<()> {
     let ended = sub.kill().await?;
     assert_eq!(ended.stdout, "", "no line came twice");
     notes.extend(ended.stderr.lines().map(str::to_owned));
-    let gap = notes.iter().find(|note| note.contains("were lost"));
+    let gap = notes.iter().find(|note| note.contains("were missed"));
     assert_eq!(gap, None, "{notes:?}");
     Ok(())
 }

@@ -385,8 +385,9 @@ async fn sub_gives_up_when_refused_and_reconnects_after_a_restart() -> Result<()
     let mut private = Tool::subscribe(&server, &["private-news"]).await?;
     let address = server.clients.clone();
     server.terminate().await?;
-    public.note("trying again").await?;
-    private.note("trying again").await?;
+    // The port stays open for a moment, so a tool may subscribe at the old server once more.
+    public.note("could not connect").await?;
+    private.note("could not connect").await?;
     let server = Dev::start_command(command([
         "dev",
         "--listen",
