@@ -14,7 +14,7 @@ use gateway::core::workers::WorkerId;
 use gateway::core::{edge, step};
 use gateway::protocol::pusher;
 use node::Metrics;
-use node::core::busiest::{CHANNELS_MAX, Sketch};
+use node::core::busiest::Counter;
 use node::core::serving::outbound::Outbound;
 use node::core::shard::effect::ToEgress;
 use node::core::shard::interest::Interest;
@@ -180,7 +180,7 @@ fn entry() -> Entry {
 
 /// Counts a publication for the list of the busiest channels: in a channel that is in the
 /// sketch, and in a new one when the sketch is full.
-#[divan::bench(args = [1_000, CHANNELS_MAX, 100_000])]
+#[divan::bench(args = [1_000, proto::sketch::KEYS_MAX, 100_000])]
 fn count_for_busiest(bencher: Bencher<'_, '_>, channels: usize) {
     let entries: Vec<Entry> = (0..channels)
         .map(|number| {
@@ -189,11 +189,11 @@ fn count_for_busiest(bencher: Bencher<'_, '_>, channels: usize) {
             entry
         })
         .collect();
-    let mut sketch = Sketch::new(Timestamp(0));
+    let mut counter = Counter::new(Timestamp(0));
     let mut entries = entries.iter().cycle();
     bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
         let entry = entries.next().expect("it is endless");
-        sketch.count(black_box(entry), 4, false);
+        counter.count(black_box(entry), 4, false);
     });
 }
 

@@ -150,6 +150,8 @@ test("channels and clients are described, with and without their contents", asyn
     ["history", { ...key, search: "hello" }, "messages", true],
     ["inspectUser", { app: app.id, id: user }, "connections", true],
     ["inspectConnection", { id: connection }, "events"],
+    ["inspectClients", { app: app.id }, "connections"],
+    ["inspectSubscribers", about, "connections"],
     ["inspectLagging", { app: app.id }],
     ["inspectLargest", { app: app.id }],
     ["inspectErrors", { app: app.id }, "groups"],
@@ -157,6 +159,7 @@ test("channels and clients are described, with and without their contents", asyn
     ["explain", { ...about, connection, at: Date.now(), within_s: 600 }],
     ["usage", { prefix: app.id, after: "0" }, "apps"],
     ["inspectBusiest", { node: "n1" }],
+    ["inspectBusiest", { by: "deliveries", shard: 0 }, "largest"],
     ["inspectShard", { number: 0 }],
   ]) {
     await served(id, values, { holds: (value) => !list || value[list]?.length > 0 });

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { after } from "node:test";
-import { isAccessible, open, reads, visit } from "./dashboard.mjs";
+import { isAccessibleInBothSchemes, open, reads, visit } from "./dashboard.mjs";
 import { RawClient, app, gateways, publisher, unless, withoutBrowser } from "./support.mjs";
 
 export const { admins, gatewayPids, tokens } = JSON.parse(process.env.DUNLIN_CLUSTER);
@@ -36,14 +36,7 @@ export async function connect(user, gateway, ...channels) {
 export const click = (name, role = "link") => page.locator("main").getByRole(role, { name, exact: true }).first().click();
 export const type = (label, text) => page.locator("main").getByLabel(label, { exact: true }).fill(text);
 
-/** Runs axe-core on the light, wide page, and on the dark, narrow one. */
-export async function inBothSchemes(name, tested = page) {
-  const [narrow, wide] = [[390, 844], [1440, 900]];
-  await isAccessible(tested, `${name}-light`, [wide, [820, 900], narrow]);
-  await tested.emulateMedia({ colorScheme: "dark" });
-  await isAccessible(tested, `${name}-dark`, [narrow, wide]);
-  await tested.emulateMedia({ colorScheme: "light" });
-}
+export const inBothSchemes = (name, tested = page) => isAccessibleInBothSchemes(tested, name);
 
 /** Types into the search field, and clicks one result. */
 export async function find(text, result) {
@@ -58,7 +51,7 @@ export async function start() {
   load = spawn(process.env.DUNLIN, ["verify", ...urls, "--duration", "5m", "--rate", "10", "--channels", "3", "--sockets", "3", "--streams", "1", "--reconnect-every", "0s"], { stdio: "ignore" });
   suite.after(() => load.kill("SIGKILL"));
   page = await open(suite, `http://${admins.n1}/`, { token: tokens.support, timezoneId: "Asia/Tokyo" });
-  await reads(page, ".answers p", /^[1-9]\d* published a second/);
+  await reads(page, ".figures > div", /^Publications a second[1-9]/);
 }
 
 /** Each screen is a name, an address, and a text that shows that it is complete. */

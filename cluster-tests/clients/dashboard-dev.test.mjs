@@ -25,7 +25,7 @@ unless(withoutBrowser)("a newcomer follows the link and sees their own message",
   t.diagnostic(`figure: ${bytes} bytes compressed`);
 });
 
-unless(withoutBrowser)("a channel shows its members with real times, or that nobody is subscribed", async (t) => {
+unless(withoutBrowser)("a channel shows its members with real times, or that it has no subscriber", async (t) => {
   const channel = "presence-room";
   for (const user of ["ann", "ann", "<b>bob</b>"]) {
     const client = new RawClient(t);
@@ -36,12 +36,12 @@ unless(withoutBrowser)("a channel shows its members with real times, or that nob
   const page = await open(t, `${process.env.DUNLIN_ADMIN}/#channels/app-id/${channel}`);
   await reads(page, "article h2", "2 members");
   await reads(page, ".members", "<b>bob</b>, ann");
-  await reads(page, ".pair td.n", /^3$/);
+  await reads(page, "article .say", "3 subscribers");
   await reads(page, "article tr", /\d\d:\d\d.*member joined.*<b>bob/);
   assert.doesNotMatch(await page.locator("article").innerText(), /19(69|70)-/);
   await publisher().trigger("unheard", "message", "anyone?");
   await visit(page, "#channels/app-id/unheard");
-  await reads(page, "article", "Nobody is subscribed.");
+  await reads(page, "article", "No client is subscribed.");
 });
 
 unless(withoutBrowser)("a developer traces everything", async (t) => {

@@ -94,3 +94,12 @@ export async function isAccessible(page, name, sizes = [[360, 800], [390, 844], 
     if (width === 390 || width === 1440) await picture(page, `${name}-${width}`);
   }
 }
+
+/** Runs axe-core on the light, wide page, and on the dark, narrow one. */
+export async function isAccessibleInBothSchemes(page, name) {
+  const [narrow, wide] = [[390, 844], [1440, 900]];
+  await isAccessible(page, `${name}-light`, [wide, [820, 900], narrow]);
+  await page.emulateMedia({ colorScheme: "dark" });
+  await isAccessible(page, `${name}-dark`, [narrow, wide]);
+  await page.emulateMedia({ colorScheme: "light" });
+}

@@ -101,12 +101,32 @@ unless(!SOAK && "only with SOAK")("five viewers cost little", async (t) => {
 test("a hot channel is listed with its reason, and shows where its time goes", async (t) => {
   await startLoad();
   const page = await dashboard(t);
-  await reads(page, ".two tbody tr:first-child", /match-ticker.*30\d.* m?s(many publications|slow|busy)/);
-  await reads(page, ".answers .chart", /^[\d,]+\/s[\d,]+\/s0[\d.]+ (s|min) agonow$/);
+  await reads(page, ".two tbody tr:first-child", /match-ticker app-id[\d.]+30[\d,]+[\d.]+ m?s(many \w+|slow|busy)/);
+  for (const name of ["Connections", "Publications a second", "Deliveries a second"]) {
+    await reads(page, ".figures > div", new RegExp(`^${name}[1-9].*0[\\d.]+ (s|min) agonow$`));
+  }
   await page.getByRole("link", { name: HOT }).click();
   await reads(page, ".stages", /Through n\d to g\d.*Standby confirms.*To the last client/);
-  await reads(page, ".pair tbody", /^g120.*g210/);
+  await reads(page, ".shares tbody", /^g120.*g210/);
+  await reads(page, "article p", /^n\d orders this channel\. 2 gateways deliver it to 30 clients \(\d+% of all\); the fullest has 20\.$/);
   await reads(page, "article td", '"home":2');
+});
+
+test("one click leads from the shard with most deliveries in Prometheus to its channel", async (t) => {
+  const counters = [];
+  for (const node of ["n1", "n2", "n3"]) {
+    const metrics = await fetch(`http://${admins[node]}/metrics`, { headers: node === "n1" ? { authorization: `Bearer ${tokens.metrics}` } : {} });
+    counters.push(...(await metrics.text()).matchAll(/^dunlin_shard_deliveries_total\{.*shard="(\d+)".* (\d+)$/gm));
+  }
+  const [[, shard]] = counters.sort((a, b) => b[2] - a[2]);
+  const page = await dashboard(t, "#shards");
+  await reads(page, "section tbody tr:first-child", new RegExp(`^${shard}n\\d.*${HOT}`));
+  await visit(page, `#shards/${shard}`);
+  await reads(page, "dl", /Deliveries\/s[1-9]/);
+  await page.getByRole("link", { name: HOT }).click();
+  await reads(page, "article .say", "30 subscribers");
+  await visit(page, "#channels");
+  await reads(page, "section:has-text('Largest fan-outs') tbody tr:first-child", new RegExp(`^${HOT} app-id[\\d:]+30`));
 });
 
 test("text of clients stays text, and data needs its own scope", async (t) => {
@@ -123,6 +143,7 @@ test("text of clients stays text, and data needs its own scope", async (t) => {
     const reader = await open(t, `http://${admin}/#channels/app-id/hostile`, { token });
     await reads(reader, "article", "needs a token with the scope content:read");
     assert.doesNotMatch(await reader.content(), /secret/);
+    await reader.getByRole("link", { name: /^shard \d+$/ }).click();
     await reader.getByRole("button", { name: "Move" }).click();
     await reads(reader, "dialog", new RegExp(`${why}.*dunlin shards move \\d+ n\\d`));
     assert.deepEqual(await reader.locator("dialog button").allTextContents(), ["Close"]);
@@ -136,7 +157,7 @@ test("a shard is found and pinned by keyboard alone", async (t) => {
     for (const key of keys) await page.keyboard.press(key);
   };
   await answers(page, "restart", "Yes, any one");
-  for (let n = 0; n < 20 && !(await page.locator(".squares:focus").count()); n++) await press("Tab");
+  for (let n = 0; n < 40 && !(await page.locator(".squares:focus").count()); n++) await press("Tab");
   await press("ArrowRight");
   await reads(page, ".readout", /Shard \d+, standby n\d/);
   await press("/", "1", "7", "Enter");
@@ -197,8 +218,8 @@ test("a dead node is shown at once, and its failover step by step", async (t) =>
 
 test("every screen is accessible and fits, in light and dark", async (t) => {
   const screens = [
-    ["overview", "published a second"], ["channels", HOT], [`channels/app-id/${HOT}`, "Where the time goes"], ["events", "Step by step"],
-    ["shards", "Pinned"], ["shards/17", "Owner"], ["gateways?sort=clients", /g2runs.*g1|g2is.*g1/], ["nodes", "n3"], ["find/n", "node n1"], ["help", "Keys"], ["nodes/n2", "Address"],
+    ["overview", "Publications a second"], ["channels", HOT], [`channels/app-id/${HOT}`, "Where the time goes"], ["events", "Step by step"],
+    ["shards", HOT], ["shards/17", "Owner"], ["gateways?sort=clients", /g2runs.*g1|g2is.*g1/], ["nodes", "n3"], ["find/n", "node n1"], ["help", "Keys"], ["nodes/n2", "Address"],
   ];
   for (const colorScheme of ["light", "dark"]) {
     const page = await dashboard(t, "", { colorScheme });

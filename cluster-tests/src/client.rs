@@ -174,6 +174,16 @@ pub async fn metric_at(admin: &str, name: &str, labels: &[&str]) -> Result<f64> 
     metric_in(&get(admin, "/metrics").await?.body, name, labels)
 }
 
+/// The sum of a metric over all its labels, in a page of metrics.
+pub fn sum_in(page: &str, name: &str) -> Result<f64> {
+    let series = page.lines().filter(|line| {
+        let rest = line.strip_prefix(name).unwrap_or_default();
+        rest.starts_with([' ', '{'])
+    });
+    let value = |line: &str| Ok(line.rsplit(' ').next().context("a value")?.parse::<f64>()?);
+    series.map(value).sum()
+}
+
 /// Reads a metric from a page of metrics.
 pub fn metric_in(page: &str, name: &str, labels: &[&str]) -> Result<f64> {
     let line = page

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{get, metric_at, metric_in};
+use crate::client::{get, metric_at, metric_in, sum_in};
 use crate::log_kind::LogKind;
 use crate::nats::{Folder, NatsServer, free_address, free_port};
 use crate::process::{Dev, NodeProcess, binary, command_of, is_debug_build, older_binary, run};
@@ -513,14 +513,7 @@ impl Cluster {
         let mut sum = 0.0;
         for node in self.nodes.values() {
             let page = get(&node.admin, "/metrics").await?.body;
-            let series = page.lines().filter(|line| {
-                let rest = line.strip_prefix(name).unwrap_or_default();
-                rest.starts_with([' ', '{'])
-            });
-            for line in series {
-                let value = line.rsplit(' ').next().context("a value")?;
-                sum += value.parse::<f64>()?;
-            }
+            sum += sum_in(&page, name)?;
         }
         Ok(sum)
     }

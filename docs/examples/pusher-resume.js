@@ -10,7 +10,8 @@
 //   pusher.subscribeFrom("orders", "0f3c2a9be1d47788-42");
 //
 // Call it before the first subscribe. A channel's `dunlin:gap` handlers get
-// { channel, reason, earliest, latest } where something is missing.
+// { channel, reason, earliest, latest } where something is missing. Its
+// `dunlin:truncated` handlers are called before a rewind that lacks its beginning.
 //
 // It uses internals of pusher-js, because pusher-js removes fields that it does
 // not know from frames, and `position` is one of them. Tested with 8.6.
@@ -71,8 +72,9 @@ export function resume(pusher) {
     if (frame.position) {
       move(frame.channel, frame.position);
     } else if (frame.event === "pusher_internal:subscription_succeeded") {
-      const [channel, { position }] = [pusher.channel(frame.channel), inner()];
+      const [channel, { position, truncated }] = [pusher.channel(frame.channel), inner()];
       if (channel && position) positions.set(channel, position);
+      if (truncated) channel?.emit("dunlin:truncated", { channel: frame.channel });
     } else if (frame.event === "dunlin:position") {
       const { channel, epoch, offset } = inner();
       move(channel, { epoch, offset });

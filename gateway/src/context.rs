@@ -66,7 +66,7 @@ impl Context {
             .await
             .map_err(|error| {
                 self.metrics.count_auth_failure(error.reason());
-                Problem::new(error.code(), error.to_string())
+                Problem::of_token(&error)
             })
     }
 

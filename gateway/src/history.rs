@@ -103,8 +103,8 @@ impl Histories {
 
     /// Reads the page of a rewind.
     pub(crate) async fn rewind(&self, read: Read) -> Result<Arc<Rewound>, ErrorCode> {
-        let prepare = |namespaces: &Namespaces, key: &ChannelKey, page: HistoryPage| {
-            Rewound::new(key, &page, &namespaces.rules(key))
+        let prepare = |namespaces: &Namespaces, read: &Read, page: HistoryPage| {
+            Rewound::new(read, &page, &namespaces.rules(&read.key))
         };
         let rewound = self.ask(&self.rewinds, read, true, prepare).await;
         if matches!(rewound, Err(code) if code != ErrorCode::UpgradePending) {
@@ -130,7 +130,7 @@ impl Histories {
         callers: &Arc<Callers<T>>,
         read: Read,
         is_rewind: bool,
-        prepare: fn(&Namespaces, &ChannelKey, HistoryPage) -> T,
+        prepare: fn(&Namespaces, &Read, HistoryPage) -> T,
     ) -> Result<Arc<T>, ErrorCode> {
         let (caller, answer) = oneshot::channel();
         if callers.insert(read.clone(), caller) {
@@ -151,7 +151,7 @@ impl Histories {
                     };
                     let result = page.and_then(|answer| match answer {
                         QueryAnswer::History(page) => {
-                            Ok(Arc::new(prepare(&histories.namespaces, &read.key, page)))
+                            Ok(Arc::new(prepare(&histories.namespaces, &read, page)))
                         }
                         _ => Err(ErrorCode::Unavailable),
                     });

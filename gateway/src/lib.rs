@@ -107,7 +107,7 @@ pub use error::Error;
 pub use gateway_core as core;
 pub use gateway_core::websocket;
 pub use lifecycle::start;
-pub use metrics::{LiveGaps, Metrics, Outcomes, Reading, Tracer};
+pub use metrics::{LiveGaps, Metrics, Outcomes, Reading, Tallies, Tracer};
 use proto::channel::ChannelKey;
 use proto::error::ErrorCode;
 use proto::format::Format;

@@ -10,6 +10,7 @@ mod outcomes;
 mod reading;
 mod requests;
 mod subscriptions;
+mod tallies;
 mod tracer;
 
 use prometheus::core::Collector;
@@ -34,6 +35,7 @@ pub use outcomes::Outcomes;
 pub use reading::{LiveGaps, Reading};
 use requests::RequestMetrics;
 use subscriptions::SubscriptionMetrics;
+pub use tallies::Tallies;
 pub use tracer::Tracer;
 
 /// All metrics of a gateway.
@@ -41,6 +43,8 @@ pub use tracer::Tracer;
 pub struct Metrics {
     /// Delays of single channels.
     pub tracer: Tracer,
+    /// Deliveries of single channels.
+    pub tallies: Tallies,
     /// What happens to single clients.
     pub recorder: crate::Recorder,
     /// What happens to users.
@@ -87,6 +91,7 @@ impl Metrics {
         let registrar = &Registrar { registry };
         let metrics = Self {
             tracer: Tracer::default(),
+            tallies: Tallies::default(),
             recorder: crate::Recorder::default(),
             outcomes: Outcomes::default(),
             connections: ConnectionMetrics::register(registrar)?,

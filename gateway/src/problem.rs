@@ -1,6 +1,7 @@
 //! Errors of the HTTP API: a status, and a JSON body with a message for people and a code for
 //! programs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -14,6 +15,8 @@ use serde_json::{Map, Value};
 use crate::core::access::Rule;
 use crate::core::admission::{LimitOwner, Refusal};
 use crate::core::limits::Limiter;
+use crate::core::token;
+use crate::publishing::only_channel;
 
 /// The error response to a request.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,9 +25,19 @@ pub(crate) struct Problem {
     pub(crate) message: String,
     /// Further members of the body.
     pub(crate) details: Map<String, Value>,
+    pub(crate) about: Option<Box<About>>,
     allow: Option<&'static str>,
     closes: bool,
     retry_after_secs: Option<u64>,
+}
+
+/// What only operators learn about a refused request.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct About {
+    /// The channel of a publish, if it names only one.
+    pub(crate) channel: Option<String>,
+    /// The user of its token, if that has only expired.
+    user: Option<Arc<str>>,
 }
 
 impl Problem {
@@ -33,6 +46,7 @@ impl Problem {
             code,
             message: message.into(),
             details: Map::new(),
+            about: None,
             allow: None,
             closes: false,
             retry_after_secs: None,
@@ -54,6 +68,22 @@ impl Problem {
     /// The error for a caller that may not do something in a channel.
     pub(crate) fn of_rule(channel: &ChannelName, rule: Rule) -> Self {
         Self::new(rule.code(), format!("{channel}: {rule}"))
+    }
+
+    pub(crate) fn of_token(error: &token::Error) -> Self {
+        let mut problem = Self::new(error.code(), error.to_string());
+        problem.about.get_or_insert_default().user = error.user();
+        problem
+    }
+
+    /// Notes the channel that the body of a refused publish names.
+    pub(crate) fn of_publish(mut self, body: &[u8]) -> Self {
+        self.about.get_or_insert_default().channel = only_channel(body);
+        self
+    }
+
+    pub(crate) fn user(&self) -> Option<Arc<str>> {
+        self.about.as_ref()?.user.clone()
     }
 
     /// Adds `Retry-After`.

@@ -4,6 +4,7 @@
 use proto::app::App;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
+use serde::Deserialize;
 
 use crate::context::Context;
 use crate::core::uplink::{Accepted, Order};
@@ -90,6 +91,25 @@ pub(crate) async fn publish_unlimited(
         results: channels.into_iter().zip(results).collect(),
         no_room,
     }
+}
+
+/// The channel in the JSON of a refused publish, if it names exactly one. All APIs use these
+/// members. A large request is not read again.
+pub(crate) fn only_channel(json: &[u8]) -> Option<String> {
+    const BYTES_MAX: usize = 1 << 20;
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Named {
+        channel: Option<String>,
+        channels: Vec<String>,
+        batch: Vec<Self>,
+    }
+    let json = Some(json).filter(|json| json.len() <= BYTES_MAX)?;
+    let mut named: Named = serde_json::from_slice(json).ok()?;
+    let events = std::mem::take(&mut named.batch).into_iter().chain([named]);
+    let mut names = events.flat_map(|event| event.channel.into_iter().chain(event.channels));
+    let first = names.next()?;
+    names.all(|name| name == first).then_some(first)
 }
 
 /// Higher for errors that leave more open. A retry never resolves a mismatch.

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::core::broadcast::ORDER;
 use crate::core::protocol::RefusedRequest;
 use crate::core::uplink::{Action, Order};
-use crate::core::worker::Selection;
+use crate::core::worker::{Selection, Subscribers};
 use crate::problem::Problem;
 use crate::worker::Access;
 
@@ -56,7 +56,7 @@ impl Recorder {
     }
 
     /// The `most` selected connections with the longest queues or the most subscriptions, and the number of further ones.
-    /// `None`: a worker has ended.
+    /// A search for any connections ends when it has enough. `None`: a worker has ended.
     pub async fn connections(
         &self,
         selection: &Selection,
@@ -80,9 +80,29 @@ impl Recorder {
                 });
                 left_out += all.len().saturating_sub(most);
                 all.truncate(most);
+                if matches!(selection, Selection::Any(_)) && all.len() == most {
+                    return Some((all, left_out));
+                }
             }
         }
         Some((all, left_out))
+    }
+
+    /// For each channel some subscribers, and the number of further ones. `None`: a worker has ended.
+    pub async fn subscribers(
+        &self,
+        mut wanted: Vec<Subscribers>,
+    ) -> Option<Vec<(Vec<Connection>, usize)>> {
+        let mut all = vec![(Vec::new(), 0); wanted.len()];
+        for worker in self.workers() {
+            let found = worker.subscribers(wanted.clone()).await?;
+            for ((sum, wanted), (listed, further)) in all.iter_mut().zip(&mut wanted).zip(found) {
+                wanted.most -= listed.len();
+                sum.0.extend(listed);
+                sum.1 += further;
+            }
+        }
+        Some(all)
     }
 
     /// Starts or renews a trace. All workers know it when this returns. `None`: there are too many.
@@ -98,14 +118,9 @@ impl Recorder {
         self.workers.get_or_init(|| (UnixTime::now(), workers));
     }
 
-    /// Takes an event that has just happened. Its `opened_at` is a [`Timestamp`].
+    /// Takes an event that has just happened. It is not [dated](Event::date) yet.
     pub(crate) fn observe(&self, mut event: Box<Event>) {
-        if let Some(opened_at) = &mut event.opened_at {
-            let age = Timestamp::now().since(Timestamp(*opened_at));
-            *opened_at = UnixTime::now()
-                .millis()
-                .saturating_sub(age.as_millis() as u64);
-        }
+        event.date((Timestamp::now(), UnixTime::now()));
         self.traces.offer(&mut event);
         if Record::keeps(event.kind) {
             self.record().insert(event);
@@ -155,6 +170,7 @@ impl Context {
             outcome,
             message,
             channel,
+            user,
             bad_credential,
             limiter,
         } = refused;
@@ -170,6 +186,7 @@ impl Context {
             app: app.cloned(),
             address: request.and_then(|request| self.address(request)),
             channel: channel.map(Into::into),
+            users: user.into_iter().collect(),
             ..Event::refusal(operation, outcome.reason, &message)
         }));
     }
@@ -185,7 +202,14 @@ impl Context {
         self.record_refusal(
             app,
             request,
-            RefusedRequest::new(operation, problem.code.into(), &problem.message),
+            RefusedRequest {
+                channel: problem
+                    .about
+                    .as_ref()
+                    .and_then(|about| about.channel.clone()),
+                user: problem.user(),
+                ..RefusedRequest::new(operation, problem.code.into(), &problem.message)
+            },
         );
     }
 

@@ -392,6 +392,11 @@ impl Metrics {
         self.shards.publications()
     }
 
+    /// The deliveries of each shard since this node began to serve it.
+    pub fn deliveries(&self) -> Vec<(ShardId, u64)> {
+        self.shards.deliveries()
+    }
+
     /// Removes the series of a shard that this node no longer serves.
     pub fn remove_shard(&self, shard: ShardId) {
         self.shards.remove(shard);

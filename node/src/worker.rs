@@ -21,7 +21,7 @@ use proto_bus::ticks::{self, Ticker};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::beats::Progress;
-use crate::core::busiest::{self, Sketch};
+use crate::core::busiest::{self, Counter};
 use crate::core::disk::{Entry, Receipt};
 use crate::core::feed::{self, FeedItem};
 use crate::core::serving::checkpoint::ShardCheckpoint;
@@ -129,7 +129,7 @@ pub(crate) struct Worker {
     memory: Reporter,
     reports: Reports,
     recruiter: Recruiter,
-    sketch: Sketch,
+    counter: Counter,
     /// The busiest channels of the last period, for the ingress.
     busiest: watch::Sender<Arc<busiest::Period>>,
     /// When the leases were last checked.
@@ -173,7 +173,7 @@ impl Worker {
             memory,
             reports: Reports::default(),
             recruiter: Recruiter::default(),
-            sketch: Sketch::new(Timestamp::now()),
+            counter: Counter::new(Timestamp::now()),
             busiest: watch::Sender::default(),
             checked_at: Timestamp::now(),
             lacking: BTreeMap::new(),
@@ -405,7 +405,7 @@ impl Worker {
             let followers = shards.followers(shard, key);
             reports.subscribers(shard, key.fingerprint(), followers)
         };
-        if let Some(period) = self.sketch.end_period(Timestamp::now(), subscribers) {
+        if let Some(period) = self.counter.end_period(Timestamp::now(), subscribers) {
             self.busiest.send_replace(Arc::new(period));
         }
         effects
@@ -588,7 +588,7 @@ impl Worker {
         match effect {
             ToEgress::Deliver { to, is_wide, entry } if !probe::is_echo(entry) => {
                 let gateways = to.len();
-                self.sketch.count(entry, gateways, *is_wide);
+                self.counter.count(entry, gateways, *is_wide);
                 if let Some(metrics) = self.by_shard.get(&entry.shard) {
                     let bytes = entry.publication.data().len();
                     metrics.publish(gateways, *is_wide, bytes);

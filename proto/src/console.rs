@@ -13,6 +13,7 @@ use crate::content::{Content, Payload};
 use crate::id::{AppId, ConnectionId};
 use crate::mastodon;
 use crate::position::Position;
+use crate::time::{Timestamp, UnixTime};
 
 pub mod record;
 #[cfg(test)]
@@ -102,6 +103,12 @@ pub struct Subscription {
     /// The last position that has left the queue for certain.
     #[serde(with = "as_text")]
     pub written: Option<Position>,
+    /// When it was at `from`, rounded up. Version 0.2.0 does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
+    /// When the last message up to `queued` was accepted, if the gateway knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_at: Option<u64>,
 }
 
 /// The state of a subscription.
@@ -273,6 +280,14 @@ impl Event {
         self
     }
 
+    /// Converts the times of a worker's boot-time clock. `now`: the present by both clocks.
+    pub fn date(&mut self, now: (Timestamp, UnixTime)) {
+        self.opened_at = self.opened_at.map(|at| wall_ms(Timestamp(at), now));
+        for subscription in &mut self.channels {
+            subscription.date(now);
+        }
+    }
+
     /// Whether it has happened in a channel, or has ended a subscription to it.
     pub fn is_in(&self, key: &ChannelKey) -> bool {
         let ended = self.channels.iter().map(|ended| &ended.name);
@@ -326,7 +341,21 @@ impl Event {
     }
 }
 
+impl Subscription {
+    fn date(&mut self, now: (Timestamp, UnixTime)) {
+        self.since = self.since.map(|since| wall_ms(Timestamp(since), now));
+    }
+}
+
 impl Connection {
+    /// Sets the times that a worker cannot know. `now`: the present by both clocks.
+    pub fn date(&mut self, now: (Timestamp, UnixTime)) {
+        self.opened_at = now.1.millis().saturating_sub(self.age_ms);
+        for subscription in &mut self.channels {
+            subscription.date(now);
+        }
+    }
+
     /// The number of its subscriptions.
     pub fn subscriptions(&self) -> u64 {
         self.channels.len() as u64 + self.channels_left_out
@@ -340,6 +369,17 @@ impl Connection {
             hide_user(&self.app, &mut subscription.name);
         }
     }
+}
+
+fn wall_ms(at: Timestamp, (now, wall): (Timestamp, UnixTime)) -> u64 {
+    (wall.millis() + at.0).saturating_sub(now.0)
+}
+
+/// The name of a channel for those who may not know its users. `None`: it names none.
+pub fn hidden_name(key: &ChannelKey) -> Option<Arc<str>> {
+    let mut name = key.channel.clone().into();
+    hide_user(key.app.as_str(), &mut name);
+    (*name != *key.channel.as_str()).then_some(name)
 }
 
 /// Removes the user from the name of a user's own channel, and of a timeline of Mastodon.

@@ -461,6 +461,11 @@ pub struct BusyChannel {
     pub reason: Option<HotReason>,
 }
 
+/// The load of one publication for its owner.
+pub const fn publication_load(gateways: u32, bytes: u64) -> u64 {
+    1 + gateways as u64 + bytes / 1_024
+}
+
 /// Why a channel is hot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -50,6 +50,7 @@ pub mod recent;
 pub mod rules;
 pub mod shard;
 pub mod shared;
+pub mod sketch;
 pub mod split;
 pub mod subject;
 pub mod surrogates;

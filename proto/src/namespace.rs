@@ -145,6 +145,11 @@ impl Namespaces {
         }
     }
 
+    /// The namespaces in order.
+    pub fn iter(&self) -> impl Iterator<Item = &Namespace> {
+        self.rules.iter()
+    }
+
     /// Makes all channels durable, except those that are not replicated.
     #[must_use]
     pub fn durable_by_default(self, is_durable_by_default: bool) -> Self {

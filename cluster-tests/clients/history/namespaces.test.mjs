@@ -24,6 +24,25 @@ test("a rewind has at most 1,000 publications, and a position has no such limit"
 });
 
 for (const subscribe of [socket, stream]) {
+  test(`${subscribe.name}: a rewind says when it lacks its beginning`, async (t) => {
+    for (const [prefix, values, rewind, expected, isTruncated] of [
+      ["short-", range(1, 3), "5m", range(1, 3), false],
+      ["short-", range(1, 3), 50, range(1, 3), false],
+      ["short-", range(1, 5), 3, range(3, 5), false],
+      ["short-", range(1, 5), 4, range(3, 5), true],
+      ["short-", range(1, 5), "5m", range(3, 5), true],
+      ["long-", range(1, 1_000), "1h", range(1, 1_000), false],
+      ["long-", range(1, 1_001), "1h", range(2, 1_001), true],
+      ["long-", range(1, 5).map((number) => String(number).padEnd(100_000)), 5, range(2, 5), true],
+    ]) {
+      const name = channelName(prefix);
+      await publish(name, values);
+      const subscriber = subscribe(t, name, { rewind });
+      await subscriber.receives(expected);
+      assert.equal(subscriber.isTruncated, isTruncated, `${rewind} of ${values.length}`);
+    }
+  });
+
   test(`${subscribe.name}: a rewind has no gap in a channel that is faster than its history`, async (t) => {
     const [name, subscribers] = [channelName("short-"), []];
     for (let last = 10; last <= 400; last += 10) {

@@ -54,6 +54,7 @@ export const streamUrl = (query, at = gateways.at(-1)) => new URL(`/app/${app.ke
 /** What a subscriber has received: numbers, and texts such as `gap expired` and `refused 403`. */
 class Subscriber extends Inbox {
   opens = new Inbox();
+  isTruncated = false;
 
   opened(times = 1) {
     return this.opens.when("the subscription", (all) => all.length >= times);
@@ -74,6 +75,7 @@ export function socket(t, name, start, { at = gateways.at(-1) } = {}) {
   const subscriber = Object.assign(new Subscriber(), { client, channel, user });
   channel.bind("e", (data) => subscriber.push(Number(data)));
   channel.bind("dunlin:gap", ({ reason }) => subscriber.push(`gap ${reason}`));
+  channel.bind("dunlin:truncated", () => (subscriber.isTruncated = true));
   channel.bind("pusher:cache_miss", () => subscriber.push("miss"));
   channel.bind("pusher:subscription_error", ({ status }) => subscriber.push(`refused ${status}`));
   channel.bind("pusher:subscription_succeeded", () => subscriber.opens.push(true));
@@ -90,6 +92,7 @@ export function stream(t, name, start, { at, ...options } = {}) {
   const subscriber = new Subscriber();
   source.addEventListener("e", ({ data }) => subscriber.push(Number(data)));
   source.addEventListener("gap", ({ data }) => subscriber.push(`gap ${JSON.parse(data).reason}`));
+  source.addEventListener("dunlin:position", ({ data }) => (subscriber.isTruncated ||= data.includes('"truncated":true')));
   source.addEventListener("refused", ({ data }) => subscriber.push(`refused ${JSON.parse(data).code}`));
   source.addEventListener("open", () => subscriber.opens.push(true));
   return subscriber;

@@ -47,7 +47,7 @@ impl std::ops::Add<Duration> for Moment {
 /// The largest difference between the rate of a clock and true time.
 const RATE_PPM_MAX: u64 = 10_000;
 /// The wall-clock time at the beginning, in microseconds since 1970.
-const BEGINNING: u64 = 1_800_000_000_000_000;
+pub const BEGINNING: u64 = 1_800_000_000_000_000;
 
 /// The clocks of one process. Both have the same slightly wrong rate, and began at different times.
 #[derive(Debug, Clone)]

@@ -157,6 +157,11 @@ pub enum Case {
     StatusNothingMissed,
     StatusMissedByChoice,
     StatusMissed,
+    VerdictWritten,
+    VerdictMissed,
+    /// It was written to a connection without a known user.
+    VerdictUnidentified,
+    VerdictUnknown,
 
     // The excuses of invariants.
     /// A channel lost its epoch, because its shard started empty.

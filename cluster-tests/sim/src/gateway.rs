@@ -4,6 +4,7 @@
 mod database;
 mod filter;
 mod queries;
+mod recorder;
 mod serving;
 mod vitals;
 

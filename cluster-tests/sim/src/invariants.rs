@@ -37,6 +37,7 @@ pub mod split_heals;
 pub mod status;
 mod subscriptions;
 pub mod survives_a_zone;
+pub mod verdicts_are_true;
 pub mod webhooks_arrive;
 
 use crate::trace::Trace;
@@ -81,6 +82,7 @@ pub const ALL: &[(&str, Check)] = &[
     ("served_during_fault", served_during_fault::check),
     ("status_sees_failures", status::status_sees_failures),
     ("status_sees_losses", status::status_sees_losses),
+    ("verdicts_are_true", verdicts_are_true::check),
     ("liveness", liveness::check),
     (
         "one_leave_per_lost_member",

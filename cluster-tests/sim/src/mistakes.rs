@@ -198,6 +198,8 @@ pub enum Mistake {
     FailuresHidden,
     /// Status knows nothing of lost shards.
     LossHidden,
+    /// The console knows nothing of subscriptions that have ended.
+    ClosesNotRecorded,
 }
 
 /// A mistake in one incarnation of a node.

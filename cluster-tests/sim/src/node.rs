@@ -512,6 +512,13 @@ impl Node {
         }
     }
 
+    /// A shard, if the node serves it and can answer for it.
+    pub fn readable(&self, shard: ShardId) -> Option<&node_core::shard::Shard> {
+        let worker = &self.workers[usize::from(shard.0) % WORKERS];
+        let mut served = worker.shards.served().filter(|_| !worker.is_paused);
+        served.find(|(id, _)| *id == shard).map(|(_, shard)| shard)
+    }
+
     /// Whether the worker of a shard is between two slices of its work.
     pub fn has_more(&self, shard: ShardId) -> bool {
         let worker = &self.workers[usize::from(shard.0) % WORKERS];

@@ -24,7 +24,7 @@ use super::clock::Moment;
 use super::coverage::{Case, Coverage};
 use super::rules::Rules;
 use super::workload::CHANNELS;
-pub use fact::{Fact, MemorySample, Missed};
+pub use fact::{Asked, Claim, Fact, MemorySample, Missed};
 pub use history::{HistoryFact, Page};
 pub use mastodon::MastodonFact;
 pub use session::SessionFact;
@@ -201,6 +201,11 @@ impl Trace {
             .backdated
             .get(&entry)
             .unwrap_or(&self.entries[entry].at)
+    }
+
+    /// A position as the facts have it, which count only messages.
+    pub fn plain(&self, position: Position) -> Position {
+        self.lineage.plain(position)
     }
 
     /// Whether this publication was inherited.

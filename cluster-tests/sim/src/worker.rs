@@ -16,11 +16,12 @@ use gateway_core::protocol::mastodon::session::{self, Change};
 use gateway_core::protocol::mastodon::stream::{Answer, Question};
 use gateway_core::protocol::mastodon::{self, Report};
 use gateway_core::protocol::{Opaque, pusher, sse};
-use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening};
+use gateway_core::worker::{self, Effect, Input, Lookup, NewClient, Opening, Selection};
 use gateway_core::workers::WorkerId;
 use proto::app::App;
 use proto::channel::ChannelKey;
-use proto::id::GatewayRef;
+use proto::console::Event;
+use proto::id::{ConnectionId, GatewayRef};
 use proto::namespace::Namespaces;
 use proto::position::GapReason;
 use proto::position::{Offset, Position};
@@ -64,6 +65,10 @@ pub struct Worker {
     pub queries: Vec<(Timestamp, Query)>,
     /// The gaps with which clients have resumed.
     pub resume_gaps: Vec<(ChannelKey, GapReason)>,
+    /// Events for the record, until the gateway takes them.
+    pub observed: Vec<Event>,
+    /// The ids of new connections, until the gateway takes them.
+    pub opened: Vec<(Connection, ConnectionId)>,
     core: worker::Worker<Socket>,
     app: Arc<App>,
     protected_app: Arc<App>,
@@ -104,6 +109,8 @@ impl Worker {
             mistake,
             queries: Vec::new(),
             resume_gaps: Vec::new(),
+            observed: Vec::new(),
+            opened: Vec::new(),
             clients: Vec::new(),
             lookups: Vec::new(),
             stream_changes: Vec::new(),
@@ -207,6 +214,14 @@ impl Worker {
             },
             &mut self.effects,
         );
+        let described = self
+            .core
+            .inspect(&Selection::Any(None), index.0..index.0 + 1);
+        let ids = described
+            .into_iter()
+            .flatten()
+            .flat_map(|open| open.id.parse());
+        self.opened.extend(ids.map(|id| (connection, id)));
         self.clients
             .push(Client::new(now, connection, index, peer, handshake, trace));
         self.flush(now, trace);
@@ -352,7 +367,8 @@ impl Worker {
                 Effect::Pause(_) | Effect::Resume(_) => {}
                 // A client that reads again makes room.
                 Effect::AwaitRoom(_) | Effect::Count(_) => {}
-                Effect::TooSlow(..) | Effect::Observed(_) => {}
+                Effect::TooSlow(..) => {}
+                Effect::Observed(event) => self.observed.push(*event),
                 Effect::Report(report) => {
                     if let Some(Report::Stream(_, change)) = report.get() {
                         self.stream_changes.push(change.clone());
@@ -366,6 +382,11 @@ impl Worker {
             }
         }
         has_answered
+    }
+
+    /// The real worker, for the questions of operators.
+    pub fn core(&self) -> &worker::Worker<Socket> {
+        &self.core
     }
 
     /// Whether its account of work is not empty.

@@ -4,6 +4,7 @@
 
 mod agreeing;
 mod clients;
+mod explaining;
 mod faults;
 mod history;
 mod judging;
@@ -325,6 +326,8 @@ pub struct World {
     inherited: BTreeMap<usize, Option<Box<Gateway>>>,
     service: service::Service,
     records: status::Records,
+    /// The connections of clients, for the console.
+    known: BTreeMap<Connection, explaining::KnownConnection>,
     /// The version of the rows when the flood began.
     rows_before_flood: Option<u64>,
     /// By fault of the scenario: whether it is active.
@@ -400,6 +403,7 @@ impl World {
             ways: Ways::default(),
             service: service::Service::default(),
             records: status::Records::default(),
+            known: BTreeMap::new(),
             open: vec![false; scenario.faults.len()],
             connections: 0,
             orders: 0,
@@ -625,6 +629,7 @@ impl World {
             Event::Status => {
                 self.schedule(self.now + STATUS, Event::Status);
                 self.ask_status();
+                self.ask_console();
             }
             Event::Sample => self.sample(),
             Event::Heal => {

@@ -6,10 +6,12 @@ use anyhow::{Context, Result};
 use cluster_tests::client::Pusher;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::process::run;
-use cluster_tests::traffic::Publisher;
-use cluster_tests::{SETTLES, eventually_within};
-use serde_json::Value;
-use tokio::time::timeout;
+use cluster_tests::traffic::{END, Follower, Publisher};
+use cluster_tests::{SETTLES, eventually_within, pace};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use crate::observation::console::Operator;
 
 /// Nodes count for 10 s, and notice the end of a period within 1 s.
 const LISTED_WITHIN: Duration = Duration::from_secs(12);
@@ -122,5 +124,115 @@ async fn every_process_lists_the_hot_channels_of_all_nodes_first() -> Result<()>
     assert_eq!(one["channels"][0]["channel"], large.as_str(), "{one}");
     let none = run(["inspect", "busiest", "--node", "n9", "--admin", at]).await?;
     assert!(none.stderr.contains("node n9 owns no shards"), "{none:?}");
+    Ok(())
+}
+
+/// Two channels of one shard, and its number.
+async fn neighbours(admin: &str) -> Result<([String; 2], u64)> {
+    let mut by_shard = std::collections::BTreeMap::new();
+    for name in (0..2_000).map(|number| format!("famous-{number}")) {
+        let shard = Cluster::inspect_channel(admin, &name).await?["shard"].as_u64();
+        let shard = shard.context("a shard")?;
+        if let Some(first) = by_shard.insert(shard, name.clone()) {
+            return Ok(([first, name], shard));
+        }
+    }
+    anyhow::bail!("no two channels share a shard")
+}
+
+/// The same number of followers at each of both gateways.
+async fn follow(cluster: &Cluster, channel: &str, count: usize) -> Result<Vec<Follower>> {
+    let mut followers = Vec::new();
+    for gateway in ["g1", "g2"].into_iter().cycle().take(count) {
+        let address = &cluster.gateway(gateway).clients;
+        followers.push(Follower::by_socket(address, &[channel.into()]).await?);
+    }
+    Ok(followers)
+}
+
+#[tokio::test]
+async fn followers_make_channels_hot_beside_200_busier_ones() -> Result<()> {
+    let cluster = Cluster::start().await?;
+    cluster.protected().await;
+    let at = &cluster.node("n3").admin;
+    let ([first, second], shard) = neighbours(at).await?;
+    let _followers = (
+        follow(&cluster, &first, 240).await?,
+        follow(&cluster, &second, 160).await?,
+    );
+    let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
+    let began = Instant::now();
+    let publishing = async {
+        while began.elapsed() < SETTLES {
+            for busy in 0..200 {
+                let (name, batch) = (format!("busy-{busy}"), vec!["x".repeat(2_048); 5]);
+                publisher.publish_batch(&name, &batch).await?;
+                if busy % 100 == 0 {
+                    publisher.publish(&first, "x").await?;
+                    publisher.publish(&second, "x").await?;
+                }
+            }
+            pace(Duration::from_millis(500)).await;
+        }
+        anyhow::bail!("the channels were not listed")
+    };
+    let listing = eventually_within(SETTLES, "both are listed first", async || {
+        let list = Cluster::inspect(at, "busiest?by=deliveries").await.ok()?;
+        let is_hot = |place: usize| list["channels"][place]["reason"] == "subscribers";
+        let is_whole = list["channels"][49].is_object() && list["notes"][0].is_null();
+        let has_both = list["channels"][1]["gateways"] == 2 && list["channels"][0]["gateways"] == 2;
+        (is_hot(0) && is_hot(1) && is_whole && has_both).then_some(list)
+    });
+    let looking = async {
+        let list = listing.await;
+        println!("listed after {:.1?}", began.elapsed());
+        let operator = Operator::at(at);
+        let hot = json!([
+            { "channel": first, "subscribers": 240, "gateways": 2, "reach": 0.6, "shard": shard },
+            { "channel": second, "subscribers": 160, "gateways": 2, "reach": 0.4, "shard": shard },
+        ]);
+        assert_eq!(list["channels"][0]["channel"], first.as_str(), "{list}");
+        let of_shard = format!("inspect/busiest?by=deliveries&shard={shard}");
+        operator.sees(&of_shard, json!({ "channels": hot })).await?;
+        let details = format!("inspect/shard?number={shard}");
+        let details = operator.sees(&details, json!({ "busiest": hot })).await?;
+        assert!(details["fanout"].is_object(), "{details}");
+
+        let by_load = Cluster::inspect(at, "busiest").await?;
+        let by_load = by_load["channels"].as_array().context("channels")?;
+        let loads = Vec::from_iter(by_load.iter().map(|one| one["load_per_s"].as_f64()));
+        assert!(loads.is_sorted_by(|this, next| this >= next), "{loads:?}");
+        assert_ne!(by_load[0]["channel"], first.as_str());
+
+        let table = run(["inspect", "busiest", "--admin", at]).await?;
+        let row = table.stdout.lines().nth(1).unwrap_or_default();
+        let is_first = row.starts_with(&first) && row.ends_with("many subscribers");
+        assert!(is_first, "{table:?}");
+        let split = format!("inspect/subscribers?app=app-id&channel={first}");
+        let gateways = json!({ "subscribers": 240, "gateways": { "g1": 120, "g2": 120 } });
+        let split = operator.sees(&split, gateways).await?["split"].to_string();
+        let words = "2 gateways deliver it to 240 clients (60% of all); the fullest has 120.";
+        assert!(split.contains(words), "{split}");
+        Ok(())
+    };
+    tokio::select! {
+        failed = publishing => failed,
+        seen = looking => seen,
+    }
+}
+
+#[tokio::test]
+async fn one_post_is_found_afterwards_although_no_dashboard_was_open() -> Result<()> {
+    let cluster = Cluster::start().await?;
+    let followers = follow(&cluster, "famous", 100).await?;
+    let mut publisher = Publisher::connect(&cluster.gateway("g1").clients).await?;
+    publisher.publish("famous", END).await?;
+    for follower in followers {
+        follower.received().await?;
+    }
+    for admin in [&cluster.node("n2").admin, &cluster.gateway("g2").admin] {
+        let largest = json!({ "largest": [{ "channel": "famous", "recipients": 100 }] });
+        Operator::at(admin).sees("inspect/busiest", largest).await?;
+    }
     Ok(())
 }

@@ -5,6 +5,7 @@
     reason = "shell: asks about the present time"
 )]
 
+mod ordinary;
 mod protocols;
 
 use anyhow::{Result, ensure};
@@ -67,12 +68,24 @@ impl Operator {
         }
     }
 
+    /// Asks until the verdict is this one, and its sentence or a note has these words.
+    async fn explanation(&self, query: &str, verdict: &str, words: &str) -> Result<Value> {
+        let (path, began) = (format!("explain?app=app-id&{query}"), Instant::now());
+        loop {
+            let answer = self.sees(&path, json!({ "verdict": verdict })).await?;
+            let said = json!([answer["sentence"], answer["notes"]]).to_string();
+            if said.contains(words) {
+                println!("{query}: {said}");
+                ensure!(answer["next"].is_string(), "no next step in {answer}");
+                return Ok(answer);
+            }
+            ensure!(began.elapsed() < PATIENCE, "expected {words} in {answer}");
+            pace(POLL).await;
+        }
+    }
+
     async fn explains(&self, query: &str, verdict: &str, words: &str) -> Result<()> {
-        let path = format!("explain?app=app-id&{query}");
-        let answer = self.sees(&path, json!({ "verdict": verdict })).await?;
-        println!("{query}: {}", answer["sentence"]);
-        ensure!(answer["sentence"].to_string().contains(words), "{answer}");
-        Ok(())
+        self.explanation(query, verdict, words).await.map(drop)
     }
 
     pub(crate) async fn trace(&self, query: &str) -> Result<Trace> {
@@ -349,6 +362,7 @@ async fn traces_and_errors_cover_the_cluster_and_respect_scopes() -> Result<()> 
     for (operator, path, status) in [
         (&viewer, "inspect/user?app=app-id&id=1", 403),
         (&viewer, "trace?app=app-id&user=1", 403),
+        (&viewer, "inspect/subscribers?app=app-id&channel=%231", 403),
         (&viewer, "explain?app=app-id&channel=a&user=1", 403),
         (&node, "trace?all=true", 403),
         (&node, "trace?app=app-id", 400),
@@ -357,7 +371,7 @@ async fn traces_and_errors_cover_the_cluster_and_respect_scopes() -> Result<()> 
         (&node, "explain?app=app-id&channel=a&user=1&position=0", 400),
         (
             &node,
-            "explain?app=app-id&channel=a&user=1&position=1&at=1",
+            "explain?app=app-id&channel=a&user=1&position=1&at=1&within_s=1",
             400,
         ),
         (&node, "inspect/user?app=typo&id=1", 404),

@@ -1,4 +1,4 @@
-//! The console in a browser, and the admin API behind it, against a cluster with three gateways.
+//! The console in a browser, and the admin API behind it, mostly against a cluster with three gateways.
 
 use anyhow::{Context, Result};
 use cluster_tests::cluster::Cluster;
@@ -6,7 +6,8 @@ use cluster_tests::nats::Folder;
 use cluster_tests::process::run;
 use serde_json::json;
 
-use crate::protocols::clients::run_node_test;
+use crate::protocols::clients::{self, run_node_test};
+use crate::protocols::mastodon;
 
 #[tokio::test]
 async fn an_operator_finds_out_why_a_user_missed_a_message() -> Result<()> {
@@ -21,6 +22,16 @@ async fn an_operator_works_with_channels_and_apps() -> Result<()> {
 #[tokio::test]
 async fn the_admin_api_matches_its_description() -> Result<()> {
     in_a_cluster("admin-openapi.test.mjs").await
+}
+
+#[tokio::test]
+async fn the_dashboard_of_one_server_shows_its_app() -> Result<()> {
+    clients::node_test("dashboard-app.test.mjs").await
+}
+
+#[tokio::test]
+async fn the_dashboard_of_mastodon_shows_its_timelines() -> Result<()> {
+    mastodon::node_test("dashboard-mastodon.test.mjs").await
 }
 
 async fn in_a_cluster(script: &str) -> Result<()> {

@@ -19,6 +19,8 @@ use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use super::console::Operator;
+
 /// Repeats `dunlin status` until its result is the expected one.
 async fn status_until(
     admin: &str,
@@ -66,6 +68,13 @@ async fn status_explains_gaps_with_a_crash_of_the_server() -> Result<()> {
     assert!(!client.resumes(&place.clients).await?);
     let status = status_says(&server.admin, &[CRASHED, "gap"]).await;
     assert!(!status.stdout.contains("by choice"), "{status:?}");
+    let explain = "explain?app=app-id&channel=room&connection=1.2";
+    let doubt = json!({ "verdict": "unknown" });
+    let answer = Operator::at(&server.admin).sees(explain, doubt).await?;
+    assert!(
+        answer["sentence"].to_string().contains("crashed"),
+        "{answer}"
+    );
     server.terminate().await?;
     status_drops(&place.start("").await?.admin, CRASHED).await;
     Ok(())

@@ -373,7 +373,7 @@ async fn kill(cluster: &mut Cluster, what: &str) -> Result<()> {
 }
 
 /// Runs a test file against its own server.
-async fn node_test(file: &str) -> Result<()> {
+pub(crate) async fn node_test(file: &str) -> Result<()> {
     let server = Dev::start().await?;
     let places = [
         ("DUNLIN_URL", server.url()),

@@ -97,14 +97,20 @@ pub(crate) async fn passes(
 
 #[tokio::test]
 async fn clients_see_what_mastodon_would_send() -> Result<()> {
+    node_test("mastodon.test.mjs").await
+}
+
+/// Runs a file against `dunlin mastodon`.
+pub(crate) async fn node_test(file: &str) -> Result<()> {
     let instance = Instance::start().await?;
     let server = instance.serve(&[]).await?;
     let places = [
         ("DUNLIN_URL", server.url()),
+        ("DUNLIN_ADMIN", format!("http://{}", server.admin)),
         ("TEST_REDIS", instance.redis.url.clone()),
         ("TEST_DATABASE", instance.database.url.clone()),
     ];
-    run_node_test("mastodon.test.mjs", &places, || server.log()).await
+    run_node_test(file, &places, || server.log()).await
 }
 
 #[tokio::test]

@@ -3,18 +3,21 @@
 
 pub(super) mod owners;
 
-use admin_core::api::channels::{HistorySearch, TestEvent};
-use admin_core::errand::Errand;
+use admin_core::api::channels::{ChannelList, HistorySearch, TestEvent};
+use admin_core::console::Inquiry;
+use admin_core::errand::{Errand, not_understood};
 use axum::extract::{RawQuery, State};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use dunlin_config::tokens::{Holder, Scope};
+use proto::channel::ChannelKey;
 use proto::content::EVENT_BYTES_MAX;
 use proto::id::AppId;
+use proto::inspection::Question;
 
 use super::actions::ChangeRequest;
-use super::errands::{ask, gateway_of};
+use super::errands::{QUICK, ask, ask_all, gateway_of, peers};
 use super::parameters::Parameters;
 use super::{Admin, ErrorResponse, NOT_A_NODE, Role};
 
@@ -49,7 +52,36 @@ async fn list(
         after: given.optional("after")?,
         limit: given.limit()?,
     };
-    respond(&admin, &app, errand).await
+    let listed = ask(&admin, &gateway_of(&admin, &app).await?, errand).await?;
+    let mut list: ChannelList = serde_json::from_value(listed).map_err(|_| not_understood())?;
+    count_subscribers(&admin, &app, &mut list).await;
+    Ok(Json(list).into_response())
+}
+
+/// An owner knows the numbers only for an app with `subscription_count`.
+async fn count_subscribers(admin: &Admin, app: &AppId, list: &mut ChannelList) {
+    if list
+        .channels
+        .iter()
+        .all(|listed| listed.subscribers.is_some())
+    {
+        return;
+    }
+    let Ok(gateways) = peers(admin, Question::Gateways).await else {
+        return;
+    };
+    let keys = list.channels.iter().map(|listed| ChannelKey {
+        app: app.clone(),
+        channel: listed.name.clone(),
+    });
+    let errand = Errand::Inquiry(Inquiry::Counts(keys.collect()));
+    let (counts, missing) = ask_all::<Vec<u32>>(admin, gateways, errand, QUICK).await;
+    for (at, listed) in list.channels.iter_mut().enumerate() {
+        let at_gateways = counts.values().map(|counts| counts.get(at).copied());
+        listed.subscribers = at_gateways
+            .sum::<Option<u32>>()
+            .filter(|_| missing.is_empty());
+    }
 }
 
 async fn members(

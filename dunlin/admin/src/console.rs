@@ -4,12 +4,14 @@
 pub(super) mod evidence;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use admin_core::api::console::{Clients, Errors, Explanation, Trace, Unanswered};
+use admin_core::api::subscribers::{ChannelPart, Subscribers};
 use admin_core::console::search::{Located, Wanted};
 use admin_core::console::verdict::Case;
 use admin_core::console::{Cursor, Inquiry, Survey};
-use admin_core::errand::{Errand, Peer, PeerRole, not_understood};
+use admin_core::errand::{Errand, MissingPeer, Peer, PeerRole, not_understood};
 use apps_core::edit::Refusal;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
@@ -20,7 +22,7 @@ use axum::{Extension, Router};
 use dunlin_config::tokens::{Holder, Scope};
 use proto::channel::{Alphabet, ChannelKey, ChannelName};
 use proto::console::traces::Poll;
-use proto::console::{Connection, Subject};
+use proto::console::{Connection, Subject, hidden_name};
 use proto::id::{AppId, ConnectionId, GatewayRef};
 use proto::inspection::{Answer, Question};
 use proto::mastodon;
@@ -57,6 +59,11 @@ pub(super) fn routes() -> Router<Admin> {
     Router::new()
         .route("/admin/inspect/user", route(&["app", "id"], user))
         .route("/admin/inspect/connection", route(&["id"], connection))
+        .route("/admin/inspect/clients", route(&["app"], sample))
+        .route(
+            "/admin/inspect/subscribers",
+            route(&["app", "channel"], subscribers),
+        )
         .route("/admin/inspect/lagging", route(&["app"], lagging))
         .route("/admin/inspect/largest", route(&["app"], largest))
         .route("/admin/inspect/errors", route(&["app"], errors))
@@ -108,6 +115,53 @@ async fn user(call: Call) -> Result<Clients, Refusal> {
 async fn connection(call: Call) -> Result<Clients, Refusal> {
     let subject = Subject::Connection(call.parameters.required("id")?);
     Ok(call.clients(&subject, None).await?.into_clients())
+}
+
+async fn sample(call: Call) -> Result<Clients, Refusal> {
+    let inquiry = Inquiry::Sample(call.parameters.optional("app")?);
+    call.check_app().await?;
+    let gateways = call.gateways(&Subject::All).await?;
+    Ok(call.survey(gateways, inquiry).await.into_sample())
+}
+
+/// Asks all gateways, because an owner knows no connection, and the owner for its rules.
+async fn subscribers(call: Call) -> Result<Subscribers, Refusal> {
+    let expected = || (400, "expected app and channel".to_owned());
+    let key = call.channel()?.ok_or_else(expected)?;
+    if hidden_name(&key).is_some() {
+        call.check_scope()?;
+    }
+    call.check_app().await?;
+    let admin = &call.admin;
+    let mut processes = call.gateways(&Subject::All).await?;
+    let mut owner = None;
+    if matches!(admin.role, Role::Node | Role::Gateway) {
+        let name = match answer(admin, Question::Channel { key: key.clone() }).await {
+            Answer::Channel(info) => info.owner.id,
+            Answer::NotOwner { owner } => owner.id,
+            other => return Err(errands::unanswered(other)),
+        };
+        processes.insert(Peer {
+            role: PeerRole::Node,
+            name: owner.insert(name.to_string()).clone(),
+        });
+    }
+    let errand = Errand::Inquiry(Inquiry::Channel(key));
+    let (parts, missing) = errands::ask_all::<ChannelPart>(admin, processes, errand, QUICK).await;
+    let parts = parts.into_iter().map(|(peer, part)| (peer.name, part));
+    let mut all = Subscribers::of(owner.as_deref(), parts.collect(), unanswered(missing));
+    if !call.may_read {
+        all.connections.iter_mut().for_each(Connection::redact);
+    }
+    Ok(all)
+}
+
+fn unanswered(missing: Vec<MissingPeer>) -> Vec<Unanswered> {
+    let named = missing.into_iter().map(|missing| Unanswered {
+        name: missing.peer.name,
+        why: missing.why,
+    });
+    named.collect()
 }
 
 async fn lagging(call: Call) -> Result<Clients, Refusal> {
@@ -190,27 +244,24 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
     let Call {
         admin, parameters, ..
     } = &call;
+    let at = parameters.optional("at")?;
     let wanted = match (
         parameters.optional("position")?,
-        parameters.optional("at")?,
+        at,
         parameters.optional("within_s")?,
     ) {
-        (position, None, None) => position.unwrap_or(Wanted::Latest),
+        (None, None, None) => Wanted::Latest,
+        (Some(position), _, None) => position,
         (None, Some(at), within_s) => Wanted::Nearest {
             at,
             within: u64::from(within_s.unwrap_or(WITHIN_S)) * 1_000,
         },
-        _ => {
-            return Err((
-                400,
-                "expected either position, or at with an optional within_s".into(),
-            ));
-        }
+        _ => return Err((400, "within_s needs at, and no position".into())),
     };
     // In this order, each step also covers what has happened during the one before.
     let located = match locate(admin, &key, wanted).await {
         Err((500.. | 409, why)) => Located::Unreadable(why),
-        located => located?,
+        located => at.into_iter().fold(located?, Located::published_at),
     };
     let survey = call.clients(&subject, Some(key.clone())).await?;
     let journal = admin.with_view(|seen| seen.journal.to_vec()).await;
@@ -223,6 +274,8 @@ async fn explain(call: Call) -> Result<Explanation, Refusal> {
         located,
         survey,
         journal,
+        has_one_clock: matches!(admin.role, Role::Dev | Role::Server),
+        has_crashed: admin.errands.sources.has_crashed.load(Ordering::Relaxed),
     }
     .explain())
 }
@@ -366,12 +419,7 @@ impl Call {
         for (peer, evidence) in replies {
             survey.add(peer.name, evidence, self.may_read);
         }
-        survey
-            .unanswered
-            .extend(missing.into_iter().map(|missing| Unanswered {
-                name: missing.peer.name,
-                why: missing.why,
-            }));
+        survey.unanswered = unanswered(missing);
         survey
     }
 }

@@ -11,10 +11,11 @@ use admin_core::errand::{
 use admin_core::messages::Order;
 use admin_core::outcomes::Outcomes;
 use apps_core::edit::Refusal;
-use proto::app::Apps;
+use proto::app::{App, Apps};
 use proto::console::Subject;
 use proto::id::AppId;
 use proto::inspection::{Answer, Question};
+use proto::namespace::Namespaces;
 use proto::subject::Address;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -51,6 +52,17 @@ pub(super) struct GatewayHandles {
     pub(super) admission: gateway::SharedAdmission,
     pub(super) apps: watch::Receiver<Arc<Apps>>,
     pub(super) serves_mastodon: bool,
+    pub(super) namespaces: Namespaces,
+    /// The port for clients, and whether it has TLS.
+    pub(super) port: (u16, bool),
+}
+
+impl GatewayHandles {
+    /// The app with exactly this id.
+    pub(super) fn app(&self, id: &AppId) -> Option<Arc<App>> {
+        let app = self.apps.borrow().by_id(id.as_str()).cloned();
+        app.filter(|app| app.id == *id)
+    }
 }
 
 impl Default for Errands {
@@ -82,6 +94,8 @@ impl Errands {
             admission: part.admission.clone(),
             apps: part.apps.clone(),
             serves_mastodon: part.mastodon.is_some(),
+            namespaces: part.namespaces.clone(),
+            port: (part.port, part.has_tls),
         });
     }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_core::api::inspect::{
-    BusiestChannels, Channel, Events, Gateways, Nodes, ShardDetails, Shards,
+    BusiestChannels, Channel, Events, Gateways, Nodes, Order, Selection, ShardDetails, Shards,
 };
+use admin_core::overview::ShardFanout;
 use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -114,8 +115,21 @@ async fn shard(State(admin): State<Admin>, Query(which): Query<ShardQuery>) -> R
             .and_then(|known| Some(known.moves_to?.to_string())),
         _ => None,
     };
+    let owner = &info.owner.id;
+    let answers = ask_for_busiest(&admin, [owner.clone()].into()).await;
+    let selection = Selection {
+        order: Order::Deliveries,
+        shard: Some(shard),
+    };
+    let figures = admin.with_view(|seen| {
+        let busiest = BusiestChannels::of(seen, answers, selection);
+        (ShardFanout::of(seen.board, owner, shard), busiest.channels)
+    });
+    let (fanout, busiest) = figures.await;
     Json(ShardDetails {
         moves_to,
+        fanout,
+        busiest,
         ..ShardDetails::from(info)
     })
     .into_response()
@@ -135,15 +149,43 @@ async fn shards(admin: &Admin) -> Response {
 }
 
 #[derive(Debug, Deserialize)]
-struct NodeQuery {
+struct BusiestQuery {
     node: Option<String>,
+    shard: Option<String>,
+    by: Option<String>,
+}
+
+impl BusiestQuery {
+    fn selection(&self, map: &MapUpdate) -> Result<Selection, String> {
+        let count = map.sharding.count;
+        let shard = self.shard.as_ref().map(|text| {
+            let number = text.parse().ok().filter(|number| *number < count);
+            number.ok_or_else(|| {
+                format!(
+                    "shard: expected a number from 0 to {}",
+                    count.saturating_sub(1)
+                )
+            })
+        });
+        let order = self.by.as_deref().map(str::parse).transpose();
+        Ok(Selection {
+            order: order
+                .map_err(|why| format!("by: {why}"))?
+                .unwrap_or_default(),
+            shard: shard.transpose()?.map(ShardId),
+        })
+    }
 }
 
 /// Asks all nodes that own shards, or one of them, for their busiest channels.
-async fn busiest(State(admin): State<Admin>, Query(which): Query<NodeQuery>) -> Response {
+async fn busiest(State(admin): State<Admin>, Query(which): Query<BusiestQuery>) -> Response {
     let map = match answer(&admin, Question::Shards).await {
         Answer::Shards(map) => map,
         other => return respond(other),
+    };
+    let selection = match which.selection(&map) {
+        Ok(selection) => selection,
+        Err(error) => return problem(StatusCode::BAD_REQUEST, error),
     };
     let mut nodes = owners(&map);
     if let Some(name) = which.node {
@@ -153,7 +195,9 @@ async fn busiest(State(admin): State<Admin>, Query(which): Query<NodeQuery>) -> 
             return problem(StatusCode::NOT_FOUND, error);
         }
     }
-    Json(busiest_of(&admin, nodes).await).into_response()
+    let answers = ask_for_busiest(&admin, nodes).await;
+    let list = admin.with_view(|seen| BusiestChannels::of(seen, answers, selection));
+    Json(list.await).into_response()
 }
 
 /// The nodes that own shards.
@@ -162,13 +206,12 @@ fn owners(map: &MapUpdate) -> BTreeSet<NodeId> {
     owners.map(|owner| owner.id.clone()).collect()
 }
 
-async fn busiest_of(admin: &Admin, nodes: BTreeSet<NodeId>) -> BusiestChannels {
+async fn ask_for_busiest(admin: &Admin, nodes: BTreeSet<NodeId>) -> Vec<(NodeId, Answer)> {
     let answers = nodes.into_iter().map(async |node| {
         let question = Question::Busiest { node: node.clone() };
         (node, answer(admin, question).await)
     });
-    let answers = stream::iter(answers).buffered(ASKED_MAX).collect();
-    BusiestChannels::of(answers.await)
+    stream::iter(answers).buffered(ASKED_MAX).collect().await
 }
 
 async fn ask(admin: &Admin, question: Question) -> Response {

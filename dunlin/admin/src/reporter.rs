@@ -2,9 +2,11 @@
 //! carries out the orders of operators. Messages about apps share its subjects, and are passed on.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use admin_core::journal::Entry;
+use admin_core::deliveries::DeliveryMeter;
+use admin_core::journal::{Entry, NOTICED_MAX};
 use admin_core::messages::{
     APPS_MAX, BUSY_MAX, ClientProblems, Clients, GatewayNotice, MemoryVitals, Order, Process,
     Report, Task, WatchMessage,
@@ -20,13 +22,15 @@ use node::core::budget::Kind;
 use prometheus::Histogram;
 use prometheus::core::Metric;
 use proto::app::Apps;
+use proto::condition::Condition;
 use proto::format::Format;
 use proto::id::{GatewayId, GatewayRef, Incarnation, NodeId};
 use proto::inspection::{Answer, Question};
+use proto::namespace::Namespaces;
 use proto::outcome::Verdict;
 use proto::subject::Address;
 use proto::time::{Timestamp, UnixTime};
-use proto_bus::conditions::{self, of_clients};
+use proto_bus::conditions::{self, of_clients, of_nodes};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -43,7 +47,7 @@ const NEW: Duration = Duration::from_secs(10);
 /// Requests count as failing for this long after the last failure, for the length of an outage.
 const FAILING: Duration = Duration::from_secs(2);
 /// Most events in the vitals of the leader, and their highest age.
-const EVENTS: (usize, Duration) = (64, Duration::from_secs(3_600));
+const EVENTS: (usize, Duration) = (NOTICED_MAX, Duration::from_secs(3_600));
 
 /// The parts of a process that are measured.
 #[derive(Default)]
@@ -57,6 +61,7 @@ pub struct NodePart {
     pub metrics: Arc<node::Metrics>,
     pub view: node::View,
     pub feed: Option<node::feed::Metrics>,
+    pub namespaces: Namespaces,
 }
 
 pub struct GatewayPart {
@@ -70,6 +75,10 @@ pub struct GatewayPart {
     pub apps: watch::Receiver<Arc<Apps>>,
     pub follower: mpsc::Sender<Mail>,
     pub mastodon: Option<Arc<gateway::protocol::mastodon::Mastodon>>,
+    pub namespaces: Namespaces,
+    /// The port on which it listens for clients.
+    pub port: u16,
+    pub has_tls: bool,
 }
 
 struct Reporter {
@@ -79,6 +88,7 @@ struct Reporter {
     cpu_seconds: Window<f64>,
     node: NodeMeter,
     gateway: GatewayMeter,
+    deliveries: DeliveryMeter,
     demand: Demand,
     notices: Notices,
     /// When the process was ready for the first time.
@@ -106,6 +116,7 @@ pub(super) async fn run(admin: Admin, parts: Parts, address: String) {
         cpu_seconds: Window::default(),
         node: NodeMeter::default(),
         gateway: GatewayMeter::default(),
+        deliveries: DeliveryMeter::default(),
         demand: Demand::default(),
         notices: Notices::default(),
         ready_at: None,
@@ -166,9 +177,20 @@ impl Reporter {
         let cpu = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
         let (before, seconds) = self.cpu_seconds.add(now, cpu);
         self.process.cpu_percent = (100.0 * (cpu - before) / seconds).round() as u32;
-        if let Some(NodePart { metrics, view, .. }) = &self.parts.node {
+        if let Some(NodePart {
+            metrics,
+            view,
+            feed,
+            ..
+        }) = &self.parts.node
+        {
+            let published = match feed {
+                // Events from Redis are not acknowledged.
+                Some(_) => metrics.publications().iter().map(|(_, count)| count).sum(),
+                None => metrics.acks.alone.get() + metrics.acks.replicated.get(),
+            };
             let totals = NodeTotals {
-                published: metrics.acks.alone.get() + metrics.acks.replicated.get(),
+                published,
                 standby: durations(&metrics.replication_lag),
                 paused_seconds: metrics.paused.node.get() + metrics.paused.pair.get(),
                 one_copy: view.snapshot.borrow().agreed.one_copy() as u32,
@@ -176,6 +198,12 @@ impl Reporter {
             self.node.measure(now, &totals);
             self.node
                 .measure_memory(now, memory_totals(metrics.memory.read()));
+            if self.node.needs_fanouts(now) {
+                let limit = self.admin.relay.bus.payload_limit();
+                let (publications, deliveries) = (metrics.publications(), metrics.deliveries());
+                self.node
+                    .measure_fanouts(now, &publications, &deliveries, limit);
+            }
         }
         if let Some(part) = &self.parts.gateway {
             let reading = part.metrics.read();
@@ -194,6 +222,7 @@ impl Reporter {
                 },
             };
             self.gateway.measure(now, &totals);
+            self.deliveries.measure(now, part.metrics.tallies.take());
             let vitals = &mut self.gateway.vitals;
             vitals.drains = reading.drains;
             vitals.clients_max = Some(u32::try_from(reading.clients_max).unwrap_or(u32::MAX));
@@ -250,6 +279,9 @@ impl Reporter {
             .since_failure(now)
             .is_some_and(|since| since < FAILING);
         let conditions = conditions::current();
+        let is_crash = |condition: &Condition| condition.name == of_nodes::SERVER_CRASHED.name;
+        let has_crashed = &self.admin.errands.sources.has_crashed;
+        has_crashed.fetch_or(conditions.iter().any(is_crash), Ordering::Relaxed);
         let lasting = conditions
             .iter()
             .filter(|condition| is_failing || condition.name != of_clients::REQUESTS_FAIL.name);
@@ -273,6 +305,8 @@ impl Reporter {
                 .as_ref()
                 .is_some_and(|mastodon| mastodon.lacks_database());
             vitals.probes = Some(part.metrics.evidence(now));
+            let limit = self.admin.relay.bus.payload_limit();
+            vitals.deliveries = Some(self.deliveries.vitals().fit(limit));
             self.gateway.vitals.timings.clear();
             vitals.conditions = conditions::current();
             vitals.not_ready = (self.admin.ready)().err();

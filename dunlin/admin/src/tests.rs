@@ -420,6 +420,22 @@ async fn unready_process_reports_the_reason() {
 /// Scripts rely on these names.
 #[tokio::test]
 async fn shapes_of_answers_are_pinned() {
+    let busiest = json!([
+        {
+            "app": "a", "channel": "news", "shard": 0, "node": "n",
+            "publications_per_s": 100.0, "gateways": 64, "subscribers": 1_000,
+            "mean_bytes": 200, "link": "shared", "load_per_s": 12_003.0,
+            "load_ratio": 0.1235, "reason": "gateways",
+            "deliveries_per_s": null, "reach": null, "is_hidden": false, "is_lower_bound": false,
+        },
+        {
+            "app": "a", "channel": "quiet", "shard": 0, "node": "n",
+            "publications_per_s": 100.0, "gateways": 64, "subscribers": 1_000,
+            "mean_bytes": 200, "link": "shared", "load_per_s": 0.3,
+            "load_ratio": 0.1235, "reason": null,
+            "deliveries_per_s": null, "reach": null, "is_hidden": false, "is_lower_bound": false,
+        },
+    ]);
     for (what, expected) in [
         (
             "nodes",
@@ -456,7 +472,7 @@ async fn shapes_of_answers_are_pinned() {
             json!({
                 "shard": 0, "owner": { "id": "n", "incarnation": 4 }, "fence": 1, "state": "waits",
                 "waits_for": "why", "waits_ms": 300, "held": 2, "channels": 5, "interest": 6,
-                "node_lease_ms": 2_500, "moves_to": "m",
+                "node_lease_ms": 2_500, "moves_to": "m", "fanout": null, "busiest": busiest,
                 "standbys": [{
                     "node": { "id": "n", "incarnation": 4 }, "state": "in_sync", "lag_records": 3,
                     "lag_ms": null, "lease_ms": 260,
@@ -466,20 +482,8 @@ async fn shapes_of_answers_are_pinned() {
         (
             "busiest?node=n",
             json!({
-                "channels": [
-                    {
-                        "app": "a", "channel": "news", "shard": 0, "node": "n",
-                        "publications_per_s": 100.0, "gateways": 64, "subscribers": 1_000,
-                        "mean_bytes": 200, "link": "shared", "load_per_s": 12_003.0,
-                        "load_ratio": 0.1235, "reason": "gateways",
-                    },
-                    {
-                        "app": "a", "channel": "quiet", "shard": 0, "node": "n",
-                        "publications_per_s": 100.0, "gateways": 64, "subscribers": 1_000,
-                        "mean_bytes": 200, "link": "shared", "load_per_s": 0.3,
-                        "load_ratio": 0.1235, "reason": null,
-                    },
-                ],
+                "channels": busiest, "largest": [],
+                "notes": ["Without the deliveries of g: no figures arrive from it."],
                 "nodes": [{ "name": "n", "period_ms": 10_003, "problem": null }],
             }),
         ),
@@ -522,32 +526,4 @@ async fn unavailable_answer_is_an_error_with_a_reason() {
         assert!(error.contains(word), "{what}: {body}");
         assert_eq!(body["status"], status);
     }
-}
-
-#[test]
-fn channel_list_names_nodes_that_did_not_answer() {
-    let answer = |channels| BusiestInfo {
-        node: node(),
-        period_ms: 10_000,
-        channels,
-    };
-    let many = (0..40).map(|n| busy(&format!("c{n}"), f64::from(n)));
-    let others = (0..40).map(|n| busy(&format!("d{n}"), f64::from(n) + 0.5));
-    let answers = [
-        ("a", Answer::Busiest(answer(many.collect()))),
-        ("b", Answer::Unavailable("node b did not answer".into())),
-        ("c", Answer::Busiest(answer(others.collect()))),
-    ];
-    let answers = answers.map(|(node, answer)| (node.parse().unwrap(), answer));
-    let list = admin_core::api::inspect::BusiestChannels::of(answers.into());
-    assert_eq!(list.channels.len(), 50);
-    let first: Vec<_> = list
-        .channels
-        .iter()
-        .take(3)
-        .map(|busy| &busy.channel)
-        .collect();
-    assert_eq!(first, ["d39", "c39", "d38"]);
-    let problems: Vec<_> = list.nodes.iter().map(|node| &node.problem).collect();
-    assert!(matches!(problems[..], [None, Some(why), None] if why.contains("did not answer")));
 }

@@ -1,6 +1,6 @@
 //! `/admin/apps/usage`: asks all gateways for their apps, and adds up their figures.
 
-use admin_core::api::usage::{APPS_PER_PAGE, AppRange, AppUsage, Usage};
+use admin_core::api::usage::{APPS_PER_PAGE, AppAccess, AppRange, AppUsage, Usage};
 use admin_core::errand::Errand;
 use apps_core::edit::Refusal;
 use axum::extract::{RawQuery, State};
@@ -52,6 +52,9 @@ pub(super) fn at_gateway(
         .collect();
     for app in &mut apps {
         let id = app.id.clone();
+        // Its port belongs to Mastodon alone.
+        let served = gateway.app(&id).filter(|_| !gateway.serves_mastodon);
+        app.access = served.map(|app| AppAccess::of(&app, &gateway.namespaces, gateway.port));
         let connections = gateway.admission.connections_of(&id);
         app.measure(
             connections.into(),

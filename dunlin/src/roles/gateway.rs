@@ -95,6 +95,7 @@ pub(crate) async fn start<C: AppsConfig>(
         proxies: dunlin_config::outgoing::proxies(),
         mode: options.mode,
     };
+    let (namespaces, has_tls) = (config.namespaces.clone(), config.tls.is_some());
     let gateway = gateway::start(config, bus, Arc::clone(&metrics), shutdown.clone());
     let gateway = gateway.await.map_err(failed)?;
     let part = GatewayPart {
@@ -107,6 +108,9 @@ pub(crate) async fn start<C: AppsConfig>(
         apps,
         follower: follower.mailbox.clone(),
         mastodon,
+        namespaces,
+        port: gateway.address.port(),
+        has_tls,
     };
     let served = LocalGateway {
         name,

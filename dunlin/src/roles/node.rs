@@ -58,6 +58,7 @@ impl PreparedNode {
             metrics: Arc::clone(&self.metrics),
             view: self.tenants.view.clone(),
             feed: self.feed.as_ref().map(|feed| feed.metrics.clone()),
+            namespaces: self.namespaces.clone(),
         }
     }
 

@@ -34,6 +34,8 @@ pub struct Rewound {
     pub broadcasts: Vec<Arc<Broadcast>>,
     /// The position from which the client resumes after them.
     pub end: Position,
+    /// Whether it may lack earlier messages that were asked for.
+    pub is_truncated: bool,
 }
 
 impl Rewind {
@@ -82,7 +84,8 @@ impl fmt::Display for Rewind {
 
 impl Rewound {
     /// The messages of a page, for subscribers. A rewind has no gap, so it begins after the last loss.
-    pub fn new(key: &ChannelKey, page: &HistoryPage, rules: &ChannelRules<'_>) -> Self {
+    pub fn new(read: &Read, page: &HistoryPage, rules: &ChannelRules<'_>) -> Self {
+        let key = &read.key;
         let is_truncated = |(epoch, _): &(Epoch, _)| epoch.is_truncated();
         let first = page
             .messages
@@ -98,7 +101,11 @@ impl Rewound {
                 Broadcast::publication(key.clone(), position.epoch, Arc::clone(publication));
             Arc::new(broadcast.under(rules))
         });
+        let has_earlier = first > 0 || page.next.is_some() || page.gap.is_some();
+        let has_all =
+            read.from == ReadFrom::Newest && page.messages.len() - first == usize::from(read.limit);
         Self {
+            is_truncated: has_earlier && !has_all,
             start,
             broadcasts: broadcasts.collect(),
             end: page.position,

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use proto::channel::ChannelKey;
 use proto::position::{Epoch, Offset, Position};
-use proto::time::Timestamp;
+use proto::time::{Timestamp, UnixTime};
 use slab::Slab;
 
 use crate::broadcast::{Broadcast, Keeps, View};
@@ -46,6 +46,8 @@ pub struct Hub {
     connections: Vec<Vec<Subscription>>,
     follows: u64,
     subscriptions: usize,
+    /// The latest time in any [`Subscription::since`], without the wrap.
+    latest_tenth: u64,
 }
 
 #[derive(Debug)]
@@ -56,6 +58,8 @@ struct Channel {
     position: Option<Position>,
     /// Each later offset has been a message for all subscribers.
     dense_from: Offset,
+    /// When the last message that was given to the subscribers was accepted. 0: there was none.
+    last_at: UnixTime,
     /// The retained publication for new subscribers of a cache channel.
     kept: Option<Arc<Broadcast>>,
     subscribers: Vec<Subscriber>,
@@ -108,11 +112,16 @@ struct Subscription {
     slot: u32,
     /// The connection has been given each later publication. [`NOWHERE`] until its acknowledgement.
     from: Position,
+    /// When it was at `from`, in tenths of a second. It wraps after 13 years.
+    since: u32,
     /// Whether it may have been given earlier ones.
     has_past: bool,
     /// Whether its session may withhold messages.
     withholds: bool,
 }
+
+// Each subscription pays for this.
+const _: () = assert!(size_of::<Subscription>() <= 32);
 
 /// The list of a channel that contains a counterpart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -268,6 +277,7 @@ impl Hub {
             list,
             slot: slot as u32,
             from: NOWHERE,
+            since: 0,
             has_past: false,
             withholds: false,
         });
@@ -399,6 +409,18 @@ impl Hub {
         let waiting = self.channels.get(channel.0 as usize);
         let waiting = waiting.map_or(0, |channel| channel.resuming.len());
         (self.audience(channel) + waiting) as u32
+    }
+
+    /// The subscribed connections, including those that wait.
+    pub fn connections_in(&self, channel: ChannelIndex) -> impl Iterator<Item = ConnectionIndex> {
+        let channel = self.channels.get(channel.0 as usize).into_iter();
+        let subscribers = channel.flat_map(|channel| {
+            let waiting = channel.resuming.iter().map(|waiting| &waiting.subscriber);
+            channel.subscribers.iter().chain(waiting)
+        });
+        subscribers
+            .map(|subscriber| subscriber.connection)
+            .filter(|connection| *connection != HOLE)
     }
 
     /// Whether a connection is subscribed to a channel.
@@ -549,6 +571,7 @@ impl Hub {
             follow: FollowId(self.follows),
             position: None,
             dense_from: Offset::ZERO,
+            last_at: UnixTime(0),
             kept: None,
             // Most channels have one subscriber.
             subscribers: Vec::with_capacity(1),

@@ -30,6 +30,8 @@ pub struct Outbox {
     bytes: usize,
     /// Whether a part of the first frame has been written.
     torn: bool,
+    /// At most so many of the frames are no publication of a present subscription.
+    others: u32,
     /// When the mark was set, and how many bytes wait before it.
     mark: Option<(Timestamp, usize)>,
     /// Bytes from the front up to the end of the owed frames.
@@ -45,6 +47,17 @@ impl Outbox {
     /// The number of frames that are not written completely.
     pub fn frames(&self) -> usize {
         self.frames.len()
+    }
+
+    /// At least so many publications of present subscriptions wait, and have not begun to be written.
+    pub fn publications(&self) -> usize {
+        let others = self.others as usize + usize::from(self.torn);
+        self.frames.len().saturating_sub(others)
+    }
+
+    /// A subscription has ended, so any frame that waits may belong to none.
+    pub fn disown(&mut self) {
+        self.others = u32::try_from(self.frames.len()).unwrap_or(u32::MAX);
     }
 
     /// All waiting bytes.
@@ -69,6 +82,12 @@ impl Outbox {
 
     /// Adds a frame.
     pub fn push(&mut self, frame: Bytes) {
+        self.others = self.others.saturating_add(1);
+        self.push_publication(frame);
+    }
+
+    /// Adds a frame that has one publication.
+    pub fn push_publication(&mut self, frame: Bytes) {
         self.bytes += frame.len();
         self.frames.push_back(frame);
     }
@@ -78,14 +97,15 @@ impl Outbox {
         debug_assert!(!self.torn, "nothing can come before a frame that has begun");
         self.bytes += frame.len();
         self.owed += if self.owes() { frame.len() } else { 0 };
+        self.others = self.others.saturating_add(1);
         self.frames.push_front(frame);
     }
 
-    /// Adds the rest of a frame, after the first `written` bytes.
+    /// Adds the rest of a publication, after the first `written` bytes.
     pub fn push_rest(&mut self, frame: &Bytes, written: usize) {
         debug_assert!(self.is_empty(), "only the first frame is ever torn");
         self.torn = written > 0;
-        self.push(frame.slice(written..));
+        self.push_publication(frame.slice(written..));
     }
 
     /// Puts the next frames into `slices`. Returns their number.
@@ -131,6 +151,7 @@ impl Outbox {
             self.frames.pop_front();
             self.torn = false;
         }
+        self.others = 0;
     }
 
     /// Drops everything except a frame that is partly written: the next frame must begin at

@@ -113,7 +113,7 @@ impl Output {
         }
     }
 
-    /// Sends a frame in the client's [coding](Self::coding). `is_direct`: writes it at once if nothing
+    /// Sends a publication in the client's [coding](Self::coding). `is_direct`: writes it at once if nothing
     /// waits before it.
     pub(crate) fn offer(
         &mut self,
@@ -124,14 +124,14 @@ impl Output {
     ) -> Write {
         self.written_at = now;
         if !is_direct || self.is_blocked || self.is_held() || !self.outbox.is_empty() {
-            self.outbox.push(frame.clone());
+            self.outbox.push_publication(frame.clone());
             return Write::Blocked;
         }
         match socket.write(frame) {
             Ok(written) if written == frame.len() => return self.flush_socket(socket),
             Ok(written) => self.outbox.push_rest(frame, written),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.outbox.push(frame.clone())
+                self.outbox.push_publication(frame.clone())
             }
             Err(_) => return Write::Gone,
         }

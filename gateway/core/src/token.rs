@@ -19,6 +19,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use proto::app::issuer::Key;
 use proto::app::{App, Secret};
+use proto::channel::ChannelName;
 use proto::error::ErrorCode;
 use proto::time::UnixTime;
 use serde::Serialize;
@@ -62,9 +63,9 @@ pub enum Error {
     /// This claim lacks the value that the issuer's settings require.
     #[error("the token's claim {0} does not have the value that this app requires")]
     WrongClaim(String),
-    /// The token has expired.
+    /// The token has expired. Its signature holds, so it proves which user has shown it.
     #[error("the token has expired")]
-    Expired,
+    Expired(Option<Arc<str>>),
 }
 
 /// Where a key was expected.
@@ -90,17 +91,32 @@ impl Error {
     /// The code for responses.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Expired => ErrorCode::ExpiredToken,
+            Self::Expired(_) => ErrorCode::ExpiredToken,
             Self::KeysUnavailable => ErrorCode::KeysUnavailable,
             _ => ErrorCode::BadToken,
         }
+    }
+
+    /// The user whose token is refused, if the signature proves it.
+    pub fn user(&self) -> Option<Arc<str>> {
+        match self {
+            Self::Expired(user) => user.clone(),
+            _ => None,
+        }
+    }
+
+    fn expired(user: Option<&str>) -> Self {
+        Self::Expired(
+            user.filter(|id| ChannelName::of_user(id).is_ok())
+                .map(Into::into),
+        )
     }
 
     /// The label for metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Malformed(_) | Self::WrongAlgorithm(_) | Self::WrongSignature => "bad_signature",
-            Self::Expired => "expired",
+            Self::Expired(_) => "expired",
             Self::UnknownIssuer => "unknown_issuer",
             Self::UnknownKey(_) => "unknown_key",
             Self::KeysUnavailable => "keys_unavailable",

@@ -17,7 +17,7 @@
 //! | `Timers`, `Moving` | when each client is due; recent traffic |
 //! | `Channels` | subscriptions, waiting broadcasts, `Counting` |
 //! | `Watchlists`, `Presence` | first states of watched users; joins and exits for the edge |
-//! | `Reports` | deliveries for the owners |
+//! | `Reports`, `Tallies` | deliveries for the owners; for operators |
 //!
 //! What `Clients` needs from another part, it queues as a `Task`. The worker performs all tasks
 //! before it returns, so no part is called while it is in the middle of a change.
@@ -41,6 +41,7 @@ use std::time::Duration;
 use proto::app::Apps;
 use proto::channel::ChannelKey;
 use proto::console::Subject;
+use proto::deliveries::WorkerTally;
 use proto::time::{Timestamp, UnixTime};
 
 use crate::broadcast::Broadcast;
@@ -71,6 +72,7 @@ mod receiving;
 mod reports;
 mod resuming;
 mod rewinding;
+mod tallies;
 mod timers;
 mod users;
 mod watching;
@@ -83,7 +85,7 @@ pub use clients::Remote;
 use clients::{Clients, Task};
 use delivery::Delivery;
 pub use guarded_session::GuardedSession;
-pub use inspecting::Selection;
+pub use inspecting::{Selection, Subscribers};
 pub use interface::{
     Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher, Rewinder,
 };
@@ -92,6 +94,7 @@ use moving::Moving;
 use presence::{Presence, Welcome};
 use receiving::Reader;
 use reports::Reports;
+use tallies::Tallies;
 use timers::Timers;
 use watching::Watchlists;
 use writing::Writer;
@@ -107,6 +110,7 @@ pub struct Worker<S> {
     timers: Timers,
     moving: Moving,
     reports: Reports,
+    tallies: Tallies,
     /// Set while the gateway disconnects its clients.
     leaving: Option<Leaving>,
 }
@@ -123,6 +127,7 @@ impl<S: io::Write> Worker<S> {
             timers: Timers::new(now),
             moving: Moving::default(),
             reports: Reports::default(),
+            tallies: Tallies::default(),
             leaving: None,
         }
     }
@@ -362,8 +367,16 @@ impl<S: io::Write> Worker<S> {
     ) {
         let total = reports::measure(&mut self.clients, slice, deliveries, busy, now);
         self.reports.add(slice, total);
+        if slice.last {
+            self.tallies.add(slice, now);
+        }
         self.channels.finish(slice);
         self.settle(effects);
+    }
+
+    /// What was delivered in which channels since the last call. `None`: nothing.
+    pub fn take_tally(&mut self) -> Option<WorkerTally> {
+        self.tallies.take(self.id)
     }
 
     /// Writes all that has been queued.

@@ -13,7 +13,7 @@ use crate::request::parameter;
 /// What a protocol has found out before it refuses a client.
 #[derive(Debug, Default)]
 pub(crate) struct Applicant {
-    /// From a valid token.
+    /// From a token with a valid signature.
     pub(crate) user: OnceLock<Arc<str>>,
     /// The channel that it may not have.
     pub(crate) channel: OnceLock<Arc<str>>,

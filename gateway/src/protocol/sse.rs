@@ -108,6 +108,9 @@ async fn open(attempt: &Attempt, app: Option<&Arc<App>>) -> Result<Response, Pro
 
 fn refuse(attempt: &Attempt, app: Option<&App>, problem: Problem) -> Response {
     let code = problem.code;
+    if let Some(user) = problem.user() {
+        attempt.applicant.user.get_or_init(|| user);
+    }
     attempt.refuse(app, RefusalCause::of(code), code.as_str(), &problem.message);
     let mut response = problem.into_response();
     // Without this header the page cannot read the reason.

@@ -402,6 +402,9 @@ impl Worker {
         self.flush();
         let state = &mut *self.state();
         update_gauges(&self.metrics, &mut state.reported, state.core.gauges());
+        if let Some(tally) = state.core.take_tally() {
+            self.metrics.tallies.add(tally);
+        }
     }
 
     /// Begins to disconnect all clients.

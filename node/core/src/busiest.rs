@@ -1,29 +1,20 @@
 //! The busiest channels of a node, for operators.
 //!
-//! A worker cannot count all of its channels, because there may be millions. Its
-//! [`Sketch`] keeps at most [`CHANNELS_MAX`] of them, each with a weight. When there is no
-//! room for another channel, the median weight is subtracted from all, and channels
-//! without a remaining weight are dropped. This is the "frequent items" sketch of Apache
-//! DataSketches.
-//!
-//! At least half of the channels are dropped each time, so all subtracted weights together
-//! are at most 2 / [`CHANNELS_MAX`] of the total load, 0.07%. The load of a channel is
-//! never too high, and too low by no more than that.
+//! A worker cannot count all of its channels, because there may be millions. It keeps the
+//! heaviest in a [`Sketch`], so the load of a channel can be a little too low.
 //!
 //! Every [`PERIOD`] the counted channels become the answer, and the sketch begins again.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::id::NodeRef;
-use proto::inspection::{Answer, BusiestInfo, BusyChannel, HotReason};
+use proto::inspection::{Answer, BusiestInfo, BusyChannel, HotReason, publication_load};
 use proto::message::Entry;
 use proto::shard::ShardId;
+use proto::sketch::Sketch;
 use proto::time::Timestamp;
 
-/// Most channels in a sketch, about 300 KB.
-pub const CHANNELS_MAX: usize = 3_072;
 /// How long a sketch counts.
 pub const PERIOD: Duration = Duration::from_secs(10);
 /// Most channels in an answer.
@@ -45,24 +36,19 @@ const HIGH: [(HotReason, f64); 4] = [
 
 /// Counts the publications of the busiest channels of a worker.
 #[derive(Debug)]
-pub struct Sketch {
-    channels: HashMap<ChannelKey, ChannelLoad>,
-    channels_max: usize,
+pub struct Counter {
+    channels: Sketch<ChannelKey, ChannelLoad>,
     /// The load of all channels, including those that were dropped.
     load: u64,
     since: Timestamp,
-    /// Empty between publications, and reused.
-    weights: Vec<u64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ChannelLoad {
-    /// The load, without what was subtracted to make room.
-    weight: u64,
     load: u64,
     publications: u64,
     bytes: u64,
-    shard: ShardId,
+    shard: u16,
     /// Of the last publication.
     gateways: u32,
     is_shared: bool,
@@ -84,63 +70,27 @@ struct RankedChannel {
     subscribers: Option<u32>,
 }
 
-impl Sketch {
-    /// A sketch that begins to count now.
+impl Counter {
+    /// A counter that begins now.
     pub fn new(now: Timestamp) -> Self {
-        Self::with_room(now, CHANNELS_MAX)
-    }
-
-    fn with_room(now: Timestamp, channels_max: usize) -> Self {
         Self {
-            channels: HashMap::new(),
-            channels_max,
+            channels: Sketch::default(),
             load: 0,
             since: now,
-            weights: Vec::new(),
         }
     }
 
     /// Counts a publication that goes to this many gateways.
     pub fn count(&mut self, entry: &Entry, gateways: usize, is_shared: bool) {
         let bytes = entry.publication.data().len() as u64;
-        let load = 1 + gateways as u64 + bytes / 1_024;
+        let load = publication_load(gateways as u32, bytes);
         self.load += load;
-        let gateways = gateways as u32;
-        if let Some(known) = self.channels.get_mut(&entry.key) {
-            known.weight += load;
+        self.channels.add(&entry.key, load, |known| {
             known.load += load;
             known.publications += 1;
             known.bytes += bytes;
-            (known.gateways, known.is_shared) = (gateways, is_shared);
-            return;
-        }
-        if self.channels.len() >= self.channels_max {
-            self.make_room();
-        }
-        let counted = ChannelLoad {
-            weight: load,
-            load,
-            publications: 1,
-            bytes,
-            shard: entry.shard,
-            gateways,
-            is_shared,
-        };
-        self.channels.insert(entry.key.clone(), counted);
-    }
-
-    fn make_room(&mut self) {
-        let weights = self.channels.values().map(|counted| counted.weight);
-        self.weights.extend(weights);
-        // With an even number, the higher of the two in the middle, so that at least half
-        // of the channels are dropped.
-        let middle = self.weights.len() / 2;
-        let (_, median, _) = self.weights.select_nth_unstable(middle);
-        let median = *median;
-        self.weights.clear();
-        self.channels.retain(|_, counted| {
-            counted.weight = counted.weight.saturating_sub(median);
-            counted.weight > 0
+            known.shard = entry.shard.0;
+            (known.gateways, known.is_shared) = (gateways as u32, is_shared);
         });
     }
 
@@ -156,13 +106,13 @@ impl Sketch {
             return None;
         }
         self.since = now;
-        let mut channels: Vec<_> = self.channels.drain().collect();
+        let mut channels = self.channels.take();
         channels.sort_unstable_by(|(a, this), (b, other)| {
             other.load.cmp(&this.load).then_with(|| a.cmp(b))
         });
         channels.truncate(LISTED_MAX);
         let channels = channels.into_iter().map(|(key, counted)| RankedChannel {
-            subscribers: subscribers(counted.shard, &key),
+            subscribers: subscribers(ShardId(counted.shard), &key),
             key,
             counted,
         });
@@ -225,7 +175,7 @@ impl RankedChannel {
         let load_per_s = period.per_s(self.counted.load);
         let mut channel = BusyChannel {
             key: self.key.clone(),
-            shard,
+            shard: ShardId(shard),
             publications_per_s: period.per_s(publications),
             gateways,
             subscribers: self.subscribers,

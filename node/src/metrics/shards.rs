@@ -211,16 +211,11 @@ impl ShardFamilies {
     }
 
     pub(super) fn publications(&self) -> Vec<(ShardId, u64)> {
-        let families = self.publications.collect();
-        let series = families.iter().flat_map(|family| family.get_metric());
-        let count = |series: &Metric| {
-            let shard = series.get_label().first()?.value().parse().ok()?;
-            Some((ShardId(shard), series.get_counter().get_value() as u64))
-        };
-        series
-            .filter_map(count)
-            .filter(|(shard, _)| *shard != FORMER)
-            .collect()
+        by_shard(&self.publications)
+    }
+
+    pub(super) fn deliveries(&self) -> Vec<(ShardId, u64)> {
+        by_shard(&self.deliveries)
     }
 
     fn lock_families(&self) -> std::sync::MutexGuard<'_, ()> {
@@ -245,6 +240,19 @@ impl ShardFamilies {
             &self.idempotency_keys,
         ]
     }
+}
+
+fn by_shard(counters: &IntCounterVec) -> Vec<(ShardId, u64)> {
+    let families = counters.collect();
+    let series = families.iter().flat_map(|family| family.get_metric());
+    let count = |series: &Metric| {
+        let shard = series.get_label().first()?.value().parse().ok()?;
+        Some((ShardId(shard), series.get_counter().get_value() as u64))
+    };
+    series
+        .filter_map(count)
+        .filter(|(shard, _)| *shard != FORMER)
+        .collect()
 }
 
 impl Collector for ShardFamilies {

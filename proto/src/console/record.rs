@@ -128,7 +128,8 @@ impl Record {
         let own = self.events().filter(|event| subject.has(event));
         open.extend(own.filter_map(|event| event.connection));
         self.newest(|event| {
-            subject.has(event) || event.connection.is_some_and(|id| open.contains(&id))
+            let is_on_its_connection = event.connection.is_some_and(|id| open.contains(&id));
+            subject.has(event) || is_on_its_connection && event.users.is_empty()
         })
     }
 
@@ -138,9 +139,27 @@ impl Record {
         self.newest(|event| {
             let is_anonymous = match event.kind {
                 Kind::Gap => event.connection.is_none(),
-                kind => kind == Kind::Refusal && event.users.is_empty(),
+                Kind::Refusal => event.users.is_empty() && !is_refused_publish(event),
+                _ => false,
             };
             is_anonymous && event.is_in(key)
+        })
+    }
+
+    /// The ends of subscriptions to a channel by clients without a user, the newest first.
+    pub fn unidentified(&self, key: &ChannelKey) -> Vec<&Event> {
+        self.newest(|event| {
+            let has_ended = matches!(event.kind, Kind::Close | Kind::Unsubscribe);
+            has_ended && event.users.is_empty() && event.is_in(key)
+        })
+    }
+
+    /// The refused publishes to a channel, and those of its app that name no single channel, the
+    /// newest first.
+    pub fn refused_publishes(&self, key: &ChannelKey) -> Vec<&Event> {
+        self.newest(|event| {
+            let may_be_its = event.channel.is_none() && event.app.as_ref() == Some(&key.app);
+            is_refused_publish(event) && (may_be_its || event.is_in(key))
         })
     }
 
@@ -214,6 +233,10 @@ impl Record {
             .flat_map(|queues| queues.by_app.values());
         queues.flat_map(|queue| &queue.events).map(Box::as_ref)
     }
+}
+
+fn is_refused_publish(event: &Event) -> bool {
+    event.operation == Some(Operation::Publish)
 }
 
 impl Queues {

@@ -101,7 +101,7 @@ impl Queries {
             (Query::Rewind(worker, rewinder), Ok(QueryAnswer::History(page))) => {
                 record(&rewinder.read, &page, requested_at, facts);
                 let key = &rewinder.read.key;
-                let page = Arc::new(Rewound::new(key, &page, &namespaces.rules(key)));
+                let page = Arc::new(Rewound::new(&rewinder.read, &page, &namespaces.rules(key)));
                 self.answers
                     .push((now, worker, Input::Rewound(rewinder, Ok(page))));
             }

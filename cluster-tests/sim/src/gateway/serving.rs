@@ -23,6 +23,7 @@ use proto::time::Timestamp;
 use super::database::Database;
 use super::filter::{Filter, Item};
 use super::queries::{Queries, Query};
+use super::recorder::Recorder;
 use super::vitals::Vitals;
 use super::{Action, ClientInput, Outgoing, PublishRequest, WORKERS};
 use crate::Setup;
@@ -46,6 +47,7 @@ pub(super) struct Serving {
     pub(super) first_incarnation: Incarnation,
     pub(super) rebirths: u64,
     pub(super) vitals: Vitals,
+    pub(super) recorder: Recorder,
     pub(super) edge: Edge,
     pub(super) workers: Vec<Worker>,
     pub(super) queries: Queries,
@@ -78,6 +80,7 @@ impl Serving {
             namespaces: Arc::clone(&setup.namespaces),
             first_incarnation: me.incarnation,
             rebirths: 0,
+            recorder: Recorder::default(),
             vitals: Vitals::default(),
             requiring: HashSet::new(),
             mistake,

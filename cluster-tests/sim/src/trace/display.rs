@@ -89,6 +89,19 @@ impl fmt::Display for Fact {
                 f,
                 "status at n{node}: served {is_served}, missed {missed:?}"
             ),
+            Self::Belongs {
+                connection, user, ..
+            } => {
+                write!(f, "connection {connection} will be one of user {user}")
+            }
+            Self::Explained {
+                asked,
+                position,
+                claim,
+                ..
+            } => {
+                write!(f, "the console about {position} for {asked:?}: {claim:?}")
+            }
             Self::Reached(case) => write!(f, "{case:?}"),
             Self::Committed { index, command } => {
                 write!(f, "entry {index} is committed: {command:?}")

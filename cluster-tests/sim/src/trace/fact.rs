@@ -107,6 +107,28 @@ pub enum Fact {
         /// Whether it says that clients have missed messages.
         missed: Missed,
     },
+    /// A client is about to make a connection.
+    Belongs {
+        /// The connection.
+        connection: Connection,
+        /// Its user.
+        user: User,
+        /// Whether it proves its user before it subscribes.
+        is_identified: bool,
+    },
+    /// What `dunlin explain` says about a publication.
+    Explained {
+        /// For whom.
+        asked: Asked,
+        /// Its channel.
+        channel: Channel,
+        /// Its position.
+        position: Position,
+        /// The publish request.
+        order: Order,
+        /// The answer.
+        claim: Claim,
+    },
     /// The cluster has decided that a shard starts empty, although a running standby has
     /// all of it.
     StandbyIgnored {
@@ -415,6 +437,28 @@ pub enum Fact {
     Settled,
     /// The run has ended.
     End,
+}
+
+/// Whom an operator asks about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Asked {
+    User(User),
+    Connection(Connection),
+}
+
+/// What an answer of the console says about the clients of its question.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// It was written to one of them.
+    Written,
+    /// It was written to this connection, whose user is not known.
+    WrittenTo(Connection),
+    /// It was written to none of them.
+    Missed,
+    /// It was written to none that has proved its user.
+    MissedByIdentified,
+    /// It is not known.
+    Nothing,
 }
 
 /// The answer of status to "Did anyone miss messages?".

@@ -277,6 +277,9 @@ impl World {
             expires: self.has_expiring_tokens(number),
         };
         let optional_bearer = bearer.expires.then_some(bearer);
+        let is_identified =
+            !self.reads_event_stream(number) && (speaks_centrifuge || bearer.expires);
+        self.introduce(place.connection, bearer.user, is_identified);
         if self.reads_event_stream(number) {
             subscriptions.sort_by(|(left, _), (right, _)| left.cmp(right));
             let mut channels = self.clients[number].wants.keys();

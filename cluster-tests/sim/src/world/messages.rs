@@ -82,6 +82,7 @@ impl World {
     }
 
     pub(super) fn perform_gateway(&mut self, at: usize) {
+        self.record_clients(at);
         assert!(
             !self.gateway_out.is_cluster_replaced,
             "a gateway takes its own cluster for another one"

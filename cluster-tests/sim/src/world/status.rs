@@ -24,7 +24,7 @@ use crate::trace::{Fact, Missed};
 /// What the nodes have recorded.
 #[derive(Debug, Default)]
 pub(super) struct Records {
-    journal: Journal,
+    pub(super) journal: Journal,
     roster: Roster,
     /// By gateway: its first incarnation and its rebirths, for a notice that has not left yet.
     pub(super) unsent: BTreeMap<usize, (GatewayRef, u64)>,
@@ -148,7 +148,7 @@ impl World {
         });
     }
 
-    fn members_at(&self, at: usize) -> Option<Members> {
+    pub(super) fn members_at(&self, at: usize) -> Option<Members> {
         let (node, slot) = (self.serving(at)?, &self.slots[at]);
         let state = self.agreement.state(slot.applied);
         let Answer::Standbys(standbys) =
@@ -166,15 +166,21 @@ impl World {
         })
     }
 
+    /// Whether a process runs, and the bus carries messages between it and another.
+    pub(super) fn replies_to(&self, other: usize, at: usize) -> bool {
+        let network = &self.network;
+        let is_cut = [at, other]
+            .iter()
+            .any(|end| network.lines[*end].cut_in || network.lines[*end].cut_out);
+        let is_apart = !network.bus_is_up || network.at_second[at] != network.at_second[other];
+        self.slots[other].pause.is_none() && (other == at || !is_cut && !is_apart)
+    }
+
     fn board_at(&self, at: usize) -> Board {
-        let (mut board, network) = (Board::default(), &self.network);
+        let mut board = Board::default();
         for (other, slot) in self.slots.iter().enumerate() {
             // A process sends its vitals while it receives requests for them.
-            let is_cut = [at, other]
-                .iter()
-                .any(|end| network.lines[*end].cut_in || network.lines[*end].cut_out);
-            let is_apart = !network.bus_is_up || network.at_second[at] != network.at_second[other];
-            if slot.pause.is_some() || other != at && (is_cut || is_apart) {
+            if !self.replies_to(other, at) {
                 continue;
             }
             let now = self.timestamp(other);

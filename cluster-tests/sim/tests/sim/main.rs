@@ -12,6 +12,7 @@ mod search;
 
 use simulation::scenario::{Constraints, Scenario};
 use simulation::sweep::{Sweep, saved, sweep};
+use simulation::trace::{Claim, Fact};
 use simulation::world::World;
 
 /// Default number of seeds. With the saved scenarios, they reach every case.
@@ -67,6 +68,28 @@ fn each_saved_scenario_reaches_its_case_and_keeps_the_promises() {
             path.display()
         );
     }
+}
+
+#[test]
+fn the_console_rarely_lacks_an_answer_without_faults() {
+    let (mut unknown, mut unidentified, mut all) = (0, 0, 0);
+    for seed in 0..20 {
+        let mut scenario = Scenario::draw(seed, &Constraints::default());
+        scenario.faults.clear();
+        let mut world = World::new(&scenario);
+        world.run(u64::MAX);
+        for entry in &world.trace.entries {
+            if let Fact::Explained { claim, .. } = entry.fact {
+                unknown += u32::from(claim == Claim::Nothing);
+                unidentified += u32::from(matches!(claim, Claim::WrittenTo(_)));
+                all += 1;
+            }
+        }
+    }
+    println!(
+        "{all} answers: {unknown} not known, {unidentified} about a connection without a user"
+    );
+    assert!(all > 1_000 && unknown * 20 <= all, "{unknown} of {all}");
 }
 
 #[test]

@@ -547,3 +547,8 @@ fn a_status_that_ignores_failing_requests_is_found() {
 fn a_status_that_ignores_lost_shards_is_found() {
     breaks(Mistake::LossHidden, &["status_sees_losses"]);
 }
+
+#[test]
+fn a_console_that_forgets_closed_connections_is_found() {
+    breaks(Mistake::ClosesNotRecorded, &["verdicts_are_true"]);
+}

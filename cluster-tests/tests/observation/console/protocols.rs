@@ -61,15 +61,17 @@ async fn an_event_stream_is_found_by_its_token() -> Result<()> {
 
 #[tokio::test]
 async fn an_absent_user_is_explained_with_the_cause_of_a_refused_token() -> Result<()> {
-    for (claims, reason, cause) in [
+    for (claims, reason, verdict, cause) in [
         (
             json!({ "sub": "42", "exp": 1 }),
             "expired_token",
-            "refused in this app (expired_token",
+            "refused",
+            "refused the connection (expired_token",
         ),
         (
             json!({ "sub": 42 }),
             "bad_token",
+            "not_connected",
             "a user id that is not a string",
         ),
     ] {
@@ -92,7 +94,7 @@ async fn an_absent_user_is_explained_with_the_cause_of_a_refused_token() -> Resu
             .await?;
         publish(&server, "news", "e", "{}").await?;
         operator
-            .explains("user=42&channel=news", "not_connected", cause)
+            .explains("user=42&channel=news", verdict, cause)
             .await?;
     }
     Ok(())

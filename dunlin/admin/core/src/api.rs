@@ -8,6 +8,7 @@ pub mod contents;
 pub mod inspect;
 pub mod jobs;
 pub mod shards;
+pub mod subscribers;
 pub mod usage;
 
 /// The `code` of the error for a node that is not a member of the cluster.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use proto::channel::ChannelKey;
 use proto::id::{GatewayId, NodeId};
-use proto::inspection::BusyChannel;
 use proto::time::Timestamp;
 use proto::timing::Timing;
 
 use crate::delays::{Slowness, median, stands_out};
+use crate::hot::{Deliveries, ListedChannel};
 use crate::messages::{BUSY_MAX, GatewayVitals, NodeVitals, Report, TRACED_MAX, Trend};
 use crate::meter::{PERIOD, POINTS, extend};
 
@@ -19,7 +19,7 @@ const FRESH: Duration = Duration::from_millis(2_500);
 /// Most nodes, and most gateways.
 const PROCESSES_MAX: usize = 1_024;
 /// Most channels in the list of busy ones.
-const LISTED_MAX: usize = 50;
+pub(crate) const LISTED_MAX: usize = 50;
 /// For how long a channel is measured after an operator has looked at it. Behind a load
 /// balancer, only some of the requests of a dashboard reach this process.
 const OPENED: Duration = Duration::from_secs(15);
@@ -128,7 +128,11 @@ impl Board {
         age(&mut self.nodes, now);
         age(&mut self.gateways, now);
         self.opened.retain(|_, at| now.since(*at) < OPENED);
-        let busy = self.busy().into_iter().map(|(_, channel)| &channel.key);
+        let listed = self.busy(&Deliveries::on(self));
+        let busy = listed
+            .iter()
+            .take(LISTED_MAX)
+            .map(|channel| &channel.busy.key);
         let busy = busy.filter(|key| !self.opened.contains_key(key));
         let wanted: Vec<_> = self
             .opened
@@ -148,8 +152,8 @@ impl Board {
         wanted
     }
 
-    /// The busiest channels with their owners, by load.
-    pub fn busy(&self) -> Vec<(&NodeId, &BusyChannel)> {
+    /// The busiest channels of the owners and the gateways, by deliveries plus load.
+    pub fn busy(&self, deliveries: &Deliveries) -> Vec<ListedChannel> {
         // New owners take up to two periods to list the channels of a dead node. If all nodes
         // are silent, the list stays as it was.
         let youngest = self
@@ -176,8 +180,10 @@ impl Board {
         all.sort_by(|(_, this), (_, other)| other.load_per_s.total_cmp(&this.load_per_s));
         let mut listed = BTreeSet::new();
         all.retain(|(_, channel)| listed.insert(&channel.key));
-        all.truncate(LISTED_MAX);
-        all
+        let all = all
+            .into_iter()
+            .map(|(owner, channel)| (owner.clone(), channel.clone()));
+        deliveries.join(all.collect())
     }
 
     /// The publications per second of all nodes. A node that has fallen silent counts for its

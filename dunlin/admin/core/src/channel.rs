@@ -13,6 +13,7 @@ use proto::timing::Timing;
 use serde::{Deserialize, Serialize};
 
 use crate::board::{Board, Trace, mean_us};
+use crate::hot::{Deliveries, ListedChannel};
 use crate::messages::Trend;
 use crate::words::{count, counted, duration};
 
@@ -24,6 +25,8 @@ pub struct ChannelFindings {
     /// The reason, and what to do.
     pub why: String,
     pub is_slow: bool,
+    #[serde(default)]
+    pub is_hot: bool,
     /// Empty without deliveries in the last ten seconds.
     pub path: Vec<Stage>,
     pub gateways: BTreeMap<String, GatewayShare>,
@@ -121,11 +124,11 @@ fn heat(reason: HotReason) -> (&'static str, &'static str) {
 }
 
 /// Why a channel is in the list of busy ones.
-pub(crate) fn reason(board: &Board, owner: &NodeId, busy: &BusyChannel) -> &'static str {
+pub(crate) fn reason(board: &Board, owner: Option<&NodeId>, busy: &BusyChannel) -> &'static str {
     let slow = board
         .traces
         .get(&busy.key)
-        .and_then(|trace| cause(board, owner, trace));
+        .and_then(|trace| cause(board, owner?, trace));
     slow.or(busy.reason.map(heat))
         .map_or("", |(reason, _)| reason)
 }
@@ -143,7 +146,9 @@ impl ChannelFindings {
     pub fn of(board: &Board, key: &ChannelKey, owner: &NodeId) -> Self {
         let unmeasured = Trace::default();
         let trace = board.traces.get(key).unwrap_or(&unmeasured);
-        let (say, why) = verdict(board, key, owner, trace);
+        let mut listed = board.busy(&Deliveries::on(board)).into_iter();
+        let listed = listed.find(|listed| listed.busy.key == *key);
+        let (say, why) = verdict(board, listed.as_ref(), owner, trace);
         let path = trace.slowest_gateway().map(|(gateway, timing)| {
             let names = [
                 format!("Through {owner} to {gateway}"),
@@ -169,6 +174,7 @@ impl ChannelFindings {
             say,
             why,
             is_slow: trace.slowness.is_slow(),
+            is_hot: listed.is_some_and(|listed| listed.busy.reason.is_some()),
             path: path.unwrap_or_default(),
             gateways: gateways.collect(),
             slowest_us: trace.slowest.clone(),
@@ -177,7 +183,12 @@ impl ChannelFindings {
     }
 }
 
-fn verdict(board: &Board, key: &ChannelKey, owner: &NodeId, trace: &Trace) -> (String, String) {
+fn verdict(
+    board: &Board,
+    listed: Option<&ListedChannel>,
+    owner: &NodeId,
+    trace: &Trace,
+) -> (String, String) {
     let delay = match trace.slowest_gateway().zip(trace.delay_us()) {
         Some(((gateway, _), delay)) => format!(
             "A publication reaches the last client of {gateway} after {}.",
@@ -192,24 +203,49 @@ fn verdict(board: &Board, key: &ChannelKey, owner: &NodeId, trace: &Trace) -> (S
             format!("{delay} {advice}"),
         );
     }
-    let busy = board.busy().into_iter().find(|(_, busy)| busy.key == *key);
-    let Some((busy, (reason, advice))) =
-        busy.and_then(|(_, busy)| Some((busy, heat(busy.reason?))))
+    let Some((listed, (reason, advice))) =
+        listed.and_then(|listed| Some((listed, heat(listed.busy.reason?))))
     else {
         return ("Not among the hot channels".into(), delay);
     };
+    let busy = &listed.busy;
     let link = if busy.is_shared {
         "the shared link, because most gateways need them"
     } else {
         "direct links"
     };
-    let why = format!(
-        "{} publications a second go to {} over {link}: {:.0}% of the load of {owner}. {delay} {advice}",
-        count(busy.publications_per_s.round() as u64),
-        counted(busy.gateways.into(), "gateway"),
-        100.0 * busy.load_ratio,
-    );
-    (format!("Hot: {reason}"), why)
+    let at_owner = listed.owner.is_some().then(|| {
+        format!(
+            "{} publications a second go to {} over {link}: {:.0}% of the load of {owner}. ",
+            rate(busy.publications_per_s),
+            counted(busy.gateways.into(), "gateway"),
+            100.0 * busy.load_ratio,
+        )
+    });
+    let at_gateways = listed.audience.map(|audience| {
+        format!(
+            "It has {}{} deliveries a second, {:.0}% of all. ",
+            if audience.is_lower_bound {
+                "at least "
+            } else {
+                ""
+            },
+            rate(audience.deliveries_per_s),
+            100.0 * audience.ratio,
+        )
+    });
+    let figures: String = at_gateways.into_iter().chain(at_owner).collect();
+    (
+        format!("Hot: {reason}"),
+        format!("{figures}{delay} {advice}"),
+    )
+}
+
+fn rate(per_s: f64) -> String {
+    match per_s {
+        ..10.0 => format!("{per_s:.1}"),
+        _ => count(per_s.round() as u64),
+    }
 }
 
 #[cfg(test)]

@@ -16,23 +16,32 @@ use std::str::FromStr;
 
 use proto::channel::ChannelKey;
 use proto::console::Subject;
-use proto::console::record::{EXAMPLES_MAX, Horizon};
+use proto::console::record::EXAMPLES_MAX;
 use proto::console::traces::Poll;
 use proto::id::AppId;
 use serde::{Deserialize, Serialize};
 
-use crate::api::console::{Clients, Connection, Errors, Event, Group, Trace, Unanswered};
+use crate::api::console::{Clients, Connection, Errors, Group, Trace, Unanswered};
 use crate::journal::{Entry, EventDetails, GatewayEvent};
 
+mod evidence;
 pub mod search;
 #[cfg(test)]
 mod tests;
 pub mod verdict;
 
+pub use evidence::{Evidence, UNIDENTIFIED_MAX, prefixed_names};
+
 /// Most connections, events or groups in a reply and in an answer.
 pub const ROWS_MAX: usize = 200;
+/// Most connections in a sample.
+pub const SAMPLE_MAX: usize = 20;
 /// Most events in one answer of a trace.
 const TRACED_MAX: usize = 1_000;
+/// By how much the clocks of two processes may differ.
+const SKEW_MS: u64 = 5_000;
+/// For how long a gateway tries to pass a publish to the owner.
+const PUBLISHING_MS: u64 = 7_000;
 /// A trace ends this long after its start.
 const TRACE_MS_MAX: u64 = 15 * 60_000;
 /// For how long a lookup names a gateway that was declared dead.
@@ -50,23 +59,12 @@ pub enum Inquiry {
     Trace(Poll),
     /// The reply is a [`search::Located`].
     Locate(ChannelKey, search::Wanted),
-}
-
-/// The reply of one process.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Evidence {
-    pub connections: Vec<Connection>,
-    pub events: Vec<Event>,
-    /// Events of the channel that could concern any user.
-    pub anonymous: Vec<Event>,
-    pub groups: Vec<Group>,
-    pub left_out: u64,
-    /// Since when the gateway has recorded, in milliseconds since 1970.
-    pub started_at: u64,
-    pub horizon: Horizon,
-    /// Whether a trace has begun in the process with this poll.
-    pub is_first: bool,
+    /// Any connections. Version 0.2.0 does not reply to this, nor to the following ones.
+    Sample(Option<AppId>),
+    /// The reply is a [`ChannelPart`](crate::api::subscribers::ChannelPart).
+    Channel(ChannelKey),
+    /// The reply is the number of subscribers of each channel.
+    Counts(Vec<ChannelKey>),
 }
 
 /// The replies to one inquiry, with the names of their processes.
@@ -95,6 +93,8 @@ impl Survey {
         for event in examples
             .chain(&mut evidence.events)
             .chain(&mut evidence.anonymous)
+            .chain(&mut evidence.unidentified_ends)
+            .chain(&mut evidence.refused_publishes)
         {
             event.process.clone_from(&process);
             if !may_read {
@@ -102,7 +102,10 @@ impl Survey {
             }
         }
         if !may_read {
-            evidence.connections.iter_mut().for_each(Connection::redact);
+            let connections = evidence.connections.iter_mut();
+            (connections.chain(&mut evidence.unidentified)).for_each(Connection::redact);
+            // What follows this mark can be the id of a user.
+            evidence.similar.retain(|name| !name.contains('#'));
         }
         self.replies.push((process, evidence));
     }
@@ -155,6 +158,24 @@ impl Survey {
         all.left_out +=
             truncate(&mut all.connections, ROWS_MAX) + truncate(&mut all.events, ROWS_MAX);
         all
+    }
+
+    /// Some connections of each gateway.
+    pub fn into_sample(mut self) -> Clients {
+        let with_clients = self
+            .replies
+            .iter()
+            .filter(|(_, one)| !one.connections.is_empty());
+        let most = SAMPLE_MAX.div_ceil(with_clients.count().max(1));
+        for (_, evidence) in &mut self.replies {
+            evidence.connections.truncate(most);
+        }
+        let mut sample = self.into_clients();
+        sample.connections.truncate(SAMPLE_MAX);
+        Clients {
+            left_out: 0,
+            ..sample
+        }
     }
 
     pub fn into_errors(self) -> Errors {

@@ -13,6 +13,8 @@ use crate::messages::Clients;
 
 /// Most entries. The oldest are dropped.
 pub const ENTRIES_MAX: usize = 1_000;
+/// Most [noticed](Entry::is_noticed) entries that the leader passes on to gateways.
+pub const NOTICED_MAX: usize = 64;
 /// Moves between the same nodes are one entry if they are this close.
 const TOGETHER: Duration = Duration::from_secs(10);
 /// A node that was silent for less has not failed by its silence.

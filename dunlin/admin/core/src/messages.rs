@@ -3,6 +3,7 @@
 //! They are JSON. Receivers ignore unknown members and messages, and give missing figures
 //! the value zero, so that processes of different releases understand each other.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use apps_core::{Envelope, Page};
@@ -12,11 +13,14 @@ use proto::format::Format;
 use proto::id::{AppId, GatewayId, GatewayRef, NodeId};
 use proto::inspection::BusyChannel;
 use proto::outcome::{Operation, Verdict};
+use proto::payload::PayloadLimit;
 use proto::probe::Evidence;
+use proto::shard::ShardId;
 use proto::time::UnixTime;
 use proto::timing::Timing;
 use serde::{Deserialize, Serialize};
 
+use crate::deliveries::DeliveryVitals;
 use crate::journal::Entry;
 
 /// Most channels whose delays a gateway measures.
@@ -210,6 +214,38 @@ pub struct NodeVitals {
     /// From the leader, for gateways, which record none: the latest events of gateways and outages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Entry>,
+    /// `None` from a release that does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<ShardVitals>,
+}
+
+/// The shards of a node in about the last minute. Gateways report deliveries some seconds late, so
+/// in a shorter time they would not belong to the publications.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShardVitals {
+    pub seconds: f64,
+    /// The publications and the deliveries of each shard that has had any.
+    pub counts: Vec<(ShardId, u64, u64)>,
+    /// Whether `counts` lacks the quieter shards, because they do not fit a message.
+    pub is_cut: bool,
+}
+
+impl ShardVitals {
+    /// Drops the quietest shards until the rest leaves room for the other figures.
+    pub fn fit(&mut self, limit: PayloadLimit) {
+        while !fits_vitals(self, limit) {
+            self.is_cut = true;
+            self.counts
+                .sort_by_key(|(_, publications, deliveries)| Reverse((*deliveries, *publications)));
+            self.counts.truncate(self.counts.len() / 2);
+        }
+    }
+}
+
+/// Whether a part of the vitals takes at most a quarter of a message.
+pub(crate) fn fits_vitals(part: &impl Serialize, limit: PayloadLimit) -> bool {
+    serde_json::to_vec(part).map_or(0, |bytes| bytes.len()) <= limit.message() / 4
 }
 
 /// The memory of a node's shards.
@@ -270,6 +306,11 @@ pub struct GatewayVitals {
     pub refused: u64,
     /// The requests, or the most important ones.
     pub requests: Vec<Requests>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub delivered_trend: Trend,
+    /// `None` from a release that does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deliveries: Option<DeliveryVitals>,
 }
 
 /// The requests of one app that have one outcome.

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use proto::channel::ChannelKey;
+use proto::payload::PayloadLimit;
 use proto::shard::ShardId;
 use proto::time::Timestamp;
 
 use crate::messages::{
-    ClientProblems, GatewayVitals, MemoryVitals, NodeVitals, TRACED_MAX, Trend, Watch,
+    ClientProblems, GatewayVitals, MemoryVitals, NodeVitals, ShardVitals, TRACED_MAX, Trend, Watch,
 };
 
 /// The time that rates and percentiles cover, and that one point of a trend stands for.
@@ -21,6 +22,7 @@ const WATCHED: Duration = Duration::from_secs(3);
 /// For how long an eviction is reported. Evictions can be minutes apart, because each frees a tenth
 /// of the budget.
 const EVICTED: Duration = Duration::from_secs(600);
+const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Totals of the last [`PERIOD`].
@@ -124,6 +126,7 @@ pub struct NodeMeter {
     pub vitals: NodeVitals,
     totals: Window<NodeTotals>,
     shards: Window<BTreeMap<ShardId, u64>>,
+    fanouts: Window<BTreeMap<ShardId, [u64; 2]>>,
     evicted_bytes: Window<u64>,
     refusals: Window<u64>,
     paused_seconds: f64,
@@ -167,6 +170,43 @@ impl NodeMeter {
         let (before, _) = self.refusals.add(now, memory.refusals);
         memory.refusals = memory.refusals.saturating_sub(*before);
         self.vitals.memory = Some(memory);
+    }
+
+    /// Whether [`Self::measure_fanouts`] needs totals. Reading them is too slow for each second.
+    pub fn needs_fanouts(&self, now: Timestamp) -> bool {
+        let last = self.fanouts.0.back();
+        last.is_none_or(|(at, _)| now.since(*at) >= PERIOD)
+    }
+
+    /// Takes the publications and the deliveries of each shard.
+    pub fn measure_fanouts(
+        &mut self,
+        now: Timestamp,
+        publications: &[(ShardId, u64)],
+        deliveries: &[(ShardId, u64)],
+        limit: PayloadLimit,
+    ) {
+        let mut totals = BTreeMap::<_, [u64; 2]>::new();
+        for (place, counts) in [publications, deliveries].into_iter().enumerate() {
+            for (shard, count) in counts.iter().filter(|(_, count)| *count > 0) {
+                totals.entry(*shard).or_default()[place] = *count;
+            }
+        }
+        let (before, seconds) = self.fanouts.add_within(MINUTE, now, totals.clone());
+        let counts = totals.into_iter().filter_map(|(shard, now)| {
+            // A shard that has left and returned counts from zero.
+            let before = before
+                .get(&shard)
+                .filter(|old| old[0] <= now[0] && old[1] <= now[1]);
+            let before = before.copied().unwrap_or_default();
+            (before != now).then(|| (shard, now[0] - before[0], now[1] - before[1]))
+        });
+        let shards = self.vitals.shards.insert(ShardVitals {
+            seconds,
+            counts: counts.collect(),
+            is_cut: false,
+        });
+        shards.fit(limit);
     }
 
     /// Takes the publications of each shard, while a dashboard is open.
@@ -223,6 +263,10 @@ impl GatewayMeter {
         }
         if is_due(&mut self.point_at, now) {
             extend(&mut vitals.clients_trend, totals.clients);
+            extend(
+                &mut vitals.delivered_trend,
+                vitals.delivered_per_s.ceil() as u32,
+            );
             let before = std::mem::replace(&mut self.at_last_point, totals.troubles);
             extend(
                 &mut vitals.missed_trend,

@@ -4,17 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::id::{AppId, NodeId};
-use proto::inspection::{BusyChannel, GatewayInfo, NodeInfo};
+use proto::inspection::{GatewayInfo, NodeInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::board::{Board, LastVitals, Trace, combine};
+use crate::board::{Board, LastVitals, combine};
 use crate::findings::missed::RECENT;
 use crate::findings::{Findings, gateways, slow};
+use crate::hot::Deliveries;
 use crate::incidents::{self, Incident};
 use crate::messages::{ClientProblems, MemoryVitals, Process, Requests, Trend};
 use crate::meter::{PERIOD, POINTS};
 use crate::seen::{ClusterView, Members, drains, is_off_bus, is_stalled};
-use crate::{channel, words};
+
+mod channels;
+
+pub use channels::{ChannelName, ChannelRow, FanoutRow, ShardFanout, ShardRow, largest};
 
 /// The state of the whole cluster, as the first page of the dashboard shows it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -37,6 +41,17 @@ pub struct Overview {
     pub missed: Figure,
     /// The 99th percentile at the slowest gateway.
     pub delay_us: Figure,
+    #[serde(default)]
+    pub delivered_per_s: Figure,
+    /// Sentences about the list of hot channels.
+    #[serde(default)]
+    pub hot_notes: Vec<String>,
+    /// The largest fan-outs of the last 15 minutes, the largest first.
+    #[serde(default)]
+    pub largest: Vec<FanoutRow>,
+    /// The shards with most deliveries, most first.
+    #[serde(default)]
+    pub top_shards: Vec<ShardRow>,
 }
 
 /// A figure of the whole cluster.
@@ -86,23 +101,6 @@ pub struct GatewayRow {
     pub requests: Vec<Requests>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ChannelRow {
-    /// Slow channels come first, then the others by load.
-    pub rank: usize,
-    pub app: String,
-    pub channel: String,
-    /// The channel of a user, whose name is left out.
-    pub is_hidden: bool,
-    pub node: String,
-    pub published_per_s: f64,
-    pub subscribers: Option<u64>,
-    /// The mean at the slowest gateway.
-    pub delay_us: Option<u32>,
-    pub is_slow: bool,
-    pub why: String,
-}
-
 /// All shards, by number.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Shards {
@@ -132,18 +130,34 @@ impl Overview {
             .gateways
             .values()
             .filter_map(|heard| heard.fresh()?.delay_p99_us);
+        let deliveries = Deliveries::of(seen);
+        let listed = board.busy(&deliveries);
+        let delivered = board.gateways.values().filter_map(LastVitals::fresh);
+        let delivered = delivered.map(|vitals| vitals.delivered_per_s);
+        let published = combine(
+            &board.nodes,
+            |vitals| &vitals.published_trend,
+            u32::saturating_add,
+        );
         Self {
             at: seen.now.0 / 1_000,
             seen_by: seen.by.into(),
             findings: Findings::of(seen),
             nodes: nodes.map(|info| (info.name.to_string(), node(seen, info, &slow_nodes))).collect(),
             shards: members.map(|members| shards(board, members)).unwrap_or_default(),
-            hot: hot(board),
+            hot: channels::hot(seen, &listed),
+            hot_notes: deliveries.notes(),
+            largest: largest(board, &deliveries),
+            top_shards: channels::top_shards(seen, &listed),
+            delivered_per_s: Figure {
+                now: delivered.reduce(|sum, rate| sum + rate).map(|rate| rate.ceil() as u64),
+                trend: combine(&board.gateways, |vitals| &vitals.delivered_trend, u32::saturating_add),
+            },
             events: incidents::from_journal(seen.journal),
             apps: board.gateways.values().flat_map(|heard| heard.vitals.apps.clone()).collect(),
             published_per_s: Figure {
                 now: board.published_per_s().map(|rate| rate.ceil() as u64),
-trend: combine(&board.nodes, |vitals| &vitals.published_trend, u32::saturating_add),
+                trend: published,
             },
             one_copy: Figure {
                 now: members.map(|members| if members.standbys.is_empty() { members.map.rows.len() } else { members.one_copy() } as u64),
@@ -190,7 +204,7 @@ fn missed(seen: &ClusterView<'_>) -> Figure {
 }
 
 /// With one decimal below ten.
-fn rounded(rate: f64) -> f64 {
+pub(crate) fn rounded(rate: f64) -> f64 {
     if rate < 10.0 {
         (rate * 10.0).round() / 10.0
     } else {
@@ -284,44 +298,6 @@ fn gateway(seen: &ClusterView<'_>, info: &GatewayInfo, slow: &[&str]) -> Gateway
             .map(|vitals| vitals.requests.clone())
             .unwrap_or_default(),
     }
-}
-
-fn hot(board: &Board) -> BTreeMap<String, ChannelRow> {
-    let is_slow = |busy: &BusyChannel| {
-        board
-            .traces
-            .get(&busy.key)
-            .is_some_and(|trace| trace.slowness.is_slow())
-    };
-    let mut busy = board.busy();
-    busy.retain(|(_, busy)| busy.reason.is_some() || is_slow(busy));
-    busy.sort_by_key(|(_, busy)| !is_slow(busy));
-    let rows = busy.into_iter().enumerate().map(|(rank, (owner, busy))| {
-        let trace = board.traces.get(&busy.key);
-        let measured = trace.into_iter().flat_map(|trace| trace.gateways.values());
-        let measured = measured
-            .filter_map(channel::subscribers)
-            .reduce(u64::saturating_add);
-        let row = ChannelRow {
-            rank,
-            app: busy.key.app.to_string(),
-            channel: words::channel(&busy.key).into(),
-            is_hidden: busy.key.channel.user().is_some(),
-            node: owner.to_string(),
-            published_per_s: rounded(busy.publications_per_s),
-            subscribers: busy.subscribers.map(u64::from).or(measured),
-            delay_us: trace.and_then(Trace::delay_us),
-            is_slow: is_slow(busy),
-            why: channel::reason(board, owner, busy).into(),
-        };
-        let id = if row.is_hidden {
-            rank as u64
-        } else {
-            busy.key.fingerprint()
-        };
-        (format!("{id:x}"), row)
-    });
-    rows.collect()
 }
 
 fn shards(board: &Board, members: &Members) -> Shards {

@@ -93,6 +93,13 @@ impl ClusterView<'_> {
 }
 
 impl Members {
+    /// The node that owns a shard.
+    pub fn owner(&self, shard: ShardId) -> Option<&NodeId> {
+        let rows = &self.map.rows;
+        let place = rows.binary_search_by_key(&shard, |(its, _)| *its).ok()?;
+        Some(&self.map.owner(&rows[place].1)?.id)
+    }
+
     pub(crate) fn names(&self, filter: impl Fn(&NodeInfo) -> bool) -> Vec<&str> {
         let nodes = self.nodes.iter().filter(|node| filter(node));
         nodes.map(|node| node.name.as_str()).collect()

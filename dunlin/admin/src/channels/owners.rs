@@ -52,8 +52,7 @@ impl<'a> Owners<'a> {
         id: &AppId,
     ) -> Result<Self, Refusal> {
         (admin.ready)().map_err(|why| (503, why))?;
-        let app = gateway.apps.borrow().by_id(id.as_str()).cloned();
-        let app = app.filter(|app| app.id == *id);
+        let app = gateway.app(id);
         if app.is_none() && !(gateway.serves_mastodon && *id == mastodon::app()) {
             return Err((
                 404,

@@ -1,36 +1,41 @@
 //! The reply of this process to an inquiry.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use admin_core::api::subscribers::ChannelPart;
 use admin_core::console::search::{Located, Search};
-use admin_core::console::verdict::in_channel;
-use admin_core::console::{Evidence, Inquiry, ROWS_MAX};
+use admin_core::console::{
+    Evidence, Inquiry, ROWS_MAX, SAMPLE_MAX, UNIDENTIFIED_MAX, prefixed_names,
+};
 use admin_core::errand::{Reply, not_understood};
+use admin_core::rules;
 use apps_core::edit::Refusal;
 use gateway::Recorder;
-use gateway::core::worker::Selection;
+use gateway::core::worker::{Selection, Subscribers};
 use proto::channel::ChannelKey;
 use proto::console::traces::{Poll, TRACES_MAX};
-use proto::console::{Event, Subject};
+use proto::console::{Connection, Subject};
+use proto::inspection::{Answer, Question};
 use proto::message::{QueryAnswer, QueryKind};
+use proto::namespace::Namespaces;
+use proto::time::UnixTime;
 use serde_json::json;
 
 use crate::channels::owners::Owners;
 use crate::errands::GatewayHandles;
+use crate::inspect::answer;
 use crate::reporter::Parts;
 use crate::{Admin, Role};
-
-/// Most events of a channel that belong to no user.
-const ANONYMOUS_MAX: usize = 16;
-/// Refused tokens among these events. They concern no particular channel.
-const TOKENS_MAX: usize = 3;
 
 /// The parts of this process that have evidence.
 #[derive(Default)]
 pub(crate) struct Sources {
     gateway: OnceLock<Arc<gateway::Metrics>>,
-    node: OnceLock<Arc<node::Metrics>>,
+    node: OnceLock<(Arc<node::Metrics>, Namespaces)>,
+    /// It stays set when the condition `server_crashed` has ended.
+    pub(crate) has_crashed: AtomicBool,
 }
 
 impl Sources {
@@ -39,7 +44,8 @@ impl Sources {
             self.gateway.get_or_init(|| Arc::clone(&part.metrics));
         }
         if let Some(part) = &parts.node {
-            self.node.get_or_init(|| Arc::clone(&part.metrics));
+            self.node
+                .get_or_init(|| (Arc::clone(&part.metrics), part.namespaces.clone()));
         }
     }
 
@@ -56,7 +62,10 @@ impl Sources {
             Some(metrics) => Some(metrics.recorder.poll(poll).await),
             None => None,
         };
-        let of_node = self.node.get().map(|metrics| metrics.traces.poll(poll));
+        let of_node = self
+            .node
+            .get()
+            .map(|(metrics, _)| metrics.traces.poll(poll));
         let mut evidence = Evidence::default();
         for batch in of_gateway.into_iter().chain(of_node) {
             let batch = batch.ok_or_else(|| {
@@ -100,21 +109,37 @@ pub(crate) async fn reply(
         Inquiry::Locate(key, wanted) => {
             let gateway = gateway?;
             Owners::of(admin, gateway, &key.app)?;
-            return Ok(json!(
-                locate(&gateway.inspector, Search::new(key, wanted)).await?
-            ));
+            let latest = match answer(admin, Question::Latest { key: key.clone() }).await {
+                Answer::Latest(excerpts) => excerpts,
+                _ => Vec::new(),
+            };
+            let search = Search::new(gateway.app(&key.app).as_deref(), key, wanted, latest);
+            return Ok(json!(locate(&gateway.inspector, search).await?));
         }
+        Inquiry::Sample(app) => {
+            let found = sources
+                .recorder()?
+                .connections(&Selection::Any(app), SAMPLE_MAX)
+                .await;
+            Evidence {
+                connections: found.ok_or_else(stopping)?.0,
+                ..Evidence::default()
+            }
+        }
+        Inquiry::Channel(key) => return Ok(json!(channel(admin, gateway.ok(), key).await?)),
+        Inquiry::Counts(keys) => return Ok(json!(counts(sources.recorder()?, keys).await?)),
     };
     Ok(json!(evidence))
 }
 
 async fn connections(recorder: &Recorder, selection: Selection) -> Result<Evidence, Refusal> {
     let found = recorder.connections(&selection, ROWS_MAX).await;
-    let (connections, left_out) = found.ok_or((503, "it is stopping".to_owned()))?;
+    let (connections, left_out) = found.ok_or_else(stopping)?;
     Ok(Evidence {
         connections,
         left_out: left_out as u64,
         started_at: recorder.started_at().millis(),
+        at: Some(UnixTime::now().millis()),
         ..Evidence::default()
     })
 }
@@ -124,34 +149,101 @@ async fn clients(
     subject: Subject,
     only: Option<ChannelKey>,
 ) -> Result<Evidence, Refusal> {
-    // The record comes second, so that it has each connection that closes during the search.
     let mut evidence = connections(recorder, Selection::Of(subject.clone(), only.clone())).await?;
-    let open = evidence
-        .connections
-        .iter()
-        .filter_map(|connection| connection.id.parse().ok());
-    let record = recorder.record();
-    let own = record.find(&subject, open.collect());
-    let narrow = |event: &&Event| {
-        only.as_ref()
-            .map_or_else(|| Some(Event::clone(event)), |key| in_channel(event, key))
-    };
-    let mut rest = own.iter();
-    evidence.events = rest.by_ref().filter_map(narrow).take(ROWS_MAX).collect();
-    evidence.left_out += rest.len() as u64;
     if let Some(key) = &only {
-        let anonymous = record
-            .anonymous(key)
-            .into_iter()
-            .chain(record.refused_tokens(&key.app).into_iter().take(TOKENS_MAX))
-            .filter(|event| !evidence.events.contains(event));
-        evidence.anonymous = anonymous.take(ANONYMOUS_MAX).cloned().collect();
-        evidence
+        if matches!(subject, Subject::User(..)) {
+            let (listed, further) = subscribers(recorder, key, true, UNIDENTIFIED_MAX).await?;
+            (evidence.unidentified, evidence.has_more_unidentified) = (listed, further > 0);
+        }
+        if evidence
             .connections
-            .retain(|connection| connection.app == key.app.as_str());
-        evidence.horizon = record.horizon(&key.app);
+            .iter()
+            .all(|open| open.channels.is_empty())
+        {
+            add_similar(&mut evidence, recorder, &subject, key).await?;
+        }
     }
+    evidence.add_record(&recorder.record(), &subject, only.as_ref());
     Ok(evidence)
+}
+
+/// Looks at the other channels of the subject. Without a connection of it, any subscriber may be it.
+async fn add_similar(
+    evidence: &mut Evidence,
+    recorder: &Recorder,
+    subject: &Subject,
+    key: &ChannelKey,
+) -> Result<(), Refusal> {
+    let names: Vec<_> = if !evidence.connections.is_empty() {
+        let own = connections(recorder, Selection::Of(subject.clone(), None)).await?;
+        let channels = own.connections.into_iter().flat_map(|open| open.channels);
+        channels.map(|subscription| subscription.name).collect()
+    } else if matches!(subject, Subject::User(..)) && evidence.unidentified.is_empty() {
+        let mut names = Vec::new();
+        for other in prefixed_names(key) {
+            let (_, unidentified) = subscribers(recorder, &other, true, 0).await?;
+            names.extend((unidentified > 0).then(|| other.channel.into()));
+        }
+        names
+    } else {
+        Vec::new()
+    };
+    evidence.add_similar(key, names.iter());
+    Ok(())
+}
+
+async fn subscribers(
+    recorder: &Recorder,
+    key: &ChannelKey,
+    are_unidentified: bool,
+    most: usize,
+) -> Result<(Vec<Connection>, usize), Refusal> {
+    let wanted = Subscribers {
+        key: key.clone(),
+        are_unidentified,
+        most,
+    };
+    let found = recorder.subscribers(vec![wanted]).await;
+    found.and_then(|mut found| found.pop()).ok_or_else(stopping)
+}
+
+async fn counts(recorder: &Recorder, keys: Vec<ChannelKey>) -> Result<Vec<usize>, Refusal> {
+    let wanted = keys.into_iter().map(|key| Subscribers {
+        key,
+        are_unidentified: false,
+        most: 0,
+    });
+    let found = recorder
+        .subscribers(wanted.collect())
+        .await
+        .ok_or_else(stopping)?;
+    Ok(found.into_iter().map(|(_, count)| count).collect())
+}
+
+async fn channel(
+    admin: &Admin,
+    gateway: Option<&GatewayHandles>,
+    key: ChannelKey,
+) -> Result<ChannelPart, Refusal> {
+    let (sources, mut part) = (&admin.errands.sources, ChannelPart::default());
+    if let Some((_, namespaces)) = sources.node.get() {
+        part.owner_rules = rules::at_owner(namespaces, &key, admin.role != Role::Node);
+    }
+    if let Some((gateway, metrics)) = gateway.zip(sources.gateway.get()) {
+        let (listed, further) = subscribers(&metrics.recorder, &key, false, SAMPLE_MAX).await?;
+        part.subscribers = (listed.len() + further) as u64;
+        part.connections = listed;
+        part.clients = metrics.read().clients;
+        let app = gateway.app(&key.app);
+        if app.is_some() || key.app == proto::mastodon::app() {
+            part.gateway_rules = rules::at_gateway(app.as_deref(), &gateway.namespaces, &key);
+        }
+    }
+    Ok(part)
+}
+
+fn stopping() -> Refusal {
+    (503, "it is stopping".into())
 }
 
 async fn locate(inspector: &gateway::Inspector, mut search: Search) -> Result<Located, Refusal> {

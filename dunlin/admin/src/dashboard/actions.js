@@ -2,7 +2,7 @@
 
 import { fill, foreign, h, part } from "./dom.js";
 import { named } from "./format.js";
-import { Refused, SignedOut, base, json, session } from "./server.js";
+import { Refused, SignedOut, base, isCluster, json, session } from "./server.js";
 
 /**
  * @typedef {object} Action
@@ -25,7 +25,7 @@ export const quoted = (text) => (/^[\w.:@-]+$/.test(text) ? text : `'${text.repl
 
 /** @param {string} name @param {NodeRow} node */
 export const nodeActions = (name, node) =>
-  ["node", "gateway"].includes(session.mode) && [
+  isCluster() && [
     node.can_own &&
       button({
         verb: "Drain",
@@ -45,8 +45,7 @@ export const nodeActions = (name, node) =>
 
 /** @param {string} name */
 export const gatewayActions = (name) =>
-  ["node", "gateway"].includes(session.mode) &&
-  button({ verb: "Drain", object: name, path: () => `/admin/gateways/${name}/drain` });
+  isCluster() && button({ verb: "Drain", object: name, path: () => `/admin/gateways/${name}/drain` });
 
 /** @param {string} app @param {string} user */
 export const userActions = (app, user) =>
@@ -92,7 +91,7 @@ export const button = (action, text = `${action.verb} ${action.object}`) =>
   h("button", { onclick: () => openAction(action) }, `${text}…`);
 
 /** Why this viewer can only be shown the command. */
-function restriction() {
+export function restriction() {
   if (session.mode === "gateway")
     return "A gateway cannot change the cluster. Use the dashboard of a node, or this command with the admin address of a node:";
   if (!session.tokens) return "Without admin tokens, the dashboard only reads. Use this command:";
@@ -102,7 +101,7 @@ function restriction() {
 }
 
 /** @param {Action} action @param {string} node */
-function command(action, node) {
+export function command(action, node) {
   // Commands take no path, so they cannot use a proxy that adds one.
   const admin = session.mode === "gateway" || base !== location.origin ? "http://NODE:9611" : base;
   if (action.command) return `${action.command(node).trim()} --admin ${admin}`;

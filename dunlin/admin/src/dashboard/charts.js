@@ -11,11 +11,8 @@ export const MICROSECONDS = {
   label: (us) => (us < 1e6 ? `${count(us / 1e3)} ms` : `${count(us / 1e6)} s`),
 };
 
-/** @param {string} unit @returns {Scale} */
-export const counted = (unit, plural = unit) => ({
-  least: 2,
-  label: (value) => count(value) + (value === 1 ? unit : plural),
-});
+/** @type {Scale} */
+export const NUMBERS = { least: 2, label: count };
 
 /** @param {string} look @param {...unknown} shapes in a square of 100 */
 const chart = (look, ...shapes) =>

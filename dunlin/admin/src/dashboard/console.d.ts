@@ -55,7 +55,7 @@ interface RecordedEvent {
   channels_left_out: number;
 }
 
-/** `/admin/inspect/user`, `…/connection` and `…/lagging`. */
+/** `/admin/inspect/user`, `…/connection`, `…/clients` and `…/lagging`. */
 interface ClientList {
   connections: Connection[];
   events: RecordedEvent[];
@@ -97,6 +97,21 @@ interface Explanation {
   publication: { position: string; at: number | null; event: string | null } | null;
   connections: Connection[];
   events: RecordedEvent[];
+  next?: string;
+  unidentified?: string | null;
+  notes?: string[];
+  similar?: string[];
+  others?: RecordedEvent[];
+}
+
+/** `/admin/inspect/subscribers`. */
+interface Subscribers {
+  subscribers: number;
+  gateways: Record<string, number | undefined>;
+  split: string;
+  connections: Connection[];
+  rules: { name: string; text: string }[];
+  unanswered: Unanswered[];
 }
 
 /** `/admin/channels`. */
@@ -151,4 +166,14 @@ interface AppUsage {
   connections_at_fullest: number;
   last_minute: { connects: number; subscribes: number; publishes: number };
   errors: Requests[];
+  access?: AppAccess;
+}
+interface AppAccess {
+  port: number;
+  tls: boolean;
+  protocols: string[];
+  origins: string[];
+  issuers: string[];
+  namespaces: string[];
+  centrifuge_namespaces: string[];
 }

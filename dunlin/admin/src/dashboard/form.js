@@ -2,7 +2,7 @@
 
 import { href } from "./address.js";
 import { h } from "./dom.js";
-import { renewDetails } from "./server.js";
+import { renewDetails, session } from "./server.js";
 
 /** @param {string} label @param {string} name @param {Record<string, unknown>} [attributes] */
 export const field = (label, name, attributes, tag = "input") =>
@@ -13,8 +13,11 @@ export const field = (label, name, attributes, tag = "input") =>
     h(tag, { name, autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes }),
   );
 
+/** The app that is meant if none is given. @param {State} state */
+export const usualApp = (state) => (session.mode === "mastodon" ? "_mastodon" : state.apps[0]);
+
 /** The state lists only some apps, so any id can be typed. @param {State} state @param {string} [value] */
-export const appField = (state, value = state.apps[0]) => [
+export const appField = (state, value = usualApp(state)) => [
   field("App", "app", { value, required: true, list: "apps" }),
   h(
     "datalist",

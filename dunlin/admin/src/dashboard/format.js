@@ -42,6 +42,16 @@ export function time(at) {
     : `${date.toLocaleDateString("en-CA")} ${clock.slice(0, 5)}`;
 }
 
+/** The time of day with milliseconds. @param {number} at */
+export const instant = (at) =>
+  time(at).replace(/:\d\d:\d\d$/, (end) => `${end}.${String(at % 1_000).padStart(3, "0")}`);
+
+/** A part of a whole, from 0 to 1. */
+export const share = optional((part) => (part > 0 && part < 0.01 ? "<1%" : `${Math.round(100 * part)}%`));
+
+/** A number, marked if there may be more. @param {number | null | undefined} value @param {boolean} isLowerBound */
+export const atLeast = (value, isLowerBound) => count(value) + (isLowerBound && typeof value === "number" ? "+" : "");
+
 /** Rows with their names; n2 comes before n10. @template T @param {Record<string, T>} rows */
 export const named = (rows) =>
   Object.entries(rows)

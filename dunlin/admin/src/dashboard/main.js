@@ -73,7 +73,9 @@ function update(next) {
   const says = (/** @type {State | undefined} */ it) => it?.findings.answers.map((answer) => answer.say).join();
   if (says(state) !== says(next)) fill(part("#news"), next.findings.headline);
   if (part("#token")) part("main").replaceChildren();
-  [state, arrivedAt] = [next, Date.now()];
+  // Behind a load balancer, the state can come from a process of 0.2.0.
+  const added = { hot_notes: [], largest: [], top_shards: [], delivered_per_s: { trend: [] } };
+  [state, arrivedAt] = [Object.assign(added, next), Date.now()];
   version ||= session.version;
   notice(version !== session.version && `Dunlin ${session.version} runs here now. Load this page again.`);
   document.documentElement.classList.remove("stale");
@@ -86,11 +88,7 @@ function update(next) {
     ` (${session.scopes.join(", ")}). `,
     h("button", { onclick: signOut }, "Sign out"),
   ];
-  fill(
-    part("#process"),
-    `Map ${count(next.shards.version)}, Dunlin ${session.version}`,
-    session.tokens || hasToken() ? viewer : ", read-only",
-  );
+  fill(part("#process"), `Dunlin ${session.version}`, session.tokens || hasToken() ? viewer : ", read-only");
   show();
 }
 

@@ -4,6 +4,7 @@
 import { href, link } from "./address.js";
 import { dim, h, part } from "./dom.js";
 import { count, delay, named, percent } from "./format.js";
+import { isCluster } from "./server.js";
 import { numbers, table } from "./table.js";
 
 /** @typedef {{ number: number, owner?: string, standby?: string, moves?: string, pin?: string, alone: boolean, look: string }} Shard */
@@ -78,9 +79,12 @@ export function nodeMap(state, shards) {
           (node) => [node.owned.length > 0 && squares(node.owned, Math.max(12, fit), rows, node.name), condition(node)],
         ],
         numbers("Shards", (node) => node.owned.length, count),
-        ["#~One copy", (node) => h(oneCopy(node.owned) ? "span.one" : "span.dim", {}, count(oneCopy(node.owned)))],
+        isCluster() && [
+          "#~One copy",
+          (node) => h(oneCopy(node.owned) ? "span.one" : "span.dim", {}, count(oneCopy(node.owned))),
+        ],
         numbers("~Published/s", (node) => node.published_per_s, count),
-        numbers("~Standby, p99", (node) => node.standby_us, delay),
+        isCluster() && numbers("~Standby, p99", (node) => node.standby_us, delay),
         numbers("~CPU", (node) => node.process?.cpu_percent, percent),
       ],
       { look: aged },

@@ -1,8 +1,8 @@
 // Tables of what gateways know about clients: connections, subscriptions and recorded events.
 
-import { link } from "./address.js";
+import { href, link } from "./address.js";
 import { dim, excerpt, foreign, h } from "./dom.js";
-import { amount, length, size, time, words } from "./format.js";
+import { amount, count, instant, length, size, words } from "./format.js";
 import { table } from "./table.js";
 
 /** The channel of a user whose id the viewer may not see. */
@@ -23,7 +23,7 @@ export const userLinks = ({ app, users }) =>
   listed(users.map((user) => (app ? link(["users", app, user], foreign(user)) : foreign(user))));
 
 /** @param {string} id */
-export const connectionLink = (id) => link(["connections", id], foreign(id));
+export const connectionLink = (id) => h("a.id", { href: href(["connections", id]), title: id }, foreign(id));
 
 /** The offset of a position. The epoch rarely matters, and is in the tooltip. @param {string | null} position */
 export const offset = (position) => h("span.whole", { title: position }, position?.split("-").at(-1) ?? "–");
@@ -37,6 +37,12 @@ export const queue = ({ is_lagging, queued_bytes, queue_bytes_max }) =>
 /** @param {Connection} connection */
 export const age = ({ age_ms }) => length(Math.floor(age_ms / 1_000));
 
+/** The first channel of a connection, and the number of others. @param {Connection} connection */
+function subscriptions({ app, channels: [first, ...rest], channels_left_out }) {
+  const more = rest.length + channels_left_out;
+  return first ? [channelLink(app, first.name), more > 0 && dim(` and ${count(more)} more`)] : "–";
+}
+
 /** @param {Connection[]} connections */
 export const connectionTable = (connections) =>
   table(
@@ -47,6 +53,7 @@ export const connectionTable = (connections) =>
       ["User", (row) => (row.users.length ? userLinks(row) : "–")],
       ["App", (row) => row.app],
       ["Gateway", (row) => link(["gateways", row.gateway])],
+      ["Channels", subscriptions],
       ["Library", (row) => [row.protocol, " ", row.library && foreign(row.library)]],
       ["Can resume", (row) => (row.can_resume ? "yes" : "no")],
       ["#Age", age],
@@ -73,7 +80,8 @@ function particulars(event) {
   const shown = event.channels.slice(0, POSITIONS_MAX);
   const more = event.channels.length - shown.length + event.channels_left_out;
   const summary = [
-    event.position && h("span", {}, "offset ", offset(event.position)),
+    event.position &&
+      h("span", {}, event.kind === "close" ? "dropped from offset " : "offset ", offset(event.position)),
     event.event && foreign(event.event),
     typeof event.count === "number" && amount(event.count, "recipient"),
     event.message && foreign(event.message),
@@ -103,7 +111,7 @@ export const recordTable = (caption, events) =>
       caption,
       events,
       [
-        ["Time", (row) => [time(row.at), " ", dim(row.process)]],
+        ["Time", (row) => [instant(row.at), " ", dim(row.process)]],
         ["What", outcome],
         ["User", userLinks],
         ["Connection", (row) => row.connection && connectionLink(row.connection)],

@@ -10,6 +10,9 @@ const PATIENCE_MS = 12_000;
 /** The viewer and the process, from `/admin/whoami` and `/admin/status`. */
 export const session = { name: "", scopes: [""], tokens: false, mode: "", cluster: "", version: "" };
 
+/** Whether the process belongs to a cluster, and is no single server. */
+export const isCluster = () => ["node", "gateway"].includes(session.mode);
+
 /** An answer of Dunlin other than success. */
 export class Refused extends Error {
   /** @param {{ error: string, cause?: string, plan?: Plan }} body */

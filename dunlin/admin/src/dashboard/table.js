@@ -21,11 +21,12 @@ export const numbers = (heading, value, format) => [`#${heading}`, (row) => form
  * @template T
  * @param {string} caption for screen readers
  * @param {T[]} rows in the order that applies until a heading is clicked
- * @param {Column<T>[]} columns
+ * @param {(Column<T> | false)[]} wanted the columns
  * @param {{ sortable?: boolean, stacks?: boolean, look?: (row: T) => string }} [options] `look` is the class of
  *   a row. With `stacks`, narrow screens show the cells of a row below each other.
  */
-export function table(caption, rows, columns, { sortable, stacks, look } = {}) {
+export function table(caption, rows, wanted, { sortable, stacks, look } = {}) {
+  const columns = wanted.filter((column) => column !== false);
   const { path, query } = place();
   const sorted = [...rows];
   const classes = columns.map(

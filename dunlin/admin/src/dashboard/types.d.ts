@@ -57,11 +57,33 @@ interface GatewayRow extends ProcessRow {
   waiting_bytes?: number;
   last_hour?: { slow_clients: number; limited: number; late_resumes: number; gaps_reset: number; gaps_expired: number };
 }
-interface ChannelRow {
-  rank: number;
+interface ChannelName {
   app: string;
   channel: string;
   is_hidden: boolean;
+}
+interface Fanout extends ChannelName {
+  at: number;
+  recipients: number;
+  lasted_us: number;
+  is_lower_bound: boolean;
+}
+interface ShardFanout {
+  publications_per_s: number;
+  deliveries_per_s: number;
+  recipients_per_publication: number | null;
+}
+interface ShardRow extends ShardFanout {
+  shard: number;
+  node: string;
+  busiest: ChannelName | null;
+}
+interface ChannelRow extends ChannelName {
+  rank: number;
+  gateways?: number;
+  deliveries_per_s?: number;
+  reach?: number;
+  is_lower_bound: boolean;
   node: string;
   published_per_s: number;
   subscribers?: number;
@@ -101,6 +123,10 @@ interface State {
     pins: Record<number, string>;
   };
   hot: Record<string, ChannelRow>;
+  hot_notes: string[];
+  largest: Fanout[];
+  top_shards: ShardRow[];
+  delivered_per_s: Figure;
   events: Incident[];
   apps: string[];
   published_per_s: Figure;
@@ -124,6 +150,7 @@ interface ChannelDetails {
     say: string;
     why: string;
     is_slow: boolean;
+    is_hot?: boolean;
     path: { name: string; mean_us: number }[];
     gateways: Record<string, { subscribers: number | null; delay_us: number | null } | undefined>;
     slowest_us: number[];
@@ -152,6 +179,13 @@ interface ShardDetails {
   node_lease_ms: number | null;
   moves_to: string | null;
   standbys: { node: { id: string }; state: string; lag_records: number; lease_ms: number }[];
+  fanout?: ShardFanout | null;
+  busiest?: (ChannelName & {
+    publications_per_s: number;
+    subscribers: number | null;
+    deliveries_per_s: number | null;
+    is_lower_bound: boolean;
+  })[];
 }
 
 interface Plan {

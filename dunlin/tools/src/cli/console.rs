@@ -55,6 +55,13 @@ pub(super) enum Question {
     Errors(clients::AppFilter),
     /// List the channels of an app that have subscribers.
     Channels(channels::ListOptions),
+    /// Show the subscribers of a channel at each gateway, some of their connections, and its rules.
+    Subscribers {
+        #[command(flatten)]
+        channel: ChannelChoice,
+        #[command(flatten)]
+        at: AdminTarget,
+    },
     /// List the members of a channel. Needs content:read.
     Members(channels::MemberOptions),
     /// List or search the history of a channel, newest first. Data needs content:read.
@@ -71,6 +78,7 @@ pub(super) fn inspect(question: &Question) -> Result<(), Failure> {
         Question::Largest(filter) => clients::largest(filter),
         Question::Errors(filter) => clients::errors(filter),
         Question::Channels(options) => channels::list(options),
+        Question::Subscribers { channel, at } => clients::subscribers(at, &channel.key(at)?),
         Question::Members(options) => channels::members(options),
         Question::History(options) => channels::history(options),
         Question::Apps(options) => apps::run(options),

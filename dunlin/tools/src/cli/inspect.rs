@@ -6,8 +6,7 @@ use std::fmt::Write as _;
 use std::io::{ErrorKind, Write};
 
 use admin_core::api::inspect::{
-    BusiestChannels, Channel, Event, Events, Gateways, Nodes, ProcessRef, Shard, ShardDetails,
-    Shards,
+    Channel, Event, Events, Gateways, Nodes, ProcessRef, Shard, ShardDetails, Shards,
 };
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
@@ -15,13 +14,14 @@ use dunlin_config::environment;
 use dunlin_config::exit::{Exit, Failure};
 use hyper::StatusCode;
 use proto::error::ErrorCode;
-use proto::id::NodeId;
 use serde::de::DeserializeOwned;
 
 use super::console::{self, ChannelChoice};
 use super::table::Table;
 use crate::client::{Connection, Server, code, problem};
 use crate::terminal::{json, one_line};
+
+mod busiest;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -39,7 +39,7 @@ enum Question {
         #[command(flatten)]
         at: AdminTarget,
     },
-    /// Show one shard: its state, what it is waiting for, the lag of its standbys, and its leases.
+    /// Show one shard: its state, what it is waiting for, its fan-out, its standbys and its busiest channels.
     Shard {
         /// Number of the shard.
         number: u16,
@@ -63,17 +63,11 @@ enum Question {
         #[command(flatten)]
         at: AdminTarget,
     },
-    /// List the channels with the highest load in the last 10 s, and why they are hot.
+    /// List the busiest channels of the last 10 s and why they are hot, and the largest fan-outs.
     ///
-    /// Each publication adds 1 to the load of its channel, 1 for each gateway that follows the
-    /// channel, and 1 for each KiB.
-    Busiest {
-        /// List only the channels of this node.
-        #[arg(long, value_name = "NAME")]
-        node: Option<NodeId>,
-        #[command(flatten)]
-        at: AdminTarget,
-    },
+    /// The table is ordered by deliveries plus load. Each publication adds 1 to the load of its
+    /// channel, 1 for each gateway that follows the channel, and 1 for each KiB.
+    Busiest(busiest::Options),
     /// Show one channel: its owner, its position, its history, and the gateways that follow it.
     Channel {
         #[command(flatten)]
@@ -114,12 +108,7 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         Question::Nodes { at } => at.ask("nodes", |nodes| print_nodes(&nodes)),
         Question::Gateways { at } => at.ask("gateways", |gateways| print_gateways(&gateways)),
         Question::Events { at } => at.ask("events", |events| print_events(&events)),
-        Question::Busiest { node, at } => {
-            // Names of nodes need no escapes.
-            let query = node.as_ref().map(|node| format!("?node={node}"));
-            let question = format!("busiest{}", query.unwrap_or_default());
-            at.ask(&question, |busiest| print_busiest(&busiest))
-        }
+        Question::Busiest(options) => busiest::ask(options),
         Question::Console(question) => return console::inspect(question),
         Question::Channel { channel, at } => {
             let key = channel.key(at)?;
@@ -463,10 +452,21 @@ fn print_shard(answer: &ShardDetails) -> String {
             answer.channels, answer.interest
         ),
     ));
-    let mut text = labelled(lines);
+    lines.extend(
+        answer
+            .fanout
+            .map(|fanout| ("fan-out", busiest::fanout(&fanout))),
+    );
+    let mut text = labelled(lines) + &print_standbys(answer);
+    if !answer.busiest.is_empty() {
+        let _ = write!(text, "\n{}", busiest::channels(&answer.busiest));
+    }
+    text
+}
+
+fn print_standbys(answer: &ShardDetails) -> String {
     if answer.standbys.is_empty() {
-        let _ = writeln!(text, "standbys none");
-        return text;
+        return "standbys none\n".into();
     }
     let mut table = Table::new(&[
         "standby",
@@ -488,68 +488,7 @@ fn print_shard(answer: &ShardDetails) -> String {
             &standby.lease_ms,
         ]);
     }
-    let _ = write!(text, "\n{table}");
-    text
-}
-
-fn print_busiest(answer: &BusiestChannels) -> String {
-    let mut table = Table::new(&[
-        "channel",
-        "app",
-        "node",
-        "per s",
-        "gateways",
-        "subscribers",
-        "mean bytes",
-        "link",
-        "% of node",
-        "reason",
-    ]);
-    for channel in &answer.channels {
-        let subscribers = channel
-            .subscribers
-            .map_or("?".into(), |count| count.to_string());
-        let reason = match channel.reason.as_deref() {
-            Some("publications") => "many publications",
-            Some("gateways") => "many gateways",
-            Some("size") => "large messages",
-            Some("subscribers") => "many subscribers",
-            Some(other) => other,
-            None => "",
-        };
-        table.row([
-            &channel.channel,
-            &channel.app,
-            &channel.node,
-            &format_args!("{:.1}", channel.publications_per_s),
-            &channel.gateways,
-            &subscribers,
-            &channel.mean_bytes,
-            &channel.link,
-            &format_args!("{:.1}", channel.load_ratio * 100.0),
-            &reason,
-        ]);
-    }
-    let mut nodes = answer.nodes.iter();
-    let is_complete = nodes.all(|node| node.problem.is_none() && node.period_ms > 0);
-    let mut text = match (answer.channels.is_empty(), is_complete) {
-        (false, _) => table.to_string(),
-        (true, true) => "no publications in the last 10 s\n".to_owned(),
-        (true, false) => "no publications are known\n".to_owned(),
-    };
-    for node in &answer.nodes {
-        let name = one_line(&node.name);
-        if let Some(problem) = &node.problem {
-            let problem = one_line(problem);
-            let _ = writeln!(text, "\nwithout the channels of node {name}: {problem}");
-        } else if node.period_ms == 0 {
-            let _ = writeln!(
-                text,
-                "\nwithout the channels of node {name}: it has just started; try again in 10 s"
-            );
-        }
-    }
-    text
+    format!("\n{table}")
 }
 
 /// One line for each name and value.

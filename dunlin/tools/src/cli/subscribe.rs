@@ -243,6 +243,13 @@ async fn reconnect_until_refused(
     }
 }
 
+fn truncated(channel: &str) -> Report {
+    let channel = printable(channel);
+    Report::Note(format!(
+        "the history of {channel} does not reach back as far as requested"
+    ))
+}
+
 fn stream_path(key: &str, channels: &[ChannelName], rewind: Option<Rewind>) -> String {
     let mut query = form_urlencoded::Serializer::new(String::from("envelope=true"));
     for channel in channels {
@@ -283,6 +290,12 @@ impl Stream {
                 }
                 // The cursor moves only after the report was passed on.
                 let is_position = block.event.as_deref() == Some(gateway::protocol::sse::POSITION);
+                if let Some(data) = block.data.as_deref().filter(|_| is_position) {
+                    let data = parse(data)?;
+                    if data["truncated"] == true {
+                        reports.send(truncated(&text(&data, "channel")?)).await?;
+                    }
+                }
                 let (id, data) = (block.id, block.data.filter(|_| !is_position));
                 let Some(data) = data else {
                     self.last_event_id = id.or(self.last_event_id.take());
@@ -322,7 +335,14 @@ impl Socket {
                         socket.send(message(&subscribe)).await?;
                     }
                 }
-                Frame::Subscribed { channel, position } => {
+                Frame::Subscribed {
+                    channel,
+                    position,
+                    is_truncated,
+                } => {
+                    if is_truncated {
+                        reports.send(truncated(&channel)).await?;
+                    }
                     self.move_to(channel, position);
                     pending = pending.saturating_sub(1);
                     if pending == 0 && !std::mem::replace(was_live, true) {

@@ -147,6 +147,7 @@ fn text(overview: &Overview, rows_max: usize) -> String {
         "app",
         "published/s",
         "subscribers",
+        "deliveries/s",
         "mean ms",
         "why",
     ]);
@@ -158,6 +159,7 @@ fn text(overview: &Overview, rows_max: usize) -> String {
             &row.app,
             &row.published_per_s,
             &cell(row.subscribers),
+            &cell(row.deliveries_per_s),
             &ms(row.delay_us),
             &row.why,
         ]);

@@ -367,7 +367,9 @@ impl Follower {
                         "{server} refused a subscription: {why}"
                     )));
                 }
-                Frame::Subscribed { channel, position } => {
+                Frame::Subscribed {
+                    channel, position, ..
+                } => {
                     let at = self.position_of(&channel)?;
                     self.record_position(at, require_position(position)?, true);
                 }

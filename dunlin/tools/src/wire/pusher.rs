@@ -19,6 +19,8 @@ pub(crate) enum Frame {
     Subscribed {
         channel: String,
         position: Option<Position>,
+        /// Whether a rewind lacks earlier publications.
+        is_truncated: bool,
     },
     /// A publication, or an event of the protocol such as a new member.
     Event(Event),
@@ -63,6 +65,7 @@ impl Frame {
             "pusher_internal:subscription_succeeded" => Self::Subscribed {
                 channel: text(&frame, "channel")?,
                 position: data()?.get("position").map(position).transpose()?,
+                is_truncated: data()?["truncated"] == true,
             },
             "pusher:subscription_error" => {
                 let data = &frame["data"];
@@ -163,6 +166,7 @@ mod tests {
                 Frame::Subscribed {
                     channel: channel(),
                     position: Some(at(5)),
+                    is_truncated: false,
                 },
             ),
             (
@@ -170,6 +174,7 @@ mod tests {
                 Frame::Subscribed {
                     channel: channel(),
                     position: None,
+                    is_truncated: false,
                 },
             ),
             (

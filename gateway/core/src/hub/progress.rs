@@ -12,9 +12,10 @@ use proto::channel::ChannelKey;
 use proto::console::{self, State};
 use proto::position::{Offset, Position};
 use proto::publication::Body;
+use proto::time::Timestamp;
 
 use super::{ChannelIndex, ConnectionIndex, Hub, List, NOWHERE, Subscription};
-use crate::broadcast::Broadcast;
+use crate::broadcast::{Broadcast, Content};
 use crate::fanout::Fanout;
 
 /// From where a subscriber has been given each publication.
@@ -30,28 +31,32 @@ impl Hub {
     /// A subscription is acknowledged. Returns its position, unless it was acknowledged before.
     pub(crate) fn start(
         &mut self,
+        now: Timestamp,
         connection: ConnectionIndex,
         key: &ChannelKey,
         start: Start,
     ) -> Option<Position> {
+        let since = self.tenth(now);
         let position = (start.position).or(self.channels[self.index(key)?.0 as usize].position)?;
         let link = self
             .link_mut(connection, key)
             .filter(|link| link.from == NOWHERE)?;
-        (link.from, link.withholds) = (position, start.withholds);
+        (link.from, link.since, link.withholds) = (position, since, start.withholds);
         Some(position)
     }
 
     /// A subscriber goes on at this position, after a gap or in a new epoch.
     pub(crate) fn restart(
         &mut self,
+        now: Timestamp,
         connection: ConnectionIndex,
         key: &ChannelKey,
         from: Position,
     ) {
+        let since = self.tenth(now);
         if let Some(link) = self.link_mut(connection, key) {
             link.has_past |= link.from != from;
-            link.from = from;
+            (link.from, link.since) = (from, since);
         }
     }
 
@@ -77,6 +82,11 @@ impl Hub {
             let is_for_all = matches!(broadcast.body(), Some(Body::Message(content)) if content.exclude.is_none());
             if !is_for_all || broadcast.is_silent() {
                 channel.dense_from = broadcast.position().offset;
+            }
+            if let Content::Publication(publication) = &broadcast.content
+                && publication.content().is_some()
+            {
+                channel.last_at = publication.accepted_at;
             }
         }
         channel.position
@@ -123,6 +133,8 @@ impl Hub {
                 is_certain.then_some(Position { offset, ..given })
             });
             let from = Some(link.from).filter(|from| *from != NOWHERE);
+            let age = (self.latest_tenth as u32).wrapping_sub(link.since);
+            let last_at = Some(channel.last_at.millis()).filter(|at| *at > 0);
             (!subscriber.watches).then(|| console::Subscription {
                 name: channel.key.channel.clone().into(),
                 state: from.map_or(State::Pending, |_| state),
@@ -133,8 +145,16 @@ impl Hub {
                 from,
                 queued: from.and(queued),
                 written: from.and(written),
+                since: from.map(|_| (self.latest_tenth - u64::from(age)) * 100),
+                last_at: last_at
+                    .filter(|_| state == State::Live && from.is_some() && from != queued),
             })
         })
+    }
+
+    fn tenth(&mut self, now: Timestamp) -> u32 {
+        self.latest_tenth = self.latest_tenth.max(now.0.div_ceil(100));
+        self.latest_tenth as u32
     }
 
     fn link_mut(

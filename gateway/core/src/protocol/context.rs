@@ -255,8 +255,10 @@ impl Context<'_> {
     /// write. Only the shared bytes are counted.
     pub fn deliver_with(&mut self, shared: &SharedFrame, trailer: String) {
         self.writes.delivered.add(shared.plain());
-        self.send_shared(shared);
+        let (frame, _) = shared.for_client(self.output.coding(self.deflater.as_deref_mut()));
+        self.output.outbox.push_publication(frame.clone());
         self.output.push(trailer, self.now);
+        self.writes.has_queued = true;
     }
 
     /// Lets the response of a stream begin, with all that was queued so far.

@@ -95,6 +95,8 @@ pub struct Acknowledgement<'a> {
     pub position: Option<Position>,
     /// For a client that resumes: whether the missed publications follow.
     pub recovered: Option<bool>,
+    /// For a client that rewinds: whether some of the publications that it has asked for may be gone.
+    pub is_truncated: bool,
     /// The request of the subscription.
     pub request: Option<RequestId>,
 }

@@ -1,6 +1,8 @@
 //! The one call by which a session refuses a request. It reaches the client, the console, metrics and
 //! status together, so no protocol can leave one out.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proto::outcome::{Operation, Outcome};
 
@@ -18,6 +20,8 @@ pub struct RefusedRequest {
     pub message: String,
     /// The name as the client wrote it.
     pub channel: Option<String>,
+    /// The user of its token, if that has only expired.
+    pub user: Option<Arc<str>>,
     /// Why its signature or token is not valid, as a label of metrics.
     pub bad_credential: Option<&'static str>,
     /// The limit that it exceeds.
@@ -32,6 +36,7 @@ impl RefusedRequest {
             outcome,
             message: message.into(),
             channel: None,
+            user: None,
             bad_credential: None,
             limiter: None,
         }

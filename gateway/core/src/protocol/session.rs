@@ -101,6 +101,8 @@ pub struct Profile {
     pub accepts_itself: bool,
     /// Whether commands above the message rate wait. If not, they are ignored.
     pub delays_commands: bool,
+    /// Whether a new subscriber of a cache channel is sent its retained publication.
+    pub gets_cached: bool,
     /// Whether its app is part of the protocol, so that changes of the configured apps do not
     /// concern it.
     pub has_builtin_app: bool,
@@ -114,6 +116,7 @@ impl Profile {
         retries_after_refusal: true,
         accepts_itself: false,
         delays_commands: false,
+        gets_cached: true,
         has_builtin_app: false,
     };
 

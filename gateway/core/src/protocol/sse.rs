@@ -89,6 +89,12 @@ pub fn position_block<'a>(cursor: impl IntoIterator<Item = &'a Option<Position>>
     body(POSITION, "{}") + &tail(cursor)
 }
 
+/// Like [`position_block`], before a rewind that lacks earlier publications of a channel.
+pub fn truncated_block(channel: &str, cursor: &[Option<Position>]) -> String {
+    let data = serde_json::json!({ "channel": channel, "truncated": true });
+    body(POSITION, &data.to_string()) + &tail(cursor)
+}
+
 /// A pause of at least `wait`, which differs between clients.
 pub fn varied_pause(wait: Duration, random: u64) -> Duration {
     wait.max(PAUSE_MIN) + Duration::from_millis(random % PAUSE_SPREAD_MS)

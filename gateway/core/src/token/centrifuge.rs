@@ -87,7 +87,7 @@ pub(super) fn verify(
     if exp.is_some_and(|exp| exp <= now.secs())
         || claims.date("nbf")? > Some(now.secs() + SKEW_SECS)
     {
-        return Err(Error::Expired);
+        return Err(Error::expired(Some(&terms.user)));
     }
     terms.expire_at = terms.expire_at.or(exp);
     Ok(Grant::of_terms(terms, now))

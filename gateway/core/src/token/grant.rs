@@ -172,7 +172,7 @@ impl Grant {
         let exp = claims.date("exp")?.ok_or(Error::Malformed("has no exp"))?;
         let begins_at = claims.date("nbf")?.unwrap_or_default();
         if exp <= now.secs() {
-            return Err(Error::Expired);
+            return Err(Error::expired(user.as_deref()));
         }
         if begins_at > now.secs() + SKEW_SECS {
             return Err(Error::Malformed("is not valid yet"));

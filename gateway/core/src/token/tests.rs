@@ -65,7 +65,7 @@ fn a_token_is_accepted_until_it_expires() {
     let token = issued(&claims());
     assert_eq!(granted(&claims(), NOW).exp, 1_001);
     let late = UnixTime(1_001 * 1_000_000);
-    assert_eq!(verify(&app(), &token, late), Err(Error::Expired));
+    assert_eq!(verify(&app(), &token, late), Err(Error::Expired(None)));
     let early = signed(
         r#"{"alg":"HS256","kid":"key"}"#,
         r#"{"nbf":1006,"exp":2000}"#,
@@ -153,7 +153,7 @@ fn dates_may_have_decimals() {
     ] {
         assert_eq!(verified(claims).unwrap().exp, 1_001, "{claims}");
     }
-    assert_eq!(verified(r#"{"exp":999.9}"#), Err(Error::Expired));
+    assert_eq!(verified(r#"{"exp":999.9}"#), Err(Error::Expired(None)));
     assert!(verified(r#"{"exp":2000,"nbf":1006.5}"#).is_err());
     assert_eq!(verified(r#"{"exp":1e300}"#).unwrap().exp, u64::MAX);
 }

@@ -38,6 +38,12 @@ pub(super) enum Past {
     Rewound(Arc<Rewound>),
 }
 
+impl Past {
+    pub(super) fn is_truncated(&self) -> bool {
+        matches!(self, Self::Rewound(page) if page.is_truncated)
+    }
+}
+
 impl Beginnings {
     /// A number for a rewind. An answer for an earlier subscription of the client has another one.
     pub(super) fn number(&mut self) -> u64 {

@@ -14,6 +14,7 @@ use proto::presence::User;
 use proto::rules::{ChannelRules, Source};
 
 use super::beginnings::{Beginning, Beginnings, Past};
+use super::client::OpenClient;
 use super::clients::{Clients, Task};
 use super::counting::{Counting, is_counted};
 use super::misses::CacheMisses;
@@ -341,11 +342,12 @@ impl Channels {
             *since = now;
         }
         let channel = &key.channel;
-        let request = self.beginnings.take(index, channel).request;
+        let Beginning { request, past } = self.beginnings.take(index, channel);
         let acknowledgement = Acknowledgement {
             channel,
             position,
             recovered: missed.map(|missed| missed.is_ok()),
+            is_truncated: past.is_truncated(),
             request,
         };
         let missed = missed.and_then(Result::ok).unwrap_or_default();
@@ -388,9 +390,11 @@ impl Channels {
         position: Position,
         broadcast: Option<&Broadcast>,
     ) {
+        let gets_cached = |open: &mut OpenClient| open.session.profile().gets_cached;
         match broadcast {
             // The gateway is catching up, and the subscriber receives this publication in its turn.
             Some(cached) if position.offset < cached.position().offset => return,
+            Some(_) if !clients.open_mut(index).is_some_and(gets_cached) => return,
             Some(cached) => self.hub.start_with_cached(index, cached),
             None => self.misses.report(clients, index, key),
         }

@@ -9,7 +9,8 @@ use proto::console::{Connection, Event, Kind, Operation, Subject, Subscription};
 use proto::error::ErrorCode;
 use proto::id::AppId;
 use proto::outcome::Outcome;
-use proto::position::Position;
+use proto::position::{Offset, Position};
+use proto::time::Timestamp;
 
 use super::channels::Channels;
 use super::client::OpenClient;
@@ -37,6 +38,19 @@ pub enum Selection {
     Lagging(Option<AppId>),
     /// Those with many subscriptions, in one app or in all.
     Largest(Option<AppId>),
+    /// All, in one app or in all.
+    Any(Option<AppId>),
+}
+
+/// Some subscribers of a channel.
+#[derive(Debug, Clone)]
+pub struct Subscribers {
+    /// The channel.
+    pub key: ChannelKey,
+    /// Whether only those without a known user count.
+    pub are_unidentified: bool,
+    /// Most connections that are described.
+    pub most: usize,
 }
 
 impl<S: io::Write> Worker<S> {
@@ -45,12 +59,41 @@ impl<S: io::Write> Worker<S> {
         self.clients.set_traces(subjects);
     }
 
-    /// The selected connections at some places of the table, without `opened_at`. `None`: the table
+    /// The time of its last input. The ages of connections count until then.
+    pub fn now(&self) -> Timestamp {
+        self.clients.now
+    }
+
+    /// No connection has this place in the table, or a higher one.
+    pub fn places(&self) -> u32 {
+        self.clients.observer.places() as u32
+    }
+
+    /// The selected connections at some places of the table, not [dated](Connection::date). `None`: the table
     /// ends before them.
     pub fn inspect(&self, selection: &Selection, places: Range<u32>) -> Option<Vec<Connection>> {
-        let exists = (places.start as usize) < self.clients.observer.places();
+        let exists = places.start < self.places();
         let selected = places.filter_map(|at| self.describe(ConnectionIndex(at), selection));
         exists.then(|| selected.collect())
+    }
+
+    /// Some subscribers, each with its subscription to the channel, and the number of further ones.
+    pub fn subscribers(&self, wanted: &Subscribers) -> (Vec<Connection>, usize) {
+        let hub = &self.channels.hub;
+        let Some(channel) = hub.index(&wanted.key) else {
+            return (Vec::new(), 0);
+        };
+        let mut all = hub.connections_in(channel).filter(|index| {
+            !wanted.are_unidentified || self.clients.observer.identity(*index).users.is_empty()
+        });
+        let selection = Selection::Of(Subject::All, Some(wanted.key.clone()));
+        let first = all.by_ref().take(wanted.most);
+        let listed = Vec::from_iter(first.filter_map(|index| self.describe(index, &selection)));
+        let further = match wanted.are_unidentified {
+            true => all.count(),
+            false => hub.subscribers(channel) as usize - listed.len(),
+        };
+        (listed, further)
     }
 
     fn describe(&self, index: ConnectionIndex, selection: &Selection) -> Option<Connection> {
@@ -74,7 +117,8 @@ impl<S: io::Write> Worker<S> {
             {
                 (None, CHANNELS_OF_LARGE)
             }
-            Selection::Lagging(_) | Selection::Largest(_) => return None,
+            Selection::Any(of) if of.iter().all(|of| of == app) => (None, CHANNELS_OF_LARGE),
+            Selection::Lagging(_) | Selection::Largest(_) | Selection::Any(_) => return None,
         };
         let mut selected = channels.progress(index, clients.waiting_frames(index), only);
         // No client resumes the channel of its user.
@@ -125,6 +169,7 @@ impl Channels {
         clients.observer.before_input = None;
         let withholds = clients.withholds(index, key);
         let position = self.hub.start(
+            clients.now,
             index,
             key,
             Start {
@@ -165,6 +210,9 @@ impl Channels {
         let ended = self
             .progress(index, clients.waiting_frames(index), Some(key))
             .next();
+        if let Some(client) = clients.get_mut(index) {
+            client.output.outbox.disown();
+        }
         if let Some(ended) = ended.filter(|ended| ended.from.is_some()) {
             event.channels = vec![ended];
             clients.observe(index, event);
@@ -187,13 +235,20 @@ impl Channels {
         index: ConnectionIndex,
         ending: Ending,
     ) {
-        let Ending { mut event, frames } = ending;
+        let Ending {
+            mut event,
+            frames,
+            dropped,
+        } = ending;
         let mut ended = self.progress(index, frames, None);
         event
             .channels
             .reserve_exact(self.hub.subscriptions_of(index).min(CHANNELS_MAX));
         event.channels.extend(ended.by_ref().take(CHANNELS_MAX));
         event.channels_left_out = ended.count() as u64;
+        if event.channels_left_out == 0 {
+            event.position = first_dropped(&event.channels, dropped);
+        }
         clients.emit(event);
     }
 
@@ -207,4 +262,24 @@ impl Channels {
             only.is_none_or(|only| only == key) && !is_session_channel(key.channel.as_str())
         })
     }
+}
+
+/// A position from which no message was written, if the last `dropped` of these subscriptions were
+/// not. A queue does not know the channels of its frames, so the other channels may have filled it.
+fn first_dropped(all: &[Subscription], dropped: u64) -> Option<Position> {
+    let length = |one: &Subscription| match one.from.zip(one.queued) {
+        None => Some(0),
+        Some((from, to)) if from.epoch == to.epoch && !one.has_past => {
+            to.offset.0.checked_sub(from.offset.0)
+        }
+        Some(_) => None,
+    };
+    let longest = all
+        .iter()
+        .max_by_key(|one| length(one).unwrap_or(u64::MAX))?;
+    let others = all.iter().filter(|one| one.name != longest.name);
+    let own = dropped.checked_sub(others.map(length).sum::<Option<u64>>()?)?;
+    let last = longest.queued?;
+    let offset = Offset(last.offset.0.checked_sub(own.checked_sub(1)?)?);
+    Some(Position { offset, ..last })
 }

@@ -113,8 +113,8 @@ pub enum Effect {
     Report(Opaque),
     /// Log that this client was disconnected for reading too slowly, with some of its channels.
     TooSlow(ConnectionIndex, Vec<ChannelKey>),
-    /// Pass this to the record and the traces. It has no time yet, and its `opened_at` is a
-    /// [`Timestamp`].
+    /// Pass this to the record and the traces. It has no time yet, and is not
+    /// [dated](proto::console::Event::date).
     Observed(Box<proto::console::Event>),
     /// Update metrics.
     Count(Count),

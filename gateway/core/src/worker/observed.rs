@@ -48,7 +48,10 @@ impl<S: io::Write> Delivery<'_, S> {
     ) {
         let (index, before) = (recipient.connection, counts.delivered);
         if let Some(last) = last_break(broadcasts) {
-            self.channels.hub.restart(index, &last.key, last.position());
+            let now = self.clients.now;
+            self.channels
+                .hub
+                .restart(now, index, &last.key, last.position());
         }
         self.send(recipient, &broadcasts[included..], cause, counts);
         if self.is_traced(index) && !recipient.watches {
@@ -63,7 +66,10 @@ impl<S: io::Write> Delivery<'_, S> {
         cursor: Position,
         gap: &Broadcast,
     ) {
-        self.channels.hub.restart(index, &gap.key, gap.position());
+        let now = self.clients.now;
+        self.channels
+            .hub
+            .restart(now, index, &gap.key, gap.position());
         if let Some(event) = event_of(gap) {
             self.clients.observe(
                 index,

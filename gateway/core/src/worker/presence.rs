@@ -334,6 +334,7 @@ impl Welcome {
             channel,
             position: recipient.positions.then_some(start),
             recovered,
+            is_truncated: past.is_truncated(),
             request,
         };
         delivery.notify(

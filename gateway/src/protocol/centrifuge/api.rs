@@ -35,7 +35,7 @@ use crate::context::{Context, Slot};
 use crate::core::access::{Caller, Principal};
 use crate::core::work::Party;
 use crate::problem::{Problem, refused};
-use crate::publishing::check_rate;
+use crate::publishing::{check_rate, only_channel};
 use crate::request::parameter;
 
 /// Most bytes of a request. Batches and broadcasts have no other bound.
@@ -187,7 +187,7 @@ impl Api {
             Ok(response) => return Ok(response),
             Err(Invalid::Method) => return Err(Problem::unknown_route(head.uri.path())),
             Err(Invalid::Json(why)) => return Err(bad(why)),
-            Err(refusal) => self.error(method, refusal),
+            Err(refusal) => self.error(method, body.text(), refusal),
         };
         Ok(match wants_status {
             true => (status(&refusal), answers::json(text(&refusal))).into_response(),
@@ -286,17 +286,18 @@ impl Api {
         .await)
     }
 
-    /// Records a refusal, and returns the error for the backend.
-    fn error(&self, method: &str, invalid: Invalid) -> Error {
+    /// Records a refusal, and returns the error for the backend. `request`: its JSON, or nothing.
+    fn error(&self, method: &str, request: &[u8], invalid: Invalid) -> Error {
         let refusal: Refusal = match invalid {
             Invalid::Method => error::METHOD_NOT_FOUND.into(),
             Invalid::Json(why) => error::BAD_REQUEST.because(why).into(),
             Invalid::Refused(refusal) => refusal,
         };
+        let channel = only_channel(request);
         self.context().record_refusal(
             Some(&self.app),
             None,
-            refusal.describe(operation(method), None),
+            refusal.describe(operation(method), channel.as_deref()),
         );
         refusal.into_error()
     }

@@ -8,7 +8,7 @@ use proto::console::{Connection, Subject};
 use proto::time::{Timestamp, UnixTime};
 
 use super::Worker;
-use crate::core::worker::Selection;
+use crate::core::worker::{Selection, Subscribers};
 
 /// Does not keep the worker alive.
 #[derive(Debug, Clone)]
@@ -27,13 +27,24 @@ impl Access {
     ) -> Option<Option<Vec<Connection>>> {
         self.run(move |worker| {
             let core = &mut worker.state().core;
-            let now = UnixTime::now().millis();
             core.advance(Timestamp::now());
-            let mut found = core.inspect(&selection, places)?;
-            for connection in &mut found {
-                connection.opened_at = now.saturating_sub(connection.age_ms);
-            }
-            Some(found)
+            core.inspect(&selection, places).map(dated)
+        })
+        .await
+    }
+
+    /// The results of [`subscribers`](crate::core::worker::Worker::subscribers).
+    pub(crate) async fn subscribers(
+        &self,
+        wanted: Vec<Subscribers>,
+    ) -> Option<Vec<(Vec<Connection>, usize)>> {
+        self.run(move |worker| {
+            let core = &mut worker.state().core;
+            core.advance(Timestamp::now());
+            let found = wanted.iter().map(|wanted| core.subscribers(wanted));
+            found
+                .map(|(listed, further)| (dated(listed), further))
+                .collect()
         })
         .await
     }
@@ -64,6 +75,14 @@ impl Access {
         let runtime = worker.runtime.clone();
         runtime.spawn(async move { task(&worker) }).await.ok()
     }
+}
+
+fn dated(mut connections: Vec<Connection>) -> Vec<Connection> {
+    let now = (Timestamp::now(), UnixTime::now());
+    for connection in &mut connections {
+        connection.date(now);
+    }
+    connections
 }
 
 impl Worker {

@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proptest::prelude::*;
 use proto::content::Content;
 use proto::id::Incarnation;
 use proto::position::{Epoch, Offset};
@@ -48,27 +47,27 @@ fn listed(periods: &[Period], owns: impl Fn(ShardId) -> bool) -> BusiestInfo {
 
 /// The channels of one worker that publishes each entry this many times in 10 s.
 fn of(publications: &[(&Entry, u32, usize)], subscribers: Option<u32>) -> Vec<BusyChannel> {
-    let mut sketch = Sketch::new(START);
+    let mut counter = Counter::new(START);
     for (entry, times, gateways) in publications {
         for _ in 0..*times {
-            sketch.count(entry, *gateways, *gateways >= 4);
+            counter.count(entry, *gateways, *gateways >= 4);
         }
     }
-    let period = sketch.end_period(END, |_, _| subscribers).unwrap();
+    let period = counter.end_period(END, |_, _| subscribers).unwrap();
     listed(&[period], |_| true).channels
 }
 
 #[test]
 fn figures_are_those_of_the_last_period() {
     let (hot, cold) = (entry("hot", 1, 2_048), entry("cold", 2, 10));
-    let mut sketch = Sketch::new(START);
+    let mut counter = Counter::new(START);
     for _ in 0..50 {
-        sketch.count(&hot, 5, true);
+        counter.count(&hot, 5, true);
     }
-    sketch.count(&cold, 0, false);
-    assert!(sketch.end_period(Timestamp(10_999), |_, _| None).is_none());
+    counter.count(&cold, 0, false);
+    assert!(counter.end_period(Timestamp(10_999), |_, _| None).is_none());
     let subscribers = |shard, _: &ChannelKey| (shard == ShardId(1)).then_some(7);
-    let period = sketch.end_period(END, subscribers).unwrap();
+    let period = counter.end_period(END, subscribers).unwrap();
     let info = listed(&[period], |_| true);
     assert_eq!((info.node, info.period_ms), (node(), 10_000));
     let [first, second] = &info.channels[..] else {
@@ -88,19 +87,19 @@ fn figures_are_those_of_the_last_period() {
     };
     assert_eq!(*first, expected);
     assert_eq!((&second.key, second.reason), (&cold.key, None));
-    let next = sketch.end_period(Timestamp(21_000), |_, _| None).unwrap();
+    let next = counter.end_period(Timestamp(21_000), |_, _| None).unwrap();
     assert_eq!(listed(&[next], |_| true).channels, []);
 }
 
 #[test]
 fn a_node_lists_the_channels_of_all_workers_and_only_of_its_shards() {
     let period = |channels: &[(&str, u16, u32)]| {
-        let mut sketch = Sketch::new(START);
+        let mut counter = Counter::new(START);
         for (channel, shard, times) in channels {
             let entry = entry(channel, *shard, 10);
-            (0..*times).for_each(|_| sketch.count(&entry, 1, false));
+            (0..*times).for_each(|_| counter.count(&entry, 1, false));
         }
-        sketch.end_period(END, |_, _| None).unwrap()
+        counter.end_period(END, |_, _| None).unwrap()
     };
     let periods = [
         period(&[("a", 0, 3), ("gone", 2, 9)]),
@@ -143,48 +142,6 @@ fn at_most_50_channels_are_listed() {
     assert_eq!(listed[0].key, entries[59].key);
 }
 
-/// The sketch after a load, and the true load of each channel.
-fn sketched(
-    channels_max: usize,
-    publications: impl Iterator<Item = (usize, usize)>,
-    entries: &[Entry],
-) -> (Sketch, BTreeMap<usize, u64>) {
-    let mut sketch = Sketch::with_room(START, channels_max);
-    let mut loads = BTreeMap::new();
-    for (channel, gateways) in publications {
-        sketch.count(&entries[channel], gateways, false);
-        *loads.entry(channel).or_default() += 1 + gateways as u64;
-        assert!(sketch.channels.len() <= channels_max);
-    }
-    (sketch, loads)
-}
-
-/// Returns by how much the load of a channel may be too low.
-fn check(sketch: &Sketch, loads: &BTreeMap<usize, u64>, entries: &[Entry]) -> u64 {
-    let total: u64 = loads.values().sum();
-    assert_eq!(sketch.load, total);
-    let error = 2 * total / sketch.channels_max as u64;
-    for (channel, load) in loads {
-        let counted = sketch.channels.get(&entries[*channel].key);
-        let counted = counted.map_or(0, |counted| counted.load);
-        assert!(counted <= *load, "{counted} is more than {load}");
-        assert!(counted + error >= *load, "{counted} of {load}, ±{error}");
-    }
-    error
-}
-
-proptest! {
-    #[test]
-    fn no_load_is_too_high_or_too_low_by_more_than_the_bound(
-        channels_max in 2_usize..20,
-        publications in prop::collection::vec((0_usize..60, 0_usize..9), 0..2_000),
-    ) {
-        let entries: Vec<Entry> = (0..60).map(|n| entry(&format!("c{n}"), 1, 1)).collect();
-        let (sketch, loads) = sketched(channels_max, publications.into_iter(), &entries);
-        check(&sketch, &loads, &entries);
-    }
-}
-
 #[test]
 fn the_busiest_of_100_000_channels_are_found() {
     const CHANNELS: usize = 100_000;
@@ -208,9 +165,14 @@ fn the_busiest_of_100_000_channels_are_found() {
         let at = (random >> 11) as f64 / (1_u64 << 53) as f64 * sum;
         (sums.partition_point(|sum| *sum < at).min(CHANNELS - 1), 1)
     });
-    let (mut sketch, loads) = sketched(CHANNELS_MAX, publications, &entries);
-    let error = check(&sketch, &loads, &entries);
-    let period = sketch.end_period(END, |_, _| None).unwrap();
+    let (mut counter, mut loads) = (Counter::new(START), BTreeMap::<usize, u64>::new());
+    for (channel, gateways) in publications {
+        counter.count(&entries[channel], gateways, false);
+        *loads.entry(channel).or_default() += 1 + gateways as u64;
+    }
+    assert_eq!(counter.load, loads.values().sum::<u64>());
+    let error = 2 * counter.load / proto::sketch::KEYS_MAX as u64;
+    let period = counter.end_period(END, |_, _| None).unwrap();
     let found = listed(&[period], |_| true).channels;
     let mut busiest: Vec<(usize, u64)> = loads.into_iter().collect();
     busiest.sort_by_key(|(_, load)| std::cmp::Reverse(*load));

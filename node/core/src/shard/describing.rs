@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use proto::channel::ChannelKey;
 use proto::id::{AppId, GatewayRef};
 use proto::inspection::{ChannelState, Excerpt, MembersInfo, OwnerEvent};
-use proto::message::{MissedPublications, Since};
+use proto::message::{HistoryPage, MissedPublications, Read, Since};
 use proto::position::Position;
 use proto::presence::Change;
 use proto::publication::{Body, Publication};
@@ -15,6 +15,7 @@ use proto::time::Timestamp;
 
 use super::Shard;
 use super::channel::Channel;
+use super::queries::Queries;
 use super::replication::Replication;
 use super::work::Work;
 
@@ -82,6 +83,11 @@ impl Shard {
     /// The publications after a cursor, for tests. `None`: the channel has no state.
     pub fn since(&self, key: &ChannelKey, since: Since) -> Option<(Position, MissedPublications)> {
         Some(self.channels.get(key)?.since(since, usize::MAX))
+    }
+
+    /// A page of a history, for tests. `None`: the channel has no state.
+    pub fn page(&self, now: Timestamp, read: &Read) -> Option<HistoryPage> {
+        Queries::new(self, now).page(read)
     }
 
     /// The latest publications of a channel, the latest first.

@@ -6,6 +6,7 @@
 //! latest publications.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -44,6 +45,8 @@ pub struct History {
     /// The [`memory`] of all publications, and of those in the repair log.
     memory: usize,
     held_memory: usize,
+    /// No retired message was added later. `None`: it is not known.
+    retired_until: Option<NonZeroU64>,
 }
 
 /// What few histories have. It is in a box, so that the other channels stay small.
@@ -159,7 +162,9 @@ impl History {
                 .rev()
                 .map(|(_, publication)| memory(publication))
         };
+        let newest_retired = ring.get((retired as usize).saturating_sub(1));
         Self {
+            retired_until: newest_retired.and_then(|(age, _)| NonZeroU64::new(at(*age).0)),
             memory: sizes().sum(),
             exceptions: (!branches.is_empty()).then(|| {
                 Box::new(Exceptions {
@@ -220,6 +225,11 @@ impl History {
     /// Whether a client has missed something that is no longer kept. It has everything up to `after`.
     pub fn has_lost(&self, after: Offset, head: Offset) -> bool {
         after.0.saturating_add(1) < self.skipped(head).start
+    }
+
+    /// No message that clients cannot get any more was added later. `None`: it is not known.
+    pub fn retired_until(&self) -> Option<Timestamp> {
+        self.retired_until.map(|at| Timestamp(at.get()))
     }
 
     /// The offsets of the last retired publications, as far as they were uncounted.
@@ -418,7 +428,10 @@ impl History {
 
     /// Retires the oldest publication.
     fn retire(&mut self) {
-        if let Some((_, publication)) = self.ring.get(self.retired as usize) {
+        if let Some((at, publication)) = self.ring.get(self.retired as usize) {
+            if publication.content().is_some() {
+                self.retired_until = NonZeroU64::new(at.0);
+            }
             let is_uncounted = self.is_uncounted(publication);
             if !is_uncounted {
                 self.bytes -= publication.bytes();

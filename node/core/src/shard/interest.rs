@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn a_row_stays_small() {
         assert!(size_of::<Row>() <= 48);
-        assert!(size_of::<super::super::channel::Channel>() <= 112);
+        assert!(size_of::<super::super::channel::Channel>() <= 120);
     }
 
     proptest! {

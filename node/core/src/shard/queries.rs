@@ -4,7 +4,9 @@
 use proto::channel::{ChannelKey, ChannelName};
 use proto::id::{AppId, ConnectionId};
 use proto::message::MissedPublications;
-use proto::message::{ChannelCounts, ChannelsPage, Joined, QueryAnswer, QueryKind, Refusal, Since};
+use proto::message::{
+    ChannelCounts, ChannelsPage, HistoryPage, Joined, QueryAnswer, QueryKind, Read, Refusal, Since,
+};
 use proto::payload::PayloadLimit;
 use proto::presence::{MembersPage, RosterPage};
 use proto::time::Timestamp;
@@ -55,14 +57,17 @@ impl<'a> Queries<'a> {
                 cached: self.channels.caches.get(self.now, key),
             },
             QueryKind::Read(read) => {
-                let channel = self.channels.get(&read.key).ok_or(Refusal::Overloaded)?;
-                QueryAnswer::History(channel.reader().within(self.limit).page(
-                    self.now,
-                    self.tenure.fence,
-                    read,
-                ))
+                QueryAnswer::History(self.page(read).ok_or(Refusal::Overloaded)?)
             }
         })
+    }
+
+    /// `None`: the channel has no state.
+    pub(super) fn page(&self, read: &Read) -> Option<HistoryPage> {
+        let reader = self.channels.get(&read.key)?.reader().within(self.limit);
+        let age_max = self.channels.namespaces.rules(&read.key).history.age;
+        let reader = reader.keeping_for(age_max);
+        Some(reader.page(self.now, self.tenure.fence, read))
     }
 
     /// What a gateway has missed in a channel. `None`: the channel has no state. A publication

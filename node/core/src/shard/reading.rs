@@ -26,6 +26,8 @@ pub(super) struct Reader<'a> {
     /// The end of each earlier epoch: the offset of its branch. The oldest first.
     branches: &'a [(Offset, Epoch)],
     limit: PayloadLimit,
+    /// For how long the namespace keeps messages.
+    age_max: Duration,
 }
 
 impl<'a> Reader<'a> {
@@ -36,11 +38,16 @@ impl<'a> Reader<'a> {
             other_epoch,
             branches: history.kept_branches(),
             limit: PayloadLimit::default(),
+            age_max: Duration::ZERO,
         }
     }
 
     pub(super) fn within(self, limit: PayloadLimit) -> Self {
         Self { limit, ..self }
+    }
+
+    pub(super) fn keeping_for(self, age_max: Duration) -> Self {
+        Self { age_max, ..self }
     }
 
     pub(super) fn page(&self, now: Timestamp, fence: Fence, read: &Read) -> HistoryPage {
@@ -81,9 +88,20 @@ impl<'a> Reader<'a> {
                     young.take_while(|(at, _)| now.since(*at) < age),
                 );
                 page.messages.reverse();
+                if page.next.is_none() && self.may_have_lost_within(now, age) {
+                    page.gap = Some(GapReason::Expired);
+                }
             }
         }
         page
+    }
+
+    /// Whether a message younger than `age` may have left the history. An unused channel keeps only
+    /// its position, so its messages are at least as old as the namespace allows.
+    fn may_have_lost_within(&self, now: Timestamp, age: Duration) -> bool {
+        let retired = self.history.retired_until();
+        self.history.has_lost(Offset::ZERO, self.head.offset)
+            && retired.map_or(self.age_max, |at| now.since(at)) < age
     }
 
     fn earliest(&self) -> Offset {

@@ -157,6 +157,7 @@ impl Driver {
                     start: POSITION,
                     broadcasts: Vec::new(),
                     end: POSITION,
+                    is_truncated: true,
                 };
                 self.handle(Input::Rewound(rewinder, Ok(Arc::new(page))));
             }

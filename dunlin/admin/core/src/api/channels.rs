@@ -32,7 +32,7 @@ pub struct ChannelList {
 pub struct ListedChannel {
     pub name: ChannelName,
     pub users: u32,
-    /// `null` unless the app has `subscription_count`.
+    /// `null` if a gateway has not answered, and the app has no `subscription_count`.
     pub subscribers: Option<u32>,
 }
 

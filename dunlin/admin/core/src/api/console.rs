@@ -58,8 +58,24 @@ pub struct Explanation {
     /// `None`: the history does not have it.
     pub publication: Option<Publication>,
     pub connections: Vec<Connection>,
+    /// Those of the user or connection, and the gaps of its gateways.
     pub events: Vec<Event>,
     pub unanswered: Vec<Unanswered>,
+    /// What to do next.
+    #[serde(default)]
+    pub next: String,
+    /// The connection that the sentence is about, if it has no known user.
+    #[serde(default)]
+    pub unidentified: Option<String>,
+    /// Sentences about what else may explain a missing message.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// Channels that may be meant instead.
+    #[serde(default)]
+    pub similar: Vec<String>,
+    /// Refusals of backends, and of clients without a known user. They prove nothing about the user.
+    #[serde(default)]
+    pub others: Vec<Event>,
 }
 
 /// What has become of a message for one user or connection.

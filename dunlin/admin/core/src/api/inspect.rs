@@ -1,10 +1,14 @@
 //! The responses of `/admin/inspect/…`.
 
+mod busiest;
 mod from_answers;
 
+pub use busiest::{Order, Selection};
 pub use from_answers::rfc3339;
 use proto::node_state::{Liveness, NodeRole};
 use serde::{Deserialize, Serialize};
+
+use crate::overview::{FanoutRow, ShardFanout};
 
 /// `GET /admin/inspect/nodes`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -83,6 +87,12 @@ pub struct ShardDetails {
     pub standbys: Vec<StandbyDetails>,
     /// The next owner, if the shard is moving.
     pub moves_to: Option<String>,
+    /// `null` if the owner has not reported it.
+    #[serde(default)]
+    pub fanout: Option<ShardFanout>,
+    /// Its channels in the list of the busiest, by deliveries plus load.
+    #[serde(default)]
+    pub busiest: Vec<BusyChannel>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -114,13 +124,19 @@ pub struct Event {
 }
 
 /// `GET /admin/inspect/busiest`: the channels with the highest load in the last 10 s.
-/// `?node=NAME` lists only those of one node.
+/// `?node=NAME` and `?shard=N` list only some. `?by=deliveries` adds those of the gateways.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BusiestChannels {
-    /// At most 50, by load, highest first.
+    /// At most 50, the heaviest first.
     pub channels: Vec<BusyChannel>,
     /// The nodes that own shards, by name.
     pub nodes: Vec<BusyNode>,
+    /// The largest fan-outs of the whole cluster in the last 15 minutes.
+    #[serde(default)]
+    pub largest: Vec<FanoutRow>,
+    /// Sentences about the deliveries, such as the gateways that are missing.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -136,15 +152,26 @@ pub struct BusyChannel {
     pub subscribers: Option<u32>,
     /// Mean size of the event data.
     pub mean_bytes: u64,
-    /// `direct` or `shared`.
+    /// `direct` or `shared`; `unknown` if only gateways list the channel.
     pub link: String,
     /// Each publication adds 1, 1 for each following gateway, and 1 for each KiB.
     pub load_per_s: f64,
     /// The channel's part of its node's load, from 0 to 1.
     pub load_ratio: f64,
-    /// `publications`, `gateways`, `size` or `subscribers`. `null` if the channel causes
-    /// less than 1% of its node's load, or less than 10 per second.
+    /// `publications`, `gateways`, `size` or `subscribers`. `null` if the channel is not hot.
     pub reason: Option<String>,
+    /// `null` if no gateway lists the channel.
+    #[serde(default)]
+    pub deliveries_per_s: Option<f64>,
+    /// The part of all connections that one publication reaches, from 0 to 1.
+    #[serde(default)]
+    pub reach: Option<f64>,
+    /// Whether a user was left out of the name.
+    #[serde(default)]
+    pub is_hidden: bool,
+    /// Whether subscribers and deliveries may lack those of a gateway.
+    #[serde(default)]
+    pub is_lower_bound: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use proto::app::App;
 use proto::id::AppId;
+use proto::namespace::Namespaces;
 use proto::outcome::{Operation, Verdict};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -51,6 +53,56 @@ pub struct AppUsage {
     pub last_minute: AcceptedRequests,
     /// Of the last minute, the most frequent first.
     pub errors: Vec<Requests>,
+    /// `None`: no gateway of this release serves it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<AppAccess>,
+}
+
+/// How clients reach an app.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppAccess {
+    /// The port on which a gateway listens for clients.
+    pub port: u16,
+    pub tls: bool,
+    /// `pusher`, `sse` and `centrifuge`.
+    pub protocols: Vec<String>,
+    pub origins: Vec<String>,
+    /// The claim `iss` of each identity provider.
+    pub issuers: Vec<String>,
+    /// The patterns of the namespaces that apply to its channels.
+    pub namespaces: Vec<String>,
+    pub centrifuge_namespaces: Vec<String>,
+}
+
+impl AppAccess {
+    pub fn of(app: &App, namespaces: &Namespaces, (port, tls): (u16, bool)) -> Self {
+        let centrifuge = app.centrifuge.as_ref();
+        let protocols = ["pusher", "sse"].into_iter();
+        let protocols = protocols.chain(centrifuge.map(|_| "centrifuge"));
+        let its = namespaces
+            .iter()
+            .filter(|one| one.app.iter().all(|only| *only == app.id));
+        let of_centrifuge = centrifuge
+            .iter()
+            .flat_map(|settings| settings.namespaces.keys());
+        Self {
+            port,
+            tls,
+            protocols: protocols.map(Into::into).collect(),
+            origins: app
+                .allowed_origins
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            issuers: app
+                .issuers
+                .iter()
+                .map(|issuer| issuer.name.clone())
+                .collect(),
+            namespaces: its.map(|one| one.pattern.clone()).collect(),
+            centrifuge_namespaces: of_centrifuge.cloned().collect(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +149,7 @@ impl AppUsage {
             connections_at_fullest: 0,
             last_minute: AcceptedRequests::default(),
             errors: Vec::new(),
+            access: None,
         }
     }
 
@@ -119,6 +172,7 @@ impl AppUsage {
     fn add(&mut self, other: Self) {
         let add = |sum: &mut u64, part| *sum = sum.saturating_add(part);
         self.differs |= other.gateways > 0 && self.settings != other.settings;
+        self.access = self.access.take().or(other.access);
         self.gateways = self.gateways.saturating_add(other.gateways);
         self.connections_at_fullest = self.connections_at_fullest.max(other.connections);
         add(&mut self.connections, other.connections);

@@ -11,7 +11,7 @@ use super::search::{Located, Search, Target, Wanted};
 use super::verdict::Case;
 use super::*;
 use crate::api::console::Verdict::{self, *};
-use crate::api::console::{Kind, Operation, Subscription};
+use crate::api::console::{Event, Kind, Operation, Subscription};
 use crate::journal::{Entry, EventDetails};
 
 /// The time of message 5, which each case asks for.
@@ -70,6 +70,7 @@ fn case(open: Option<Vec<Subscription>>, events: Vec<Event>) -> Case {
         Evidence {
             connections,
             events,
+            at: Some(AT + 1_000),
             ..Evidence::default()
         },
         true,
@@ -83,15 +84,22 @@ fn case(open: Option<Vec<Subscription>>, events: Vec<Event>) -> Case {
             position: Some(at(5)),
             at: Some(AT),
             event: Some("e".into()),
-            excluded: None,
+            ..Target::default()
         }),
         survey,
         journal: Vec::new(),
+        has_one_clock: false,
+        has_crashed: false,
     }
 }
 
 fn cases() -> Vec<(Verdict, Case)> {
     let close = |reason, at, channels| case(None, vec![event(Kind::Close, reason, at, channels)]);
+    let slow = |first_dropped| {
+        let mut end = event(Kind::Close, "slow_consumer", AT + 1, span(0, 4, 9));
+        end.position = Some(at(first_dropped));
+        case(None, vec![end])
+    };
     let refusal = |at| event(Kind::Refusal, "bad_signature", at, vec![]);
     let left = event(Kind::Unsubscribe, "", AT - 1, span(0, 4, 4));
     vec![
@@ -111,7 +119,8 @@ fn cases() -> Vec<(Verdict, Case)> {
         ),
         (Refused, case(Some(vec![]), vec![refusal(AT - 1)])),
         (CutOff, close("terminated", AT - 1, span(0, 4, 4))),
-        (CutOff, close("slow_consumer", AT + 1, span(0, 4, 9))),
+        (CutOff, slow(5)),
+        (Unknown, slow(6)),
         (Written, close("slow_consumer", AT + 1, span(0, 5, 9))),
         (Written, case(Some(span(4, 5, 5)), vec![refusal(AT - 1)])),
         (Unknown, case(Some(span(0, 4, 5)), vec![])),
@@ -193,10 +202,10 @@ fn a_gap_explains_only_the_messages_in_it() {
 
 #[test]
 fn only_a_complete_history_proves_that_nothing_was_published() {
-    // Message n has the time 100 n.
+    // Message n has the time 100 n, but the clock of the gateway of message 3 is slow.
     let message = |&offset: &u64| {
         let (accepted_at, body) = (
-            UnixTime(offset * 100_000),
+            UnixTime([100_000, 200_000, 10_000][offset as usize - 1]),
             Body::Message(Content::new("e", "")),
         );
         (
@@ -218,11 +227,13 @@ fn only_a_complete_history_proves_that_nothing_was_published() {
             gap: None,
         };
         let mut search = Search::new(
+            None,
             key(),
             Wanted::Nearest {
                 at: time,
                 within: 20,
             },
+            Vec::new(),
         );
         match search.receive(&page).break_value().unwrap() {
             Located::Possible(target) => Some(target.position),
@@ -236,6 +247,55 @@ fn only_a_complete_history_proves_that_nothing_was_published() {
     );
     for kept in [&[][..], &[2, 3], &[1, 3]] {
         assert_eq!(search(kept, 150), Some(None), "{kept:?}");
+    }
+}
+
+#[test]
+fn a_wrong_clock_leaves_only_a_write_certain() {
+    for (verdict, mut case) in cases() {
+        case.survey.replies[0].1.at = Some(case.now + 60_000);
+        let expected = if verdict == Written { Written } else { Unknown };
+        assert_eq!(case.explain().verdict, expected);
+    }
+}
+
+#[test]
+fn a_gateway_of_the_earlier_release_may_hide_a_signed_subscriber() {
+    let mut absent = case(None, vec![]);
+    absent.survey.replies[0].1.at = None;
+    assert_eq!(absent.explain().verdict, Unknown);
+}
+
+#[test]
+fn an_empty_history_proves_nothing_after_a_crash() {
+    for (has_crashed, expected) in [(false, NeverPublished), (true, Unknown)] {
+        let located = Located::Absent {
+            head: at(0),
+            may_be_earlier: true,
+        };
+        let mut case = Case {
+            located,
+            has_crashed,
+            ..case(None, vec![])
+        };
+        case.survey.replies[0].1.started_at = AT;
+        assert_eq!(case.explain().verdict, expected);
+    }
+}
+
+#[test]
+fn a_client_that_resumes_does_not_get_what_was_not_kept() {
+    for (since, expected) in [(AT - 1, Written), (AT + 1, Unknown)] {
+        let mut subscriptions = span(4, 5, 5);
+        (subscriptions[0].can_resume, subscriptions[0].since) = (true, Some(since));
+        let mut case = case(Some(subscriptions), vec![]);
+        case.located = Located::Possible(Target {
+            position: Some(at(5)),
+            at: Some(AT),
+            is_skipped: true,
+            ..Target::default()
+        });
+        assert_eq!(case.explain().verdict, expected);
     }
 }
 

@@ -2,10 +2,13 @@
 //!
 //! One subscription that covers the message proves that it was written. Each other verdict says that
 //! it was written to none of the user's connections. That needs the evidence of all gateways, so any
-//! doubt about the evidence makes the verdict unknown.
+//! doubt about the evidence makes the verdict unknown. A subscriber without a known user is such a
+//! doubt for a user that seems to be away.
 //!
-//! Positions decide where they can. Times come from the clocks of different gateways, and only choose
-//! among the reasons why a message was not written.
+//! Positions decide where they can. Times come from the clocks of different gateways, so they decide
+//! only for a message that has left the history, and with a margin.
+
+use std::collections::BTreeSet;
 
 use proto::channel::ChannelKey;
 use proto::console::Subject;
@@ -13,13 +16,15 @@ use proto::position::Position;
 
 use super::search::{Located, Target, Wanted};
 use super::{Evidence, Survey};
-use crate::api::console::{
-    Event, Explanation, Kind, Operation, Publication, Subscription, Verdict,
-};
+use crate::api::console::{Event, Explanation, Kind, Operation, Publication, Verdict};
 use crate::journal::Entry;
-use crate::words::counted;
+use crate::words::{counted, length};
 
+mod advice;
 mod doubts;
+mod spans;
+
+use spans::{Place, Span};
 
 /// For how long the close or the refusal of a connection explains that a user is away.
 const RECENT_MS: u64 = 5 * 60_000;
@@ -37,68 +42,63 @@ pub struct Case {
     pub survey: Survey,
     /// The events of the cluster.
     pub journal: Vec<Entry>,
+    /// Whether one process has accepted and delivered all messages.
+    pub has_one_clock: bool,
+    /// Whether the last run of this single server has ended in a crash.
+    pub has_crashed: bool,
 }
 
-/// A verdict, and its reason as a clause.
-type Finding = (Verdict, String);
-
-/// A present or past subscription to the channel.
-struct Span<'a> {
-    connection: String,
-    gateway: &'a str,
-    opened_at: u64,
-    subscription: &'a Subscription,
-    end: Option<&'a Event>,
+/// A verdict with its reason.
+#[derive(Debug, Clone)]
+struct Finding {
+    verdict: Verdict,
+    /// A clause.
+    reason: String,
+    /// The beginning of the sentence, if the name of the verdict would mislead.
+    opening: Option<String>,
+    /// The connection without a known user to which the message was written.
+    unidentified: Option<String>,
 }
 
-/// Where a message is in relation to a subscription.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
-    Before,
-    /// Before its last gap, or in its cached past.
-    Past,
-    Written,
-    Queued,
-    After,
-    /// Their positions cannot be compared.
-    Unclear,
+/// What is known of one connection, or of one attempt to connect.
+#[derive(Debug)]
+struct Outcome {
+    /// The time of the cause. The latest cause counts.
+    at: u64,
+    connection: Option<String>,
+    /// Whether a client library connects again after this cause, and is then accepted.
+    may_return: bool,
+    finding: Finding,
+}
+
+impl Verdict {
+    fn because(self, reason: impl Into<String>) -> Finding {
+        Finding {
+            verdict: self,
+            reason: reason.into(),
+            opening: None,
+            unidentified: None,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::NeverPublished => "Never published",
+            Self::NotConnected => "Not connected",
+            Self::NotSubscribed => "Not subscribed",
+            Self::Refused => "Refused",
+            Self::CutOff => "Cut off",
+            Self::Written => "Written",
+            Self::Unknown => "Not known",
+        }
+    }
 }
 
 impl Case {
     pub fn explain(self) -> Explanation {
-        let (verdict, reason) = match &self.located {
-            // An owner listens to a timeline only while it has subscribers.
-            Located::Absent { .. } if self.key.app == proto::mastodon::app() => match self.wanted {
-                Wanted::Nearest { at, .. } => self.judge(&Target {
-                    at: Some(at),
-                    ..Target::default()
-                }),
-                _ => (
-                    Verdict::Unknown,
-                    "Dunlin has no such message, and sees a timeline only while it has subscribers"
-                        .into(),
-                ),
-            },
-            Located::Possible(target) => self.judge(target),
-            Located::Absent {
-                head,
-                may_be_earlier,
-            } => self.judge_absence(*head, *may_be_earlier),
-            Located::Unreadable(why) => (
-                Verdict::Unknown,
-                format!("the history could not be read ({why})"),
-            ),
-        };
-        let opening = match verdict {
-            Verdict::NeverPublished => "Never published",
-            Verdict::NotConnected => "Not connected",
-            Verdict::NotSubscribed => "Not subscribed",
-            Verdict::Refused => "Refused",
-            Verdict::CutOff => "Cut off",
-            Verdict::Written => "Written",
-            Verdict::Unknown => "Not known",
-        };
-        let publication = match self.located {
+        let finding = self.find();
+        let opening = finding.opening.as_deref().unwrap_or(finding.verdict.name());
+        let publication = match self.located.clone() {
             Located::Possible(Target {
                 position: Some(position),
                 at: Some(at),
@@ -111,14 +111,49 @@ impl Case {
             }),
             _ => None,
         };
-        let clients = self.survey.into_clients();
+        let (notes, others) = self.remarks(&finding);
+        let similar = self.similar(&finding);
+        let next = self.next_step(&finding, &similar);
+        let mut survey = self.survey;
+        for (_, evidence) in &mut survey.replies {
+            evidence.anonymous.retain(|event| event.kind == Kind::Gap);
+        }
+        let clients = survey.into_clients();
         Explanation {
-            verdict,
-            sentence: format!("{opening}: {reason}."),
+            verdict: finding.verdict,
+            sentence: format!("{opening}: {}.", finding.reason),
             publication,
             connections: clients.connections,
             events: clients.events,
             unanswered: clients.unanswered,
+            next,
+            unidentified: finding.unidentified,
+            notes,
+            similar,
+            others,
+        }
+    }
+
+    fn find(&self) -> Finding {
+        match &self.located {
+            // An owner listens to a timeline only while it has subscribers.
+            Located::Absent { .. } if self.key.app == proto::mastodon::app() => match self.wanted {
+                Wanted::Nearest { at, .. } => self.judge(&Target {
+                    at: Some(at),
+                    ..Target::default()
+                }),
+                _ => Verdict::Unknown.because(
+                    "Dunlin has no such message, and sees a timeline only while it has subscribers",
+                ),
+            },
+            Located::Possible(target) => self.judge(target),
+            Located::Absent {
+                head,
+                may_be_earlier,
+            } => self.judge_absence(*head, *may_be_earlier),
+            Located::Unreadable(why) => {
+                Verdict::Unknown.because(format!("the history could not be read ({why})"))
+            }
         }
     }
 
@@ -126,268 +161,222 @@ impl Case {
         let channel = &self.key.channel;
         let reason = match self.wanted {
             Wanted::Latest => format!("{channel} has had no message in its present epoch"),
+            Wanted::Position(_, offset) if offset <= head.offset => {
+                format!("offset {offset} of {channel} is a join, a leave or a new epoch")
+            }
             Wanted::Position(..) => format!("{channel} has only reached position {head}"),
             Wanted::Nearest { within, .. } => format!(
                 "{channel} has had no message within {} s of that time",
                 within / 1_000
             ),
         };
-        match self.doubt_about_history().filter(|_| may_be_earlier) {
-            Some(doubt) => (
-                Verdict::Unknown,
-                format!("the history of {channel} has no such message, but {doubt}"),
-            ),
-            None => (Verdict::NeverPublished, reason),
+        let is_by_time = matches!(self.wanted, Wanted::Nearest { .. });
+        let silent = self.survey.unanswered.first();
+        let unchecked = silent.map(|one| format!("the clock of {} could not be checked", one.name));
+        let of_clocks = self
+            .doubt_about_clocks()
+            .or(unchecked)
+            .filter(|_| is_by_time);
+        let of_history = self.doubt_about_history().filter(|_| may_be_earlier);
+        match of_clocks.as_deref().or(of_history) {
+            Some(doubt) => Verdict::Unknown.because(format!(
+                "the history of {channel} has no such message, but {doubt}"
+            )),
+            None => Verdict::NeverPublished.because(reason),
         }
     }
 
     fn judge(&self, target: &Target) -> Finding {
-        let spans = self.spans();
-        let mut findings: Vec<_> = spans
-            .iter()
-            .filter_map(|span| self.judge_span(span, target))
-            .collect();
-        for decisive in [Verdict::Written, Verdict::Unknown] {
-            if let Some(at) = findings
+        let spans = self.spans(|evidence| (&evidence.connections, &evidence.events));
+        let mut outcomes = Vec::from_iter(
+            spans
                 .iter()
-                .position(|(_, (verdict, _))| *verdict == decisive)
-            {
-                return findings.swap_remove(at).1;
-            }
+                .filter_map(|span| self.judge_span(span, target)),
+        );
+        outcomes.extend(target.at.into_iter().flat_map(|at| self.refusals(at)));
+        let with = |verdict| outcomes.iter().find(|one| one.finding.verdict == verdict);
+        if let Some(written) = with(Verdict::Written) {
+            return Self::count_connections(written.finding.clone(), &outcomes, &spans);
         }
-        findings.extend(target.at.into_iter().flat_map(|at| self.refusals(at)));
-        let latest = findings.into_iter().max_by_key(|(at, _)| *at);
+        if let Some(unknown) = with(Verdict::Unknown) {
+            return unknown.finding.clone();
+        }
+        let latest = outcomes.into_iter().max_by_key(|outcome| outcome.at);
+        let has_own_cause = latest.is_some();
         let finding = latest
-            .map(|(_, finding)| finding)
+            .map(|outcome| outcome.finding)
             .or_else(|| Some(self.judge_presence(target.at?)));
+        let is_absent = |found: &Finding| found.verdict == Verdict::NotConnected && !has_own_cause;
+        if finding.as_ref().is_none_or(is_absent)
+            && let Some(unidentified) = self.judge_unidentified(target)
+        {
+            let doubt = target
+                .at
+                .and_then(|at| self.doubt_about_clients(at, Verdict::NotConnected));
+            return doubt.map_or(unidentified, |doubt| Verdict::Unknown.because(doubt));
+        }
         // Without its time, the evidence must reach back to a connection that has missed the message.
         let earlier = spans
             .iter()
-            .filter(|span| span.place(target) != Place::Before);
+            .filter(|span| self.place(span, target) != Place::Before);
         let since = target.at.or(earlier.map(|span| span.opened_at).min());
-        let Some(((verdict, reason), since)) = finding.zip(since) else {
-            let reason = "the message is not in the history any more, and no recorded subscription covers it; ask with its time";
-            return (Verdict::Unknown, reason.into());
+        let Some((finding, since)) = finding.zip(since) else {
+            return Verdict::Unknown.because("the message is not in the history any more, and no recorded subscription covers it; add its time to the question");
         };
-        match self.doubt_about_clients(since, verdict) {
-            Some(doubt) if matches!(verdict, Verdict::Refused | Verdict::CutOff) => (
-                Verdict::Unknown,
-                format!("{reason}, but it may have been written elsewhere, because {doubt}"),
-            ),
-            Some(doubt) => (Verdict::Unknown, doubt),
-            None => (verdict, reason),
+        match self.doubt_about_clients(since, finding.verdict) {
+            Some(doubt) if matches!(finding.verdict, Verdict::Refused | Verdict::CutOff) => {
+                Verdict::Unknown.because(format!(
+                    "{}, but it may have been written elsewhere, because {doubt}",
+                    finding.reason
+                ))
+            }
+            Some(doubt) => Verdict::Unknown.because(doubt),
+            None => finding,
         }
     }
 
-    /// What one subscription shows, with the time of the cause. The latest cause counts.
-    fn judge_span(&self, span: &Span<'_>, target: &Target) -> Option<(u64, Finding)> {
-        let client = format!("connection {} at {}", span.connection, span.gateway);
-        let message = target.position.map_or_else(
-            || "a message of that time".into(),
-            |position| format!("message {}", position.offset),
-        );
-        let is_excluded = target
-            .excluded
-            .is_some_and(|id| id.to_string() == span.connection);
-        let unknown = |reason| (Verdict::Unknown, reason);
-        let finding = match (span.place(target), span.end) {
-            (Place::Before, _) => return None,
-            _ if is_excluded => (
-                Verdict::NeverPublished,
-                format!("the publisher of {message} has excluded {client}"),
-            ),
-            (Place::Unclear, _) => unknown(format!(
-                "{client} has been subscribed, but the history no longer shows whether that includes {message}"
-            )),
-            (Place::Past, _) => match self.gap(span, target) {
-                Some(gap) => (
-                    Verdict::CutOff,
-                    format!("{message} is in a gap of {client} ({})", cause(gap)),
-                ),
-                None => unknown(format!(
-                    "{client} has had a gap or a cached event after {message}, and what was written before is not kept"
-                )),
-            },
-            (Place::Written, _) if span.subscription.is_filtered => unknown(format!(
-                "{message} has reached the filter of {client}, whose decisions only a trace shows"
-            )),
-            (Place::Written, _) if target.event.is_none() => (
-                Verdict::Written,
-                format!(
-                    "the channel was written to the socket of {client} through {message}, which is not in the history, so it may not have been meant for this client"
-                ),
-            ),
-            (Place::Written, _) => (
-                Verdict::Written,
-                format!(
-                    "{message} was written to the socket of {client}, which does not prove that the client has read it"
-                ),
-            ),
-            (Place::Queued | Place::After, None) => unknown(format!(
-                "{message} may still be on its way to the socket of {client}; ask again"
-            )),
-            (Place::Queued, Some(end))
-                if end.reason.as_deref() == Some("slow_consumer")
-                    && span.subscription.written.is_some() =>
-            {
-                (
-                    Verdict::CutOff,
-                    format!(
-                        "the queue of {client} was dropped ({}), and {message} is after the last one that was certainly written",
-                        cause(end)
-                    ),
-                )
-            }
-            (Place::Queued, Some(end)) => unknown(format!(
-                "{message} may still have been in the queue of {client} when its subscription ended ({})",
-                cause(end)
-            )),
-            (Place::After, Some(end)) => {
-                let is_current = target
-                    .at
-                    .is_none_or(|at| at <= end.at || self.was_open(end, at));
-                let is_recent = target
-                    .at
-                    .is_some_and(|at| at.saturating_sub(end.at) < RECENT_MS);
-                let (verdict, ended) = match (end.is_error(), end.kind) {
-                    (true, Kind::Close) if is_current || is_recent => (
-                        Verdict::CutOff,
-                        format!("the server closed {client} ({})", cause(end)),
-                    ),
-                    // A later cause must still replace an earlier refusal or cut.
-                    _ if !is_current => return Some((end.at, self.judge_presence(target.at?))),
-                    (true, _) => (
-                        Verdict::CutOff,
-                        format!("the server unsubscribed {client} ({})", cause(end)),
-                    ),
-                    (false, Kind::Close) => (
-                        Verdict::NotConnected,
-                        format!("{client} ended ({})", cause(end)),
-                    ),
-                    (false, _) => (Verdict::NotSubscribed, format!("{client} unsubscribed")),
-                };
-                (
-                    verdict,
-                    format!("{ended} before {message} could be written"),
-                )
-            }
+    /// Adds to a write that other connections of the user were refused or cut off. A client that has
+    /// come back after a cut, or with a new token, is the same client.
+    fn count_connections(written: Finding, all: &[Outcome], spans: &[Span<'_>]) -> Finding {
+        let with = |verdict| all.iter().filter(move |one| one.finding.verdict == verdict);
+        let reached = BTreeSet::from_iter(with(Verdict::Written).map(|one| &one.connection));
+        let written_spans = spans
+            .iter()
+            .filter(|span| reached.contains(&Some(span.connection.clone())));
+        let last_opened_at = written_spans.map(|span| span.opened_at).max();
+        let has_returned = |one: &Outcome| one.may_return && last_opened_at >= Some(one.at);
+        let missed = with(Verdict::Refused).chain(with(Verdict::CutOff));
+        let missed = missed.filter(|one| !reached.contains(&one.connection) && !has_returned(one));
+        let Some(latest) = missed.clone().max_by_key(|outcome| outcome.at) else {
+            return written;
         };
-        Some((span.end.map_or(self.now, |end| end.at), finding))
+        let total = reached.len() + BTreeSet::from_iter(missed.map(|one| &one.connection)).len();
+        Finding {
+            opening: Some(format!(
+                "Written to {} of {total} connections",
+                reached.len()
+            )),
+            reason: format!("{}; but {}", written.reason, latest.finding.reason),
+            ..written
+        }
+    }
+
+    /// The subscribers without a known user to which the message was, or may have been, written.
+    fn reached_unidentified(&self, target: &Target) -> Vec<Outcome> {
+        let spans = self.spans(|evidence| (&evidence.unidentified, &evidence.unidentified_ends));
+        let outcomes = spans
+            .iter()
+            .filter_map(|span| self.judge_span(span, target));
+        outcomes
+            .filter(|one| matches!(one.finding.verdict, Verdict::Written | Verdict::Unknown))
+            .collect()
+    }
+
+    /// The answer if the user may have had a connection that did not name it, as with a signed channel.
+    fn judge_unidentified(&self, target: &Target) -> Option<Finding> {
+        let Subject::User(_, user) = &self.subject else {
+            return None;
+        };
+        let reached = self.reached_unidentified(target);
+        let away = format!(
+            "no recorded connection of that time had a sign-in, a token or a membership of user {user}"
+        );
+        if let Some(written) = reached
+            .iter()
+            .find(|one| one.finding.verdict == Verdict::Written)
+        {
+            return Some(Finding {
+                opening: Some("Written to a connection without a known user".into()),
+                unidentified: written.connection.clone(),
+                ..Verdict::Unknown.because(format!("{}; {away}", written.finding.reason))
+            });
+        }
+        let has_more = self.replies().any(Evidence::may_lack_unidentified);
+        (has_more || !reached.is_empty()).then(|| {
+            Verdict::Unknown.because(format!(
+                "{away}, but the message may have been written to a subscriber without a known user"
+            ))
+        })
     }
 
     /// The refusals that were still in effect at a time.
-    fn refusals(&self, at: u64) -> impl Iterator<Item = (u64, Finding)> {
+    fn refusals(&self, at: u64) -> impl Iterator<Item = Outcome> {
         self.events().filter_map(move |event| {
             let is_recent = at.checked_sub(event.at)? < RECENT_MS;
             let is_away = is_recent && self.open_at(at).next().is_none();
-            let refused = match (event.operation?, event.connection) {
-                (Operation::Subscribe, id)
-                    if event.channel.is_some()
-                        && (is_away || is_recent && id.is_none() || self.was_open(event, at)) =>
+            let is_current =
+                is_away || is_recent && event.connection.is_none() || self.was_open(event, at);
+            let has_returned = self.was_open(event, at)
+                || self
+                    .open_at(at)
+                    .any(|(.., opened_at)| opened_at >= event.at);
+            let is_its_close =
+                |end: &Event| end.kind == Kind::Close && end.connection == event.connection;
+            let has_closed = self.events().any(is_its_close);
+            let is_left_out = is_recent && !has_returned;
+            let refused = match event.operation? {
+                Operation::Subscribe
+                    if event.is_in(&self.key) && (is_current || is_left_out && !has_closed) =>
                 {
                     format!("the subscription to {}", self.key.channel)
                 }
-                (Operation::Connect, _) if is_away => "the connection".into(),
+                // One channel is enough to refuse a stream of several.
+                Operation::Subscribe if event.connection.is_none() && is_away => {
+                    format!(
+                        "an event stream for its channel {}",
+                        event.channel.as_ref()?
+                    )
+                }
+                Operation::Connect if is_current || is_left_out => "the connection".into(),
+                Operation::SignIn if is_left_out => "the sign-in".into(),
                 _ => return None,
             };
             let reason = format!("{} refused {refused} ({})", event.process, cause(event));
-            Some((event.at, (Verdict::Refused, reason)))
+            Some(Outcome {
+                at: event.at,
+                connection: event.connection.map(|id| id.to_string()),
+                may_return: matches!(
+                    event.reason.as_deref(),
+                    Some("expired" | "expired_token" | "rate_limited")
+                ),
+                finding: Verdict::Refused.because(reason),
+            })
         })
     }
 
     /// The verdict if nothing more specific is recorded.
     fn judge_presence(&self, at: u64) -> Finding {
         let (open, channel) = (self.open_at(at).count() as u64, &self.key.channel);
-        let (verdict, mut reason) = match (&self.subject, open) {
-            (Subject::User(_, user), 0) => (
-                Verdict::NotConnected,
-                format!(
-                    "at that time, no connection had a sign-in, a token or a membership of user {user}"
-                ),
-            ),
-            (Subject::User(_, user), _) => (
-                Verdict::NotSubscribed,
-                format!(
-                    "at that time, user {user} had {}, and no acknowledged subscription to {channel}",
-                    counted(open, "connection")
-                ),
-            ),
-            (_, 0) => {
-                return (
-                    Verdict::NotConnected,
-                    "at that time, the app had no such connection".into(),
-                );
-            }
-            (_, _) => {
-                return (
-                    Verdict::NotSubscribed,
-                    format!(
-                        "at that time, the connection had no acknowledged subscription to {channel}"
-                    ),
-                );
-            }
-        };
-        let anonymous = self.replies().flat_map(|evidence| &evidence.anonymous);
-        let refusal = anonymous
-            .filter(|event| event.kind == Kind::Refusal && event.at.abs_diff(at) < RECENT_MS)
-            .filter(|event| event.channel.is_some() || open == 0)
-            .min_by_key(|event| event.channel.is_none());
-        if let Some(refusal) = refusal {
-            let place = if refusal.channel.is_some() {
-                "channel"
-            } else {
-                "app"
-            };
-            reason += &format!(
-                "; a client without a known user was refused in this {place} ({})",
-                cause(refusal)
-            );
-        }
-        (verdict, reason)
-    }
-
-    fn gap(&self, span: &Span<'_>, target: &Target) -> Option<&Event> {
-        let position = target.position?;
-        let mut events = self
+        let closes = self
             .events()
-            .chain(self.replies().flat_map(|evidence| &evidence.anonymous));
-        events.find(|event| {
-            let is_its = event.process == span.gateway
-                && event.at >= span.opened_at
-                && event
-                    .connection
-                    .is_none_or(|id| id.to_string() == span.connection);
-            let is_after_start = event.previous.is_some_and(|start| {
-                start.epoch == position.epoch && start.offset < position.offset
-            });
-            let is_before_end = event
-                .position
-                .is_some_and(|end| end.epoch != position.epoch || position.offset <= end.offset);
-            event.kind == Kind::Gap && is_its && is_after_start && is_before_end
-        })
-    }
-
-    fn spans(&self) -> Vec<Span<'_>> {
-        let connections = self.replies().flat_map(|evidence| &evidence.connections);
-        let present = connections.filter_map(|connection| {
-            Some(Span {
-                connection: connection.id.clone(),
-                gateway: &connection.gateway,
-                opened_at: connection.opened_at,
-                subscription: connection.channels.first()?,
-                end: None,
-            })
+            .filter(|event| event.kind == Kind::Close && event.at < at);
+        let last_close = closes.max_by_key(|close| close.at).and_then(|close| {
+            Some(format!(
+                "connection {} at {} had ended {} before ({})",
+                close.connection?,
+                close.process,
+                length((at - close.at) / 1_000),
+                cause(close)
+            ))
         });
-        let past = self.events().filter_map(|event| {
-            Some(Span {
-                connection: event.connection?.to_string(),
-                gateway: &event.process,
-                opened_at: event.opened_at?,
-                subscription: event.channels.first()?,
-                end: Some(event),
-            })
-        });
-        present.chain(past).collect()
+        match (&self.subject, open, last_close) {
+            (Subject::User(_, user), 0, Some(close)) => Verdict::NotConnected.because(format!(
+                "at that time, user {user} had no connection; its {close}"
+            )),
+            (Subject::User(_, user), 0, None) => Verdict::NotConnected.because(format!(
+                "at that time, no connection had a sign-in, a token or a membership of user {user}"
+            )),
+            (Subject::User(_, user), ..) => Verdict::NotSubscribed.because(format!(
+                "at that time, user {user} had {}, and no acknowledged subscription to {channel}",
+                counted(open, "connection")
+            )),
+            (_, 0, close) => Verdict::NotConnected.because(
+                close.unwrap_or_else(|| "at that time, the app had no such connection".into()),
+            ),
+            _ => Verdict::NotSubscribed.because(format!(
+                "at that time, the connection had no acknowledged subscription to {channel}"
+            )),
+        }
     }
 
     /// The connections that were open at a time, each with its gateway and the time of its start.
@@ -419,60 +408,9 @@ impl Case {
         self.replies().flat_map(|evidence| &evidence.events)
     }
 
-    fn replies(&self) -> impl Iterator<Item = &Evidence> {
+    fn replies(&self) -> impl Iterator<Item = &Evidence> + Clone {
         self.survey.replies.iter().map(|(_, evidence)| evidence)
     }
-}
-
-impl Span<'_> {
-    fn place(&self, target: &Target) -> Place {
-        let &Subscription {
-            from,
-            queued,
-            written,
-            has_past,
-            can_resume,
-            ..
-        } = self.subscription;
-        let Some((from, queued)) = from.zip(queued) else {
-            return Place::Before;
-        };
-        let comparable = target
-            .position
-            .filter(|position| position.epoch == from.epoch && position.epoch == queued.epoch);
-        let Some(Position { epoch, offset }) = comparable else {
-            return match target.at {
-                Some(at) if self.end.is_some_and(|end| end.at < at) => Place::After,
-                _ if has_past && target.position.is_some() => Place::Past,
-                Some(at) if self.opened_at > at && !can_resume => Place::Before,
-                _ => Place::Unclear,
-            };
-        };
-        if offset <= from.offset {
-            if has_past { Place::Past } else { Place::Before }
-        } else if written.is_some_and(|written| written.epoch == epoch && offset <= written.offset)
-        {
-            Place::Written
-        } else if offset <= queued.offset {
-            Place::Queued
-        } else {
-            Place::After
-        }
-    }
-}
-
-/// An event as far as it concerns one channel. A [`Case`] has only such events.
-pub fn in_channel(event: &Event, key: &ChannelKey) -> Option<Event> {
-    let is_relevant =
-        event.app.as_ref() == Some(&key.app) && (event.channel.is_none() || event.is_in(key));
-    let mut event = is_relevant.then(|| event.clone())?;
-    event
-        .channels
-        .retain(|ended| *ended.name == *key.channel.as_str());
-    if !event.channels.is_empty() {
-        event.channels_left_out = 0;
-    }
-    Some(event)
 }
 
 fn cause(event: &Event) -> String {

@@ -61,13 +61,7 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
         }),
     );
     all.extend(by_choice);
-    all.extend(
-        of_gateways(seen, |troubles| troubles.late_resumes).map(|(_, late)| {
-            let late = counted(late, "subscriber");
-            let why = format!("{late} came back later than the history reaches, in the last hour.");
-            Answer::new(State::Good, BY_CHOICE, why)
-        }),
-    );
+    all.extend(late_resumes(seen));
 
     let is_certain = all.iter().any(|answer| answer.say == DID);
     let together = |first: Answer, next: Answer| Answer {
@@ -78,6 +72,25 @@ pub(super) fn missed(seen: &ClusterView<'_>, members: &Members, problems: &[Prob
     all.into_iter().reduce(together).unwrap_or_else(|| {
         let why = "No gap was announced in the last hour, and no client that cannot resume was disconnected.";
         Answer::new(State::Good, "No", why)
+    })
+}
+
+/// A client that comes back too late has not chosen that if a gateway has left it behind for reading
+/// too slowly. It can come back at any gateway.
+fn late_resumes(seen: &ClusterView<'_>) -> Option<Answer> {
+    let (_, late) = of_gateways(seen, |troubles| troubles.late_resumes)?;
+    let late = counted(late, "subscriber");
+    let why = format!("{late} came back later than the history reaches, in the last hour.");
+    let cut_off = of_gateways(seen, |troubles| {
+        troubles.slow_clients.saturating_sub(troubles.plain_slow)
+    });
+    Some(match cut_off {
+        Some((names, clients)) => {
+            let clients = counted(clients, "client");
+            let why = format!("{clients} of {names} read too slowly, and {why}");
+            Answer::new(State::Wait, DID, why)
+        }
+        None => Answer::new(State::Good, BY_CHOICE, why),
     })
 }
 

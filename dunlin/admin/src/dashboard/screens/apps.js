@@ -7,8 +7,9 @@ import { dim, facts, foreign, h, section, title } from "../dom.js";
 import { field, form, go } from "../form.js";
 import { amount, count, size } from "../format.js";
 import { pages, reply } from "../replies.js";
-import { SELDOM_MS, details } from "../server.js";
+import { SELDOM_MS, details, isCluster } from "../server.js";
 import { table } from "../table.js";
+import { accessFacts, howToConnect } from "./connecting.js";
 import { errorTable, recentErrors } from "./errors.js";
 
 /** @param {State} state @param {Query} query @returns {Asked<AppPage>} */
@@ -86,7 +87,7 @@ export function apps(state, [id]) {
             ["App", (app) => link(["apps", app.id], h("b", {}, foreign(app.id)))],
             ["State", condition],
             ["~Source", (app) => app.source],
-            ["Places taken", fill],
+            ["Connection limit", fill],
             ["#Connections", (app) => count(app.connections)],
             ["#Publishes/min", (app) => count(app.last_minute.publishes)],
             ["#Errors/min", errorCount],
@@ -116,6 +117,7 @@ function one(state, id) {
   return [
     h("div.top", {}, title(foreign(id), " ", dim("app")), app?.source === "cluster" && rotation(app)),
     reply(asked, () => (app ? describe(app) : h("p", {}, "No gateway reports an app with this id."))),
+    app && howToConnect(app),
     app && section("Recent errors", reply(recentErrors(state, { app: id }), errorTable)),
     app &&
       section(
@@ -143,7 +145,7 @@ const describe = (app) =>
       h("h2", {}, "Use"),
       facts([
         ["Connections", count(app.connections)],
-        ["Places taken", fill(app)],
+        ["Connection limit", fill(app)],
         ["Connects/min", count(app.last_minute.connects)],
         ["Subscribes/min", count(app.last_minute.subscribes)],
         ["Publishes/min", count(app.last_minute.publishes)],
@@ -158,8 +160,9 @@ const describe = (app) =>
       facts([
         ["State", condition(app)],
         ["Key", foreign(app.key)],
+        ...accessFacts(app.access),
         ["Source", [app.source, app.source !== "cluster" && dim("; change the app and its secret there")]],
-        ["Served by", amount(app.gateways, "gateway")],
+        ["Served by", isCluster() && amount(app.gateways, "gateway")],
         ["Webhooks", app.webhooks ? link(["jobs"], amount(app.webhooks, "endpoint"), { app: app.id }) : "none"],
       ]),
     ),

@@ -1,103 +1,101 @@
-// Why is a channel hot, why is it slow.
+// The lists of channels, and one channel: its subscribers, its rules, its delays and its messages.
 
-import { shardActions } from "../actions.js";
 import { link } from "../address.js";
 import { MICROSECONDS, bar, trend } from "../charts.js";
-import { dim, excerpt, foreign, h, section, title } from "../dom.js";
-import { count, delay, size, time } from "../format.js";
-import { userLinks } from "../record.js";
-import { details } from "../server.js";
-import { numbers, table } from "../table.js";
+import { dim, excerpt, facts, foreign, h, section, title } from "../dom.js";
+import { amount, count, delay, size, time } from "../format.js";
+import { age, connectionLink, queue, userLinks } from "../record.js";
+import { leftOut, reply } from "../replies.js";
+import { SELDOM_MS, details, isCluster } from "../server.js";
+import { table } from "../table.js";
 import { CONTENTS, channelList, tabs } from "./contents.js";
+import { hotChannels, largestFanouts } from "./fanout.js";
 import { traceLink } from "./trace.js";
 
 const CHANGES = { joined: "member joined", left: "member left", branched: "new epoch" };
-
-/** @param {State} state @param {{ most?: number, beside?: string[] }} options `beside` is the channel that is open */
-export function channelTable(state, { most, beside }) {
-  const rows = Object.values(state.hot)
-    .sort((a, b) => a.rank - b.rank)
-    .slice(0, most);
-  if (!rows.length)
-    return h(
-      "p.dim",
-      {},
-      "No channel is hot. The list is renewed every 10 seconds; the search field opens any channel.",
-    );
-  /** @type {import("../table.js").Column<ChannelRow>[]} */
-  const columns = [
-    [
-      "Channel",
-      (row) => [
-        row.is_hidden ? row.channel : link(["channels", row.app, row.channel]),
-        " ",
-        h("span.dim.whole", {}, row.app),
-      ],
-      (row) => row.channel,
-    ],
-    numbers("Published/s", (row) => row.published_per_s, count),
-    numbers("~Subscribers", (row) => row.subscribers, count),
-    numbers("Delay", (row) => row.delay_us, delay),
-    ["~Why", (row) => h(row.is_slow ? "span.bad" : "span", {}, row.why), (row) => row.why],
-  ];
-  const look = (/** @type {ChannelRow} */ row) =>
-    row.app === beside?.[0] && row.channel === beside[1] ? "chosen" : "";
-  return table("Hot channels", rows, beside ? columns.filter(([heading]) => !heading.includes("~")) : columns, {
-    sortable: !most,
-    look,
-  });
-}
 
 /** @type {View} */
 export function channels(state, [app, name, tab = ""]) {
   if (name === undefined)
     return [
       title("Channels"),
-      channelList(state),
-      section("Hot channels", h("p.dim", {}, "Hot is not bad. Slow channels come first."), channelTable(state, {})),
+      section("Hot channels", hotChannels(state)),
+      h(
+        "div.pair",
+        {},
+        section("Channels with subscribers", channelList(state)),
+        section("Largest fan-outs", largestFanouts(state)),
+      ),
     ];
-  /** @type {{ value?: ChannelDetails, error?: string }} */
-  const { value, error } = details(state, `/admin/channel?${new URLSearchParams({ app, name })}`);
-  const channel = value?.channel;
-  const where =
-    channel &&
-    dim(
-      `${app}, `,
+  /** @type {Asked<ChannelDetails>} */
+  const asked = details(state, `/admin/channel?${new URLSearchParams({ app, name })}`);
+  const channel = asked.value?.channel;
+  const where = channel &&
+    isCluster() && [
+      ", ",
       link(["shards", channel.shard], `shard ${channel.shard}`),
       " at ",
       link(["nodes", channel.owner.id]),
-    );
-  const one = h(
-    "article",
-    {},
-    h(
-      "div.top",
-      {},
-      title(foreign(name), " ", where),
-      traceLink({ app, channel: name }),
-      channel && shardActions(state, channel.shard, channel.owner.id),
-    ),
-    tabs(app, name, tab),
-    CONTENTS.get(tab)?.(state, app, name) ??
-      (error
-        ? h("p.bad", {}, foreign(error))
-        : value && [verdict(value), path(value), delays(value), members(value, app), publications(value)]),
-  );
+    ];
   return [
     h(
-      "div.split",
+      "article",
       {},
-      one,
-      h("div.list", {}, h("h2", {}, "Hot channels"), channelTable(state, { beside: [app, name] })),
+      h(
+        "div.top",
+        {},
+        title(foreign(name), " ", dim("channel of app ", link(["apps", app], foreign(app)), where)),
+        traceLink({ app, channel: name }),
+      ),
+      tabs(app, name, tab),
+      CONTENTS.get(tab)?.(state, app, name) ?? reply(asked, (value) => summary(state, app, name, value)),
     ),
   ];
 }
 
-/** @param {ChannelDetails} details */
-const verdict = ({ findings, channel }) =>
-  channel.state
-    ? h("div", {}, h(findings.is_slow ? "p.say.bad" : "p.say", {}, findings.say), h("p", {}, findings.why))
-    : h("div", {}, h("p.say", {}, "Not in use"), h("p", {}, "The channel has no subscribers and no history."));
+/** @param {State} state @param {string} app @param {string} name @param {ChannelDetails} value */
+function summary(state, app, name, value) {
+  /** @type {Asked<Subscribers>} */
+  const asked = details(state, `/admin/inspect/subscribers?${new URLSearchParams({ app, channel: name })}`, SELDOM_MS);
+  const { findings } = value;
+  const show = (/** @type {Subscribers} */ all) =>
+    h(
+      "div.pair",
+      {},
+      h(
+        "div",
+        {},
+        h("p.say", {}, amount(all.subscribers, "subscriber"), all.unanswered.length > 0 && " or more"),
+        h("p", {}, foreign(all.split)),
+        (findings.is_slow || findings.is_hot) &&
+          h("p.heat", {}, h(findings.is_slow ? "b.bad" : "b", {}, `${findings.say}. `), findings.why),
+      ),
+      h("div", {}, h("h2", {}, "Rules"), facts(all.rules.map((rule) => [rule.name, rule.text]))),
+    );
+  return [
+    reply(asked, show),
+    path(value),
+    asked.value && delays(value, asked.value),
+    members(value, app),
+    h("div.pair", {}, publications(value), asked.value && connections(asked.value)),
+  ];
+}
+
+/** @param {Subscribers} all */
+const connections = ({ connections, subscribers }) =>
+  connections.length > 0 &&
+  section(
+    "Connections",
+    table("Connections", connections, [
+      ["Connection", (row) => connectionLink(row.id)],
+      ["User", (row) => (row.users.length ? userLinks(row) : "–")],
+      isCluster() && ["~Gateway", (row) => link(["gateways", row.gateway])],
+      ["Protocol", (row) => row.protocol],
+      ["#~Age", age],
+      ["#~Queue", queue],
+    ]),
+    leftOut(subscribers - connections.length, "connection"),
+  );
 
 /** @param {ChannelDetails} details */
 function path({ findings }) {
@@ -108,20 +106,22 @@ function path({ findings }) {
   return stages.length > 0 && h("div", {}, h("h2", {}, "Where the time goes, on average"), h("ol.stages", {}, stages));
 }
 
-/** @param {ChannelDetails} details */
-function delays({ findings, channel, members }) {
-  if (!channel.state) return null;
-  const names = members ? Object.keys(members.connections) : channel.state.followers.map(({ gateway }) => gateway.id);
-  const rows = names.map((name) => ({
+/** @param {ChannelDetails} details @param {Subscribers} all */
+function delays({ findings, channel }, all) {
+  // The owner also knows the gateways that have not answered.
+  const silent = (channel.state?.followers ?? [])
+    .map(({ gateway }) => gateway.id)
+    .filter((id) => all.unanswered.some(({ name }) => name === id));
+  const rows = [...Object.keys(all.gateways), ...silent].map((name) => ({
     name,
-    subscribers: members?.connections[name] ?? findings.gateways[name]?.subscribers,
+    subscribers: all.gateways[name] ?? findings.gateways[name]?.subscribers,
     delay_us: findings.gateways[name]?.delay_us,
   }));
-  if (!rows.length) return h("div", {}, h("h2", {}, "Subscribers"), h("p", {}, "Nobody is subscribed."));
+  if (!rows.length || !isCluster()) return null;
   rows.sort((a, b) => (b.subscribers ?? 0) - (a.subscribers ?? 0));
   const seconds = findings.slowest_us.length;
   return h(
-    "div.pair",
+    "div.pair.shares",
     {},
     h(
       "div",
@@ -133,8 +133,6 @@ function delays({ findings, channel, members }) {
         ["#Subscribers", (row) => count(row.subscribers)],
         ["#Delay", (row) => delay(row.delay_us)],
       ]),
-      rows.some((row) => typeof row.subscribers !== "number") &&
-        h("p.dim", {}, "A gateway in this list has subscribers. It counts them when it delivers a publication."),
     ),
     seconds > 1 &&
       h(
@@ -168,7 +166,6 @@ function members({ members }, app) {
 
 /** @param {ChannelDetails} details */
 function publications({ latest, channel: { state } }) {
-  if (!state) return null;
   const hasData = latest?.some((row) => row.data !== null);
   /** @type {import("../table.js").Column<Publication>[]} */
   const columns = [
@@ -178,13 +175,16 @@ function publications({ latest, channel: { state } }) {
     ["#~Size", (row) => size(row.bytes)],
     ["Data", ({ data, user }) => (user ? foreign(user) : data && excerpt(data))],
   ];
-  const history = `The history keeps ${count(state.kept)} of ${count(state.offset)} publications${state.ack === "owner" ? ", at the owner only" : ""}.`;
   const rows = latest ?? [];
-  return h(
-    "div",
-    {},
-    h("h2", {}, "Latest publications"),
-    h("p.dim", {}, history, rows.length > 0 && !hasData && " Their data needs a token with the scope content:read."),
-    rows.length > 0 && table("Latest publications", rows, hasData ? columns : columns.slice(0, -1)),
+  return section(
+    "Latest messages",
+    h(
+      "p.dim",
+      {},
+      state?.offset ? `The latest offset is ${count(state.offset)}.` : "The channel has no history.",
+      rows.some((row) => !row.event) && " Joins and leaves take offsets too.",
+      rows.length > 0 && !hasData && " Their data needs a token with the scope content:read.",
+    ),
+    rows.length > 0 && table("Latest messages", rows, hasData ? columns : columns.slice(0, -1)),
   );
 }

@@ -1,4 +1,4 @@
-// Clients that lag, one user, and one connection.
+// Some clients, those that lag, one user, and one connection.
 
 import { userActions } from "../actions.js";
 import { link } from "../address.js";
@@ -36,7 +36,6 @@ export const clients = (state) => [
     title("Clients ", state.clients.now !== undefined && dim(amount(state.clients.now, "connection"))),
     session.mode === "dev" && traceLink({ all: "true" }, "Trace everything"),
   ),
-  h("p.dim", {}, "To open a user or connection, search for its id."),
   section(
     "Did a user get a message?",
     mayReadContent() ? question(state, {}) : needsContent("A question about a user"),
@@ -55,6 +54,14 @@ export const clients = (state) => [
             leftOut(left_out, "connection"),
           ]
         : h("p.dim", {}, "No gateway reports a client that lags."),
+    ),
+  ),
+  section(
+    "Some connections",
+    reply(inspect(state, "clients", {}), ({ connections }) =>
+      connections.length
+        ? [h("p.dim", {}, "To open any other user or connection, search for its id."), connectionTable(connections)]
+        : h("p.dim", {}, "No client is connected. ", link(["apps"], "Each app shows how to connect.")),
     ),
   ),
 ];

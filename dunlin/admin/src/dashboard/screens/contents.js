@@ -1,9 +1,9 @@
 // The channels of an app by prefix, and what one channel contains: its history and its members.
 
-import { offerCopy, openAction, quoted } from "../actions.js";
+import { command, offerCopy, openAction, quoted, restriction } from "../actions.js";
 import { href, link, parameters, place } from "../address.js";
 import { EXCERPT_MAX, dim, excerpt, foreign, h } from "../dom.js";
-import { appField, field, form, go } from "../form.js";
+import { appField, field, form, go, usualApp } from "../form.js";
 import { amount, count, size, time, words } from "../format.js";
 import { channelLink, connectionLink, offset, userLinks } from "../record.js";
 import { mayReadContent, needsContent, pages, reply } from "../replies.js";
@@ -12,7 +12,7 @@ import { table } from "../table.js";
 
 /** @typedef {(state: State, app: string, name: string) => unknown[]} Tab */
 
-const TABS = { "": "Delivery", history: "History", members: "Members", test: "Test event" };
+const TABS = { "": "Summary", history: "History", members: "Members", test: "Test event" };
 
 /** @param {string} app @param {string} name @param {string} chosen */
 export const tabs = (app, name, chosen) =>
@@ -32,22 +32,32 @@ export const tabs = (app, name, chosen) =>
 const incomplete = ({ complete }) =>
   !complete && h("p.wait", {}, "An owner has just changed, so this list may be incomplete.");
 
-/** A list asks all owners, so it waits for the viewer's request. @param {State} state */
+/** Channels on one page of the list. */
+const LISTED = "25";
+
+/** A list asks all owners, so it is renewed only at the viewer's request. @param {State} state */
 export function channelList(state) {
-  const query = parameters("app", "prefix", "after");
+  /** @type {Query} */
+  const query = { app: usualApp(state), limit: LISTED, ...parameters("app", "prefix", "after") };
   const show = (/** @type {ChannelPage} */ page) => [
     incomplete(page),
     page.channels.length
       ? table("Channels with subscribers", page.channels, [
           ["Channel", (row) => channelLink(query.app, row.name)],
-          ["#Subscribers", (row) => (row.subscribers === null ? dim("not counted") : count(row.subscribers))],
+          ["#Subscribers", (row) => (row.subscribers === null ? dim("not known") : count(row.subscribers))],
           ["#Members", (row) => count(row.users || null)],
         ])
-      : h("p.dim", {}, page.next ? "None on this page." : "No such channel has subscribers."),
+      : h(
+          "p.dim",
+          {},
+          page.next
+            ? "None on this page."
+            : `No ${query.prefix ? "such " : ""}channel of ${query.app} has subscribers.`,
+        ),
     pages("after", page.next),
   ];
   return h(
-    "div.stack.narrow",
+    "div.stack",
     {},
     form([appField(state, query.app), field("Name begins with", "prefix", { value: query.prefix })], "List", (values) =>
       go(["channels"], values),
@@ -140,33 +150,37 @@ function members(state, app, name) {
 
 /** @type {Tab} */
 function test(_, app, name) {
-  const publish = (/** @type {Query} */ { event, data = "{}" }) =>
-    openAction({
-      verb: "Publish",
-      object: `${event} to ${name}`,
-      path: () => "/admin/channel/publish",
-      command: () =>
-        `dunlin test-event ${quoted(name)} --app ${quoted(app)} --event=${quoted(event)} --data=${quoted(data)}`,
-      body: { app, name, event, data },
-      result: ({ position }) =>
-        h(
-          "p",
-          {},
-          "It has the offset ",
-          offset(position),
-          ". ",
-          link(["channels", app, name, "history"], "Open the history"),
-        ),
-    });
+  /** @param {Query} values @returns {import("../actions.js").Action} */
+  const action = ({ event, data = "{}" }) => ({
+    verb: "Publish",
+    object: `${event} to ${name}`,
+    path: () => "/admin/channel/publish",
+    command: () =>
+      `dunlin test-event ${quoted(name)} --app ${quoted(app)} --event=${quoted(event)} --data=${quoted(data)}`,
+    body: { app, name, event, data },
+    result: ({ position }) =>
+      h(
+        "p",
+        {},
+        "It has the offset ",
+        offset(position),
+        ". ",
+        link(["channels", app, name, "history"], "Open the history"),
+      ),
+  });
+  const warning = h("p.dim", {}, "A test event is a real publication: every subscriber of the channel gets it.");
+  const restricted = restriction();
+  if (restricted)
+    return [warning, h("p", {}, restricted), h("code", {}, foreign(command(action({ event: "test" }), "")))];
   return [
-    h("p.dim", {}, "A test event is a real publication: every subscriber of the channel gets it."),
+    warning,
     form(
       [
         field("Event", "event", { value: "test", required: true }),
         field("Data", "data", { rows: 5, placeholder: "{}" }, "textarea"),
       ],
       "Publish…",
-      publish,
+      (values) => openAction(action(values)),
     ),
   ];
 }

@@ -75,15 +75,29 @@ export function explain(state) {
 }
 
 /** @param {Explanation} explanation @param {Query} query */
-function answer({ verdict, sentence, publication, connections, events }, { app, channel, user }) {
-  const [say, look] = VERDICTS[verdict] ?? [words(verdict), "unknown"];
+function answer(explanation, query) {
+  const { verdict, sentence, publication, connections, events, unidentified, next } = explanation;
+  const { notes = [], similar = [], others = [] } = explanation;
+  const { app, channel, user } = query;
+  const [name, look] = VERDICTS[verdict] ?? [words(verdict), "unknown"];
   // The sentence begins with the verdict, which is the heading here.
-  const reason = sentence
-    .replace(/^[\w ]+: /, "")
-    .split(/(\(.*\))/)
-    .map((text, i) => (i % 2 ? dim(foreign(text)) : foreign(text)));
+  const [opening, rest] = sentence.split(/: (.*)/s);
+  const isPartly = opening.startsWith("Written to");
+  const reason = rest.split(/(\([^()]*\))/).map((text, i) => (i % 2 ? dim(foreign(text)) : foreign(text)));
+  const links = [
+    unidentified && link(["connections", unidentified], "Open that connection"),
+    ...similar.map((other) => link(["explain"], ["Ask about ", foreign(other)], { ...query, channel: other })),
+  ];
   return [
-    h("div.verdict", { role: "status" }, h(`h2.say.${look}`, {}, `${say}:`), h("p", {}, reason)),
+    h(
+      "div.verdict",
+      { role: "status" },
+      h(`h2.say.${isPartly ? "wait" : look}`, {}, `${isPartly ? opening : name}:`),
+      h("p", {}, reason),
+    ),
+    notes.map((note) => h("p.wait.narrow", {}, foreign(note))),
+    next && h("p.next.narrow", {}, h("b", {}, "Next: "), foreign(next)),
+    links.some(Boolean) && h("p.filters", {}, links),
     facts([
       ["Channel", channelLink(app, channel)],
       ["Event", publication?.event && foreign(publication.event)],
@@ -98,5 +112,6 @@ function answer({ verdict, sentence, publication, connections, events }, { app, 
     ),
     events.length > 0 && section("Evidence", recordTable("Evidence", events)),
     connections.length > 0 && section("Open connections", connectionTable(connections)),
+    others.length > 0 && section("Of other clients, or of backends", recordTable("Other refusals", others)),
   ];
 }

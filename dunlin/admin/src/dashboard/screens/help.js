@@ -21,8 +21,10 @@ export const help = () => [
     ],
     [
       "Hot",
-      "Among the eight busiest channels of its node, with at least 1% of its load and a load of 10 per second. A publication adds 1, 1 for each gateway that follows the channel, and 1 for each KiB.",
+      "A channel with 1% of all deliveries, and 45 a second. Or one of the eight busiest of its node, with 1% of its load and a load of 10 per second: a publication adds 1, 1 for each gateway that follows the channel, and 1 for each KiB. Hot is not bad.",
     ],
+    ["Delivery", "One publication, sent to one connection."],
+    ["Fan-out", "The number of connections that one publication is sent to."],
     [
       "Delay",
       "The time from accepting a publication until it is written to the last client. For a channel, it is the mean at the slowest gateway. It is only as exact as the clocks of the gateways.",
@@ -32,7 +34,7 @@ export const help = () => [
       "Slow",
       "For 30 seconds, a delay is above 25 ms and three times that of the others, or above 250 ms. Channels are measured only while a dashboard is open.",
     ],
-    ["Fill", "The clients of a gateway, as a share of the most that it admits."],
+    ["Of limit", "The clients of a gateway, as a share of the most that it admits."],
     ["Failed", "Connections, subscriptions and publishes that were refused or timed out by the cluster's fault."],
     [
       "Refused",

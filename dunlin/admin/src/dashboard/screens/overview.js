@@ -1,23 +1,17 @@
-// What is wrong, is it over, may I go on.
+// What do the apps do, what is wrong, may I go on.
 
 import { link } from "../address.js";
-import { MICROSECONDS, counted, trend } from "../charts.js";
+import { MICROSECONDS, NUMBERS, trend } from "../charts.js";
 import { dim, foreign, h, title } from "../dom.js";
 import { count, delay, length } from "../format.js";
 import { nodeMap, shardsOf } from "../map.js";
-import { channelTable } from "./channels.js";
+import { isCluster, session } from "../server.js";
 import { eventList } from "./events.js";
+import { hotChannels } from "./fanout.js";
 import { gatewaySummary } from "./processes.js";
 
 /** Seconds between two values of a trend. */
 const STEP_S = 10;
-/** @type {Record<string, import("../charts.js").Scale>} */
-const SCALES = {
-  served: counted("/s"),
-  restart: counted(" shard", " shards"),
-  missed: counted(` in ${STEP_S} s`),
-  slow: MICROSECONDS,
-};
 /** Lines of a condition that are shown until it is opened. */
 const LINES = 3;
 /** The conditions whose lines are all shown. @type {Set<string>} */
@@ -54,49 +48,88 @@ function headline({ findings }) {
   return title(screen ? link([screen], text) : text);
 }
 
-/** @type {View} */
-export function overview(state) {
-  /** For each question: the screen that explains it, and its evidence. @type {Record<string, [string, Figure, typeof count, string]>} */
-  const about = {
-    served: ["shards", state.published_per_s, count, "published a second"],
-    restart: ["nodes", state.one_copy, count, "shards with one copy"],
-    missed: ["events", state.missed, count, "gaps and cut-off clients in an hour"],
-    slow: [
-      Object.values(state.hot).some((row) => row.is_slow) ? "channels" : "gateways",
-      state.delay_us,
-      delay,
-      "delay, p99",
-    ],
-  };
-  const answers = state.findings.answers
-    .filter((answer) => about[answer.question])
-    .map((answer) => {
-      const [screen, figure, format, unit] = about[answer.question];
-      return h(
+/** @param {Figure} figure */
+const untilNow = (figure) => figure.trend.concat(figure.now ?? []);
+
+/** What the apps do. @param {State} state */
+function traffic(state) {
+  /** @type {[string, string, Figure, boolean?][]} */
+  const figures = [
+    ["Connections", "clients", state.clients],
+    ["Publications a second", "channels", state.published_per_s],
+    ["Deliveries a second", "channels", state.delivered_per_s],
+    ["Delivery delay, p99", "gateways", state.delay_us, true],
+  ];
+  return h(
+    "div.figures",
+    {},
+    figures.map(([name, screen, figure, isDelay]) =>
+      h(
         "div",
         {},
-        h("h2", {}, link([screen], answer.ask)),
-        h(`p.say.${answer.state}`, {}, answer.say),
-        h("p.why", {}, foreign(answer.why)),
-        trend(
-          SCALES[answer.question],
-          STEP_S,
-          figure === state.missed ? figure.trend : figure.trend.concat(figure.now ?? []),
-        ),
-        h("p", {}, format(figure.now), " ", dim(unit)),
-      );
-    });
-  return [
-    headline(state),
-    h("div.answers", {}, answers),
-    state.findings.conditions.length > 0 && h("ol.conditions", {}, state.findings.conditions.map(condition)),
-    gatewaySummary(state),
-    nodeMap(state, shardsOf(state)),
-    h(
-      "div.two",
-      {},
-      h("div", {}, h("h2", {}, "Hot channels"), channelTable(state, { most: 8 })),
-      h("div", {}, h("h2", {}, "What happened"), eventList(state.events.slice(0, 6))),
+        h("h2", {}, link([screen], name)),
+        h("p.figure", {}, (isDelay ? delay : count)(figure.now)),
+        trend(isDelay ? MICROSECONDS : NUMBERS, STEP_S, untilNow(figure)),
+      ),
     ),
-  ];
+  );
 }
+
+/** The course of a trouble, if there was any. @param {Figure} figure @param {string} unit @param {Figure["trend"]} [course] */
+const trouble = (figure, unit, course = figure.trend) =>
+  Boolean(figure.now || figure.trend.some(Boolean)) && [
+    trend(NUMBERS, STEP_S, course),
+    h("p", {}, count(figure.now), " ", dim(unit)),
+  ];
+
+/** @param {State} state */
+function answers(state) {
+  /** For each question: the screen that explains it, and its evidence. @type {Record<string, [string, unknown?] | false>} */
+  const about = {
+    served: [isCluster() ? "shards" : "gateways"],
+    restart: isCluster() && ["nodes", trouble(state.one_copy, "shards with one copy", untilNow(state.one_copy))],
+    missed: [
+      "events",
+      [
+        trouble(state.missed, "in the last hour, counting gaps and cut-off clients"),
+        Boolean(state.missed.now) && h("p", {}, link(["errors"], "Which clients?")),
+      ],
+    ],
+    slow: [Object.values(state.hot).some((row) => row.is_slow) ? "channels" : "gateways"],
+  };
+  const answer = (/** @type {Answer} */ { question, ask, state: look, say, why }) =>
+    about[question] &&
+    h(
+      "div",
+      {},
+      h("h2", {}, link([about[question][0]], ask)),
+      h(`p.say.${look}`, {}, say),
+      h("p.why", {}, foreign(why)),
+      about[question][1],
+    );
+  return h("div.answers", {}, state.findings.answers.map(answer));
+}
+
+/** For a server that has had no client yet. @param {State} state */
+const firstStep = ({ clients, apps: [app] }) =>
+  clients.now === 0 &&
+  !clients.trend.some(Boolean) &&
+  app &&
+  session.mode !== "mastodon" &&
+  h("p", {}, "No client is connected. ", link(["apps", app], ["How to connect to ", foreign(app)]));
+
+/** @type {View} */
+export const overview = (state) => [
+  headline(state),
+  traffic(state),
+  firstStep(state),
+  answers(state),
+  state.findings.conditions.length > 0 && h("ol.conditions", {}, state.findings.conditions.map(condition)),
+  h(
+    "div.two",
+    {},
+    h("div", {}, h("h2", {}, link(["channels"], "Hot channels")), hotChannels(state, 5)),
+    h("div", {}, h("h2", {}, "What happened"), eventList(state.events.slice(0, 5))),
+  ),
+  isCluster() && [gatewaySummary(state), nodeMap(state, shardsOf(state))],
+];

@@ -6,6 +6,7 @@ import { bar } from "../charts.js";
 import { dim, facts, foreign, h, title } from "../dom.js";
 import { count, delay, megabytes, named, percent, size } from "../format.js";
 import { aged, condition, nodeMap, shardsOf } from "../map.js";
+import { isCluster } from "../server.js";
 import { numbers, table } from "../table.js";
 
 /** @template T @typedef {import("../table.js").Column<T & { name: string }>} Column */
@@ -17,14 +18,14 @@ const PROCESS = [
   numbers("~CPU", (row) => row.process?.cpu_percent, percent),
   numbers("~Memory", (row) => row.process?.memory_mb, megabytes),
 ];
-/** The share of its places that are taken. @param {GatewayRow} row */
+/** Its connections, as a share of its limit. @param {GatewayRow} row */
 const fill = (row) => (row.clients_max ? row.clients / row.clients_max : undefined);
 /** @type {Column<GatewayRow>[]} */
 const SERVICE = [
   ["Gateway", (row) => link(["gateways", row.name]), (row) => row.name],
   STATE,
   numbers("Clients", (row) => row.clients, count),
-  ["#Fill", (row) => percent(row.clients_max ? Math.floor(100 * (fill(row) ?? 0)) : undefined), fill],
+  ["#Of limit", (row) => percent(row.clients_max ? Math.floor(100 * (fill(row) ?? 0)) : undefined), fill],
   ["#Failed", (row) => h(row.failed ? "b.bad" : "span", {}, count(row.failed)), (row) => row.failed],
   numbers("~Refused", (row) => row.refused, count),
 ];
@@ -94,6 +95,7 @@ const cells = (row, columns) => columns.slice(1).map(([heading, cell]) => [headi
 /** @param {State} state @param {string} question */
 function answer(state, question) {
   const found = state.findings.answers.find((it) => it.question === question);
+  if (question === "restart" && !isCluster()) return null;
   return found && h("p", {}, `${found.ask} `, h(`b.${found.state}`, {}, `${found.say}. `), found.why);
 }
 
@@ -119,7 +121,7 @@ export function gatewaySummary(state) {
   const shown = all.toSorted((a, b) => urgency(b) - urgency(a)).slice(0, SHOWN);
   if (!all.length) return h("p", {}, "No gateway is known.");
   /** @type {Column<GatewayRow>} */
-  const taken = ["~Places taken", (row) => bar(row.note ? "exposed" : "l3", Math.min(1, fill(row) ?? 0))];
+  const taken = ["~Connections, of its limit", (row) => bar(row.note ? "exposed" : "l3", Math.min(1, fill(row) ?? 0))];
   return h(
     "div.gateways",
     {},

@@ -1,12 +1,13 @@
-// Where a shard is, and what it waits for.
+// Where a shard is, what it waits for, and its fan-out.
 
 import { shardActions } from "../actions.js";
 import { filters, link, place } from "../address.js";
-import { facts, foreign, h, title } from "../dom.js";
-import { count } from "../format.js";
+import { facts, foreign, h, section, title } from "../dom.js";
+import { atLeast, count } from "../format.js";
 import { nodeMap, shardsOf } from "../map.js";
-import { details } from "../server.js";
+import { details, isCluster } from "../server.js";
 import { table } from "../table.js";
+import { busiestShards, channelCell, lowerBounds } from "./fanout.js";
 
 /** @type {[string, string, (shard: import("../map.js").Shard) => unknown][]} */
 const FILTERS = [
@@ -23,8 +24,27 @@ export function shards(state, [number]) {
   const all = shardsOf(state);
   const [, , chosen] = FILTERS.find(([only]) => only === place().query.get("only")) ?? FILTERS[0];
   const choices = FILTERS.map(([only, text, test]) => [only, `${text} (${count(all.filter(test).length)})`]);
-  return [title("Shards"), filters("shards", Object.fromEntries(choices)), nodeMap(state, all.filter(chosen))];
+  return [
+    title("Shards"),
+    isCluster() && filters("shards", Object.fromEntries(choices)),
+    nodeMap(state, all.filter(chosen)),
+    section("Shards with most deliveries", busiestShards(state)),
+  ];
 }
+
+/** @param {ShardDetails} shard */
+const channels = ({ busiest = [] }) =>
+  busiest.length
+    ? [
+        table("Busiest channels", busiest, [
+          ["Channel", channelCell],
+          ["#~Published/s", (row) => count(row.publications_per_s)],
+          ["#Subscribers", (row) => atLeast(row.subscribers, row.is_lower_bound)],
+          ["#Deliveries/s", (row) => atLeast(row.deliveries_per_s, row.is_lower_bound)],
+        ]),
+        lowerBounds(busiest),
+      ]
+    : h("p.dim", {}, "In the last 10 seconds, none was among the 50 busiest of its node, or of a gateway.");
 
 /** @param {State} state @param {string} number */
 function one(state, number) {
@@ -45,19 +65,24 @@ function one(state, number) {
       ["Moves to", shard.moves_to],
       ["Pinned to", state.shards.pins[Number(number)]],
       ["Channels", count(shard.channels)],
+      ["Published/s", count(shard.fanout?.publications_per_s)],
+      ["Deliveries/s", count(shard.fanout?.deliveries_per_s)],
+      ["Recipients of each", count(shard.fanout?.recipients_per_publication)],
       ["Lease", shard.node_lease_ms !== null && `${count(shard.node_lease_ms)} ms left`],
     ]),
-    h(
-      "div.narrow",
-      {},
-      shard.standbys.length
-        ? table("Standbys", shard.standbys, [
-            ["Standby", (standby) => link(["nodes", standby.node.id])],
-            ["State", (standby) => standby.state.replace("_", " ")],
-            ["#Changes behind", (standby) => count(standby.lag_records)],
-            ["#~Lease left", (standby) => `${count(standby.lease_ms)} ms`],
-          ])
-        : "No other node has a copy.",
-    ),
+    h("div.narrow", {}, h("h2", {}, "Busiest channels"), channels(shard)),
+    isCluster() &&
+      h(
+        "div.narrow",
+        {},
+        shard.standbys.length
+          ? table("Standbys", shard.standbys, [
+              ["Standby", (standby) => link(["nodes", standby.node.id])],
+              ["State", (standby) => standby.state.replace("_", " ")],
+              ["#Changes behind", (standby) => count(standby.lag_records)],
+              ["#~Lease left", (standby) => `${count(standby.lease_ms)} ms`],
+            ])
+          : "No other node has a copy.",
+      ),
   ];
 }

@@ -1,16 +1,18 @@
-//! `dunlin inspect user`, `connection`, `lagging`, `largest` and `errors`.
+//! `dunlin inspect user`, `connection`, `subscribers`, `lagging`, `largest` and `errors`.
 
 use admin_core::api::console::{Clients, Errors};
+use admin_core::api::subscribers::Subscribers;
 use clap::Args;
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
+use proto::channel::ChannelKey;
 use proto::id::{AppId, ConnectionId};
 
 use super::text::{self, note_unanswered, time, word};
 use super::{AdminTarget, Route, show};
 use crate::cli::inspect::yes_or_no;
 use crate::cli::table::Table;
-use crate::terminal::note;
+use crate::terminal::{note, one_line};
 
 #[derive(Debug, Args)]
 pub(crate) struct AppFilter {
@@ -43,6 +45,50 @@ fn find(at: &AdminTarget, route: &Route, none: &str) -> Result<(), Failure> {
         heading.to_owned() + &text::evidence(&found.connections, &found.events)
     })?;
     note_left_out(found.left_out);
+    note_unanswered(&found.unanswered);
+    Ok(())
+}
+
+pub(super) fn subscribers(at: &AdminTarget, key: &ChannelKey) -> Result<(), Failure> {
+    let route = Route::new("inspect/subscribers").with("app", &key.app);
+    let found: Subscribers = route.with("channel", &key.channel).get(at)?;
+    let rules = found
+        .rules
+        .iter()
+        .map(|rule| format!("{}: {}", rule.name, rule.text));
+    let lines = [found.split.clone()].into_iter().chain(rules);
+    let mut text: String = lines.map(|line| one_line(&line) + "\n").collect();
+    if found.subscribers > 0 {
+        let mut gateways = Table::new(&["gateway", "subscribers"]);
+        for (name, subscribers) in &found.gateways {
+            gateways.row([name, subscribers]);
+        }
+        let mut table = Table::new(&[
+            "connection",
+            "user",
+            "gateway",
+            "protocol",
+            "address",
+            "state",
+        ]);
+        for client in &found.connections {
+            table.row([
+                &client.id,
+                &word(&client.users),
+                &client.gateway,
+                &client.protocol,
+                &word(&client.address),
+                &word(&client.channels.first().map(|channel| channel.state)),
+            ]);
+        }
+        text += &format!("\n{gateways}\n{table}");
+    }
+    show(at, &found, |_| text)?;
+    note_left_out(
+        found
+            .subscribers
+            .saturating_sub(found.connections.len() as u64),
+    );
     note_unanswered(&found.unanswered);
     Ok(())
 }

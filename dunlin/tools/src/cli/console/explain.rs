@@ -1,6 +1,6 @@
 //! `dunlin explain`: says what became of a message for one user, with the evidence.
 
-use admin_core::api::console::{Explanation, Verdict};
+use admin_core::api::console::Explanation;
 use clap::{ArgGroup, Args};
 use dunlin_config::exit::Failure;
 use dunlin_config::values;
@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{AdminTarget, AppChoice, Route, show, text};
-use crate::terminal::{note, one_line};
+use crate::terminal::one_line;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("recipient").required(true).args(["user", "connection"]))]
@@ -27,9 +27,10 @@ pub struct Options {
     #[command(flatten)]
     app: AppChoice,
     /// Position or offset of the message. Without this and --at, the latest message is meant.
-    #[arg(long, value_name = "POSITION", conflicts_with = "at")]
+    #[arg(long, value_name = "POSITION")]
     position: Option<String>,
     /// Time of the message: 2026-05-04T12:30:00Z, an age such as 5m, or milliseconds since 1970.
+    /// Give both for a message that has left the history.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<u64>,
     /// How far the message may be from --at [default: 60s].
@@ -50,7 +51,12 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         .with_optional("at", options.at.as_ref())
         .with_optional("within_s", options.within.as_ref())
         .get(&options.server)?;
-    let mut parts = vec![one_line(&found.sentence) + "\n"];
+    let next = Some(format!("Next: {}", found.next)).filter(|_| !found.next.is_empty());
+    let lines = [&found.sentence]
+        .into_iter()
+        .chain(&found.notes)
+        .chain(&next);
+    let mut parts: Vec<String> = vec![lines.map(|line| one_line(line) + "\n").collect()];
     if let Some(message) = &found.publication {
         let (at, event) = (text::time(message.at), text::word(&message.event));
         parts.push(
@@ -61,13 +67,13 @@ pub fn run(options: &Options) -> Result<(), Failure> {
         );
     }
     parts.push(text::evidence(&found.connections, &found.events));
-    parts.retain(|part| !part.is_empty());
-    show(&options.server, &found, |_| parts.join("\n"))?;
-    if found.verdict == Verdict::NotSubscribed {
-        note(
-            "`dunlin inspect user` and `inspect connection` list the present subscriptions; check them for a mistyped name",
+    if !found.others.is_empty() {
+        parts.push(
+            "Of other clients, or of backends:\n".to_owned() + &text::evidence(&[], &found.others),
         );
     }
+    parts.retain(|part| !part.is_empty());
+    show(&options.server, &found, |_| parts.join("\n"))?;
     text::note_unanswered(&found.unanswered);
     Ok(())
 }

@@ -1,5 +1,6 @@
 use admin_core::api::inspect::{
-    BusyChannel, BusyNode, ChannelState, Event, Follower, Gateway, Node, StandbyDetails,
+    BusiestChannels, BusyChannel, BusyNode, ChannelState, Event, Follower, Gateway, Node,
+    StandbyDetails,
 };
 
 use super::*;
@@ -73,6 +74,8 @@ fn a_shard_is_shown_with_its_leases_and_how_far_its_standbys_are() {
         channels: 5,
         interest: 6,
         node_lease_ms: Some(2_500),
+        fanout: None,
+        busiest: Vec::new(),
         standbys: vec![
             standby("m", "in_sync", 3, Some(120), 180),
             standby("o", "filling", 40, None, 0),
@@ -215,6 +218,10 @@ fn busy_channels_are_rows_and_missing_nodes_are_named() {
         load_per_s: 2_500.0,
         load_ratio: 0.625,
         reason: reason.map(Into::into),
+        deliveries_per_s: subscribers.map(|_| 6_000.0),
+        reach: subscribers.map(|_| 0.25),
+        is_hidden: false,
+        is_lower_bound: true,
     };
     let node = |name: &str, period_ms, problem: Option<&str>| BusyNode {
         name: name.into(),
@@ -231,20 +238,22 @@ fn busy_channels_are_rows_and_missing_nodes_are_named() {
             node("n2", 0, None),
             node("n3", 0, Some("silent")),
         ],
+        largest: Vec::new(),
+        notes: Vec::new(),
     };
     assert_eq!(
-        print_busiest(&busiest),
-        "channel                    app  node  per s  gateways  subscribers  mean bytes  link    % of node  reason\n\
-         #server-to-user-\\u{202e}x  a    n1    500.0         4  12                  200  shared       62.5  many publications\n\
-         b                          a    n1    500.0         4  ?                   200  shared       62.5  -\n\n\
+        busiest::print(&busiest, false),
+        "channel                    app  node  per s  gateways  subscribers  deliveries/s  % of clients  mean bytes  link    % of node  reason\n\
+         #server-to-user-\\u{202e}x  a    n1    500.0         4  12+          6000.0+       25.0                 200  shared       62.5  many publications\n\
+         b                          a    n1    500.0         4  ?            ?             ?                    200  shared       62.5  -\n\n\
          without the channels of node n2: it has just started; try again in 10 s\n\n\
          without the channels of node n3: silent\n"
     );
     busiest.channels.clear();
-    assert!(print_busiest(&busiest).starts_with("no publications are known\n"));
+    assert!(busiest::print(&busiest, false).starts_with("no publications are known\n"));
     busiest.nodes.truncate(1);
     assert_eq!(
-        print_busiest(&busiest),
+        busiest::print(&busiest, false),
         "no publications in the last 10 s\n"
     );
 }

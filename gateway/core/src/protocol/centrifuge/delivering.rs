@@ -296,6 +296,7 @@ mod tests {
             channel: &key.channel,
             position: Some(Position { epoch, offset }),
             recovered: Some(true),
+            is_truncated: false,
             request: None,
         };
         subscription.fill(

@@ -181,7 +181,7 @@ impl Centrifuge {
                 }
                 return Ok(());
             }
-            Err(Failure::Token(expired @ crate::token::Error::Expired)) => {
+            Err(Failure::Token(expired @ crate::token::Error::Expired(_))) => {
                 return Err(Refusal::from(disconnect::CONNECTION_EXPIRED)
                     .caused_by(Cause::Token(expired.clone().into())));
             }
@@ -357,7 +357,7 @@ impl Centrifuge {
                 later => Ok((later, Terms::default())),
             },
             // SDKs get another token, and the subscription keeps its end.
-            Err(Failure::Token(expired @ crate::token::Error::Expired)) => {
+            Err(Failure::Token(expired @ crate::token::Error::Expired(_))) => {
                 Err(Refusal::from(Error {
                     temporary: true,
                     ..error::TOKEN_EXPIRED.into()

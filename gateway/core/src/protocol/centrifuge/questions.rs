@@ -155,7 +155,7 @@ impl Failure {
         match self {
             Self::Token(error) => {
                 let refusal: Refusal = match error {
-                    crate::token::Error::Expired => error::TOKEN_EXPIRED.into(),
+                    crate::token::Error::Expired(_) => error::TOKEN_EXPIRED.into(),
                     crate::token::Error::KeysUnavailable => error::INTERNAL.into(),
                     _ => invalid.into(),
                 };

@@ -99,6 +99,7 @@ impl Refusal {
             Cause::Token(error) => {
                 refused.message += &format!(": {error}");
                 refused.bad_credential = Some(error.reason());
+                refused.user = error.user();
             }
             Cause::Limit(limiter) => refused.limiter = Some(*limiter),
             Cause::Request | Cause::Cluster(_) | Cause::Proxy => {}

@@ -134,6 +134,7 @@ impl Session for Centrifuge {
             retries_after_refusal: self.form != Form::UniEvents,
             accepts_itself: true,
             delays_commands: true,
+            gets_cached: false,
             ..Profile::WEBSOCKET
         }
     }

@@ -173,6 +173,7 @@ impl Client {
             channel,
             position,
             recovered,
+            is_truncated: false,
             request: None,
         };
         let mut included = 0;

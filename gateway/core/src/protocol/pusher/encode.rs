@@ -191,6 +191,8 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
         position: Option<Place>,
         #[serde(skip_serializing_if = "Option::is_none")]
         recovered: Option<bool>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        truncated: bool,
     }
     #[derive(Serialize)]
     struct MovedData<'a> {
@@ -251,11 +253,13 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
             channel,
             position,
             recovered,
+            is_truncated,
         } => {
             let data = Succeeded {
                 presence: None,
                 position: position.map(Into::into),
                 recovered: *recovered,
+                truncated: *is_truncated,
             };
             json(SUCCEEDED, Some(channel.as_str()), text(&data))
         }
@@ -263,6 +267,7 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
             channel,
             position,
             recovered,
+            is_truncated,
             users,
             count,
         } => {
@@ -270,6 +275,7 @@ pub(super) fn encode(frame: &ServerMessage) -> String {
                 presence: Some(Present(users, *count)),
                 position: position.map(Into::into),
                 recovered: *recovered,
+                truncated: *is_truncated,
             };
             json(SUCCEEDED, Some(channel.as_str()), text(&data))
         }
@@ -412,6 +418,7 @@ mod tests {
                 channel: "room".parse().unwrap(),
                 position: None,
                 recovered: None,
+                is_truncated: false,
             },
             expect![[
                 r#"{"event":"pusher_internal:subscription_succeeded","channel":"room","data":"{}"}"#
@@ -426,6 +433,7 @@ mod tests {
                 channel: "room".parse().unwrap(),
                 position: Some(position),
                 recovered: Some(true),
+                is_truncated: false,
             },
             expect![[
                 r#"{"event":"pusher_internal:subscription_succeeded","channel":"room","data":"{\"position\":{\"epoch\":\"0000000000000001\",\"offset\":9},\"recovered\":true}"}"#

@@ -109,6 +109,8 @@ pub(super) enum ServerMessage {
         position: Option<Position>,
         /// For a client that resumes: whether the missed publications follow.
         recovered: Option<bool>,
+        /// For a client that rewinds: whether earlier publications are gone.
+        is_truncated: bool,
     },
     /// The client is a member of a presence channel, and receives all later publications.
     Entered {
@@ -118,6 +120,8 @@ pub(super) enum ServerMessage {
         position: Option<Position>,
         /// For a client that resumes: whether the missed publications follow.
         recovered: Option<bool>,
+        /// For a client that rewinds: whether earlier publications are gone.
+        is_truncated: bool,
         /// All members, or some of them. Includes the client.
         users: Arc<Users>,
         /// The number of members, if these are only some of them.

@@ -110,11 +110,13 @@ impl Session for PusherSession {
                 channel,
                 position,
                 recovered,
+                is_truncated,
                 ..
             }) => ServerMessage::Subscribed {
                 channel: channel.clone(),
                 position,
                 recovered,
+                is_truncated,
             },
             Notice::Joined {
                 acknowledgement,
@@ -125,6 +127,7 @@ impl Session for PusherSession {
                     channel,
                     position,
                     recovered,
+                    is_truncated,
                     ..
                 } = acknowledgement;
                 let channel = channel.clone();
@@ -142,6 +145,7 @@ impl Session for PusherSession {
                         channel,
                         position,
                         recovered,
+                        is_truncated,
                         users,
                         count,
                     },
@@ -247,6 +251,9 @@ impl PusherSession {
                 recover,
                 rewind,
             } => {
+                let user = token
+                    .as_ref()
+                    .and_then(|token| token.as_ref().err()?.user());
                 let request = subscribing::Request {
                     channel: &channel,
                     auth: auth.as_deref(),
@@ -256,7 +263,7 @@ impl PusherSession {
                     rewind,
                 };
                 if let Err(refusal) = self.subscribe(request, context) {
-                    refusal.send(channel, context);
+                    refusal.send(channel, user, context);
                 }
             }
             Command::Unsubscribe { channel } => {
@@ -410,7 +417,11 @@ fn refuse_token(action: &str, obstacle: &Obstacle, context: &mut Context<'_>) {
         Obstacle::Invalid(error) => (error.code().as_str(), Some(error.reason())),
         Obstacle::OtherUser | Obstacle::Waits => ("other_user", None),
     };
-    refuse_credential(action, reason, label, obstacle, context);
+    let refused = RefusedRequest {
+        user: obstacle.user(),
+        ..credential_refusal(reason, label, obstacle)
+    };
+    refuse_sign_in(action, refused, context);
 }
 
 fn refuse_credential(
@@ -420,22 +431,31 @@ fn refuse_credential(
     why: &dyn std::fmt::Display,
     context: &mut Context<'_>,
 ) {
-    let refused = RefusedRequest::new(
-        Operation::SignIn,
-        Outcome::of_status(401, reason),
-        why.to_string(),
+    refuse_sign_in(
+        action,
+        credential_refusal(reason, bad_credential, why),
+        context,
     );
+}
+
+fn credential_refusal(
+    reason: &'static str,
+    bad_credential: Option<&'static str>,
+    why: &dyn std::fmt::Display,
+) -> RefusedRequest {
+    let outcome = Outcome::of_status(401, reason);
+    RefusedRequest {
+        bad_credential,
+        ..RefusedRequest::new(Operation::SignIn, outcome, why.to_string())
+    }
+}
+
+fn refuse_sign_in(action: &str, refused: RefusedRequest, context: &mut Context<'_>) {
     let reply = error(
         Some(close::code(CloseReason::Unauthorized)),
-        format!("{action}: {why}"),
+        format!("{action}: {}", refused.message),
     );
-    context.refuse(
-        RefusedRequest {
-            bad_credential,
-            ..refused
-        },
-        reply.frame(),
-    );
+    context.refuse(refused, reply.frame());
 }
 
 fn unsupported(event: &str) -> ServerMessage {

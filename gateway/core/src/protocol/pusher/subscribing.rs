@@ -116,6 +116,7 @@ impl PusherSession {
             channel,
             position: None,
             recovered: None,
+            is_truncated: false,
         };
         context.send(subscribed.frame());
         Ok(())
@@ -223,8 +224,8 @@ fn admit(name: &str, context: &mut Context<'_>) -> Result<ChannelName, Refusal> 
 }
 
 impl Refusal {
-    /// `channel`: the name as the client wrote it.
-    pub(super) fn send(self, channel: String, context: &mut Context<'_>) {
+    /// `channel`: the name as the client wrote it. `user`: that of an expired token.
+    pub(super) fn send(self, channel: String, user: Option<Arc<str>>, context: &mut Context<'_>) {
         let (mut bad_credential, mut limiter) = (None, None);
         let (kind, status, reason, message) = match self {
             Self::InvalidChannel(message) => ("InvalidChannel", 400, "invalid_channel", message),
@@ -262,6 +263,7 @@ impl Refusal {
         let outcome = Outcome::of_status(limiter.map_or(status, |_| 429), reason);
         let refused = RefusedRequest {
             channel: Some(channel.clone()),
+            user,
             bad_credential,
             limiter,
             ..RefusedRequest::new(Operation::Subscribe, outcome, &message)

@@ -63,6 +63,16 @@ pub(super) enum Obstacle {
     OtherUser,
 }
 
+impl Obstacle {
+    /// The user of a token that has expired.
+    pub(super) fn user(&self) -> Option<Arc<str>> {
+        match self {
+            Self::Invalid(error) => error.user(),
+            Self::Waits | Self::OtherUser => None,
+        }
+    }
+}
+
 /// Whether `auth` is a token. A signature has a colon.
 pub(super) fn is_token(auth: &str) -> bool {
     !auth.contains(':') && auth.contains('.')
@@ -80,7 +90,8 @@ impl Tokens {
         let bytes = &token.as_bytes()[..token.len().min(TOKEN_BYTES_MAX + 1)];
         let lease = match self.latest.as_ref().filter(|(known, _)| **known == *bytes) {
             Some((_, Status::Valid(lease))) if lease.ends_at <= context.now => {
-                return Err(Obstacle::Invalid(Error::Expired));
+                let user = lease.grant.user.as_ref().map(|user| Arc::clone(&user.id));
+                return Err(Obstacle::Invalid(Error::Expired(user)));
             }
             Some((_, Status::Valid(lease))) => lease.clone(),
             Some((_, Status::Refused(error, at))) if context.now < *at + REFUSAL_AGE_MAX => {

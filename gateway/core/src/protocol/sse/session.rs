@@ -8,7 +8,7 @@ use proto::position::Position;
 use proto::time::Timestamp;
 
 use super::broadcasts::{BLOCK, BODY, ENVELOPE, is_branch};
-use super::{KEEP_ALIVE, RETRY_SOON, position_block, retry, tail};
+use super::{KEEP_ALIVE, RETRY_SOON, position_block, retry, tail, truncated_block};
 use crate::access::{Authorization, Subscribe};
 use crate::broadcast::Broadcast;
 use crate::history::Rewind;
@@ -131,6 +131,10 @@ impl Session for EventStream {
         match notice {
             Notice::Subscribed(acknowledgement) => {
                 self.set(acknowledgement.channel, acknowledgement.position);
+                if acknowledgement.is_truncated {
+                    let block = truncated_block(acknowledgement.channel.as_str(), &self.cursor);
+                    context.send(block.into());
+                }
                 // A client that resumes does not receive the retained publication. So it must not
                 // have a position before it has that publication.
                 let is_cached_next = acknowledgement.recovered.is_none()

@@ -40,7 +40,10 @@ impl<S: io::Write> Clients<S> {
     ) {
         // First, so that the record knows what has waited.
         let close = Close::new(CloseReason::OverCapacity, message);
+        let waiting = self.get(index).map(|it| it.output.outbox.publications());
+        self.observer.dropping = waiting.unwrap_or_default() as u64;
         let farewell = self.end_with(index, &close, close.reason.label());
+        self.observer.dropping = 0;
         let Some(client) = self.get_mut(index) else {
             return;
         };

@@ -62,6 +62,8 @@ pub(in crate::worker) struct Observer {
     /// While input of a client is handled: the frames that had waited before. The answer to a close
     /// or an unsubscribe is no message.
     pub(in crate::worker) before_input: Option<(ConnectionIndex, u64)>,
+    /// While a slow client is cut off: at least so many of its publications are dropped.
+    pub(super) dropping: u64,
     /// The reasons of unsubscribes that wait among the tasks.
     pub(in crate::worker) revocations: Vec<(ConnectionIndex, ChannelName, &'static str)>,
 }
@@ -72,6 +74,8 @@ pub(in crate::worker) struct Ending {
     pub(in crate::worker) event: Event,
     /// At most so many of its messages were not written. `None`: any number.
     pub(in crate::worker) frames: Option<u64>,
+    /// At least so many of its messages are dropped.
+    pub(in crate::worker) dropped: u64,
 }
 
 impl Observer {
@@ -192,7 +196,12 @@ impl<S: io::Write> Clients<S> {
         }
         self.observer.revocations.retain(|(of, ..)| *of != index);
         let frames = self.waiting_frames(index);
-        Some(Box::new(Ending { event, frames }))
+        let dropped = self.observer.dropping;
+        Some(Box::new(Ending {
+            event,
+            frames,
+            dropped,
+        }))
     }
 
     /// A session asks for a membership, or for the channel of a user, only with a proof.
@@ -239,6 +248,7 @@ impl<S: io::Write> Clients<S> {
             outcome,
             message,
             channel,
+            user,
             bad_credential,
             limiter,
         } = refused;
@@ -247,14 +257,16 @@ impl<S: io::Write> Clients<S> {
             .into_iter()
             .chain(limiter.map(Count::Limited));
         self.effects.extend(counts.map(Effect::Count));
-        let channel = channel.map(Into::into);
-        self.observe(
-            index,
-            Event {
-                channel,
-                ..Event::refusal(operation, outcome.reason, &message)
-            },
-        );
+        let refusal = Event {
+            channel: channel.map(Into::into),
+            ..Event::refusal(operation, outcome.reason, &message)
+        };
+        if let Some(mut event) = self.attribute(index, refusal) {
+            if event.users.is_empty() {
+                event.users.extend(user);
+            }
+            self.emit(event);
+        }
         self.conclude(index, operation, outcome);
     }
 

@@ -39,12 +39,16 @@ fn the_close_of_a_slow_client_has_its_last_written_position() {
         let (_, socket) = bench.subscriber();
         socket.take(room);
         (1..=20).for_each(|offset| bench.publish(offset, &"x".repeat(300)));
-        let complete = socket.take(0).matches('}').count() as u64;
+        let sent = socket.take(0);
+        let complete = sent.matches('}').count() as u64;
         let [close] = &events(&mut bench)[..] else {
             panic!("without a trace, only the close is reported");
         };
         assert_eq!(close.reason.as_deref(), Some("slow_consumer"));
         assert_eq!(close.channels[0].written, Some(at(complete)));
+        // A frame that has begun is completed.
+        let begun = u64::from(room > 0 && !sent.ends_with('}'));
+        assert_eq!(close.position, Some(at(complete + begun + 1)), "{room}");
     }
 }
 

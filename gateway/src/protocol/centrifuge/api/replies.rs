@@ -76,7 +76,7 @@ impl<'a> Replies<'a> {
                     Err(refusal) => self.error(method, refusal.into()),
                 }
             }
-            Err(invalid) => self.error(method, invalid),
+            Err(invalid) => write_error(self.api, &mut self.group.text, method, request, invalid),
         }
         self.pause().await;
     }
@@ -146,7 +146,7 @@ impl<'a> Replies<'a> {
     }
 
     fn error(&mut self, method: &str, invalid: Invalid) {
-        write_error(self.api, &mut self.group.text, method, invalid);
+        write_error(self.api, &mut self.group.text, method, "", invalid);
     }
 
     /// Lets other requests run, and bounds the text that errors can pile up.
@@ -179,7 +179,7 @@ impl<'a> Replies<'a> {
                     place.name,
                     place.is_kept.then_some(position),
                 ),
-                Err(refusal) => write_error(self.api, &mut member, "publish", refusal.into()),
+                Err(refusal) => write_error(self.api, &mut member, "publish", "", refusal.into()),
             }
             self.sink
                 .push(&text[std::mem::replace(&mut written, place.at)..place.at]);
@@ -203,7 +203,7 @@ impl Group {
 }
 
 /// Records a refusal, and writes it as the member `error`.
-fn write_error(api: &Api, answer: &mut String, method: &str, invalid: Invalid) {
+fn write_error(api: &Api, answer: &mut String, method: &str, request: &str, invalid: Invalid) {
     answer.push_str(r#""error":"#);
-    answer.push_str(&text(&api.error(method, invalid)));
+    answer.push_str(&text(&api.error(method, request.as_bytes(), invalid)));
 }

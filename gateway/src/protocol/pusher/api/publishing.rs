@@ -190,8 +190,7 @@ fn idempotency_key(
     idempotency::Key::of(values.map(HeaderValue::as_bytes))
 }
 
-/// Publishes all events of a body. The response has the smallest number of processes that have one of
-/// the publications, the position of a single one, and the requested attributes of the channels.
+/// Reads the body, and publishes its events.
 async fn publish_all(
     context: &Context,
     app: &App,
@@ -199,20 +198,12 @@ async fn publish_all(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let count_large = |problem: &Problem| {
-        if problem.code == ErrorCode::TooLarge {
-            context.metrics.count_limited(Limiter::MessageSize, 1);
-        }
-    };
     let events_max = match head.kind {
         Kind::Event => 1,
         Kind::Batch => app.bounds.batch_events_max,
     };
     let bytes_max = app.payload_bytes_max * ESCAPED * events_max + BODY_OVERHEAD;
-    let (party, caller) = (
-        head.credential.party(),
-        head.credential.caller(context, app),
-    );
+    let party = head.credential.party();
     let body = read_body(
         headers,
         body,
@@ -220,18 +211,39 @@ async fn publish_all(
         context.bodies.reservation(&app.id, party),
     )
     .await;
-    let body = body.inspect_err(count_large)?;
+    let body = body.inspect_err(|problem| count_large(context, problem))?;
     if let Credential::Signature(signed) = &head.credential {
         check_body(context, signed, &body)?;
     }
-    let body = body.text();
+    let published = publish_events(context, app, &head, body.text()).await;
+    published.map_err(|problem| problem.of_publish(body.text()))
+}
+
+fn count_large(context: &Context, problem: &Problem) {
+    if problem.code == ErrorCode::TooLarge {
+        context.metrics.count_limited(Limiter::MessageSize, 1);
+    }
+}
+
+/// Publishes all events of a body. The response has the smallest number of processes that have one of
+/// the publications, the position of a single one, and the requested attributes of the channels.
+async fn publish_events(
+    context: &Context,
+    app: &App,
+    head: &Head<'_>,
+    body: &[u8],
+) -> Result<Response, Problem> {
+    let (party, caller) = (
+        head.credential.party(),
+        head.credential.caller(context, app),
+    );
     let items = match head.kind {
         Kind::Event => event::parse(body, app).map(|event| vec![Item { event, key: None }]),
         Kind::Batch => event::parse_batch(body, app),
     };
     let items = items
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))
-        .inspect_err(count_large)?;
+        .inspect_err(|problem| count_large(context, problem))?;
 
     let key = head.key.map(|key| RequestKey {
         key,

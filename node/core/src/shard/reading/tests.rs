@@ -84,6 +84,9 @@ fn each_gap_is_announced() {
         (Newest, 0, vec![], None, None),
         (Oldest, 2, vec![6, 7], Some(7), None),
         (Younger(2_500), 9, vec![8, 9, 10], None, None),
+        (Younger(5_000), 9, vec![6, 7, 8, 9, 10], None, None),
+        (Younger(5_001), 9, vec![6, 7, 8, 9, 10], None, Some(Expired)),
+        (Younger(5_001), 2, vec![9, 10], Some(9), None),
         (After(at(5)), 2, vec![6, 7], Some(7), None),
         (After(at(4)), 2, vec![6, 7], Some(7), Some(Expired)),
         (After(at(10)), 2, vec![], None, None),
@@ -104,6 +107,27 @@ fn each_gap_is_announced() {
             "{from:?} {limit}"
         );
     }
+}
+
+#[test]
+fn a_channel_without_its_history_has_lost_only_what_is_older_than_the_limit() {
+    let history = History::default();
+    let gap = |head, age_ms| {
+        let key = ChannelKey {
+            app: "a".parse().unwrap(),
+            channel: "c".parse().unwrap(),
+        };
+        let (from, limit) = (ReadFrom::Younger(age_ms), 9);
+        let reader = Reader::new(&history, at(head), GapReason::NewEpoch);
+        let reader = reader.keeping_for(Duration::from_secs(300));
+        reader
+            .page(Timestamp(1), Fence(1), &Read { key, from, limit })
+            .gap
+    };
+    assert_eq!(
+        [gap(7, 300_000), gap(7, 300_001), gap(0, 300_001)],
+        [None, Some(GapReason::Expired), None]
+    );
 }
 
 #[test]

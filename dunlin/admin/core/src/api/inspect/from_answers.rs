@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use proto::id::{GatewayRef, NodeId, NodeRef};
+use proto::id::{GatewayRef, NodeRef};
 use proto::inspection::{
-    self, Answer, ChannelInfo, EventInfo, GatewayInfo, NodeInfo, ReplicaInfo, ShardInfo,
-    StandbyInfo,
+    ChannelInfo, EventInfo, GatewayInfo, NodeInfo, ReplicaInfo, ShardInfo, StandbyInfo,
 };
 use proto::shard::{Fence, MapUpdate, ShardId};
 use proto::time::UnixTime;
@@ -13,12 +12,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{
-    BusiestChannels, BusyChannel, BusyNode, Channel, ChannelState, Event, Events, Follower,
-    Gateway, Gateways, Node, Nodes, ProcessRef, Shard, ShardDetails, Shards, StandbyDetails,
+    Channel, ChannelState, Event, Events, Follower, Gateway, Gateways, Node, Nodes, ProcessRef,
+    Shard, ShardDetails, Shards, StandbyDetails,
 };
-
-/// Most channels in the list of the busiest.
-const BUSIEST_MAX: usize = 50;
 
 impl From<NodeRef> for ProcessRef {
     fn from(node: NodeRef) -> Self {
@@ -122,65 +118,6 @@ impl Shards {
     }
 }
 
-impl BusiestChannels {
-    /// The list for all nodes that have answered, and why others have not. It names no user.
-    pub fn of(answers: Vec<(NodeId, Answer)>) -> Self {
-        let (mut channels, mut nodes) = (Vec::new(), Vec::new());
-        for (node, answer) in answers {
-            let name = node.to_string();
-            let (period_ms, problem) = match answer {
-                Answer::Busiest(info) => {
-                    let listed = info.channels.into_iter();
-                    channels.extend(listed.map(|channel| BusyChannel::of(&name, channel)));
-                    (info.period_ms, None)
-                }
-                Answer::Unavailable(why) => (0, Some(why)),
-                _ => (0, Some("unexpected answer from the node".into())),
-            };
-            nodes.push(BusyNode {
-                name,
-                period_ms,
-                problem,
-            });
-        }
-        channels.sort_by(|this, other| {
-            let loads = other.load_per_s.total_cmp(&this.load_per_s);
-            let name = |busy: &BusyChannel| (busy.app.clone(), busy.channel.clone());
-            loads.then_with(|| name(this).cmp(&name(other)))
-        });
-        channels.truncate(BUSIEST_MAX);
-        Self { channels, nodes }
-    }
-}
-
-impl BusyChannel {
-    fn of(node: &str, channel: inspection::BusyChannel) -> Self {
-        let rounded = |value: f64, digits: i32| {
-            let scale = 10_f64.powi(digits);
-            (value * scale).round() / scale
-        };
-        Self {
-            app: channel.key.app.to_string(),
-            channel: channel.key.channel.without_user().into(),
-            shard: channel.shard.0,
-            node: node.to_owned(),
-            publications_per_s: rounded(channel.publications_per_s, 1),
-            gateways: channel.gateways,
-            subscribers: channel.subscribers,
-            mean_bytes: channel.bytes_mean,
-            link: if channel.is_shared {
-                "shared"
-            } else {
-                "direct"
-            }
-            .into(),
-            load_per_s: rounded(channel.load_per_s, 1),
-            load_ratio: rounded(channel.load_ratio, 4),
-            reason: channel.reason.map(|reason| reason.as_str().into()),
-        }
-    }
-}
-
 impl From<ShardInfo> for ShardDetails {
     fn from(info: ShardInfo) -> Self {
         let standby = |standby: ReplicaInfo| StandbyDetails {
@@ -203,6 +140,8 @@ impl From<ShardInfo> for ShardDetails {
             node_lease_ms: info.node_lease_ms,
             standbys: info.standbys.into_iter().map(standby).collect(),
             moves_to: None,
+            fanout: None,
+            busiest: Vec::new(),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Why the absence of evidence may prove nothing. Each doubt is a clause for the operator.
 
+use std::collections::BTreeMap;
+
 use proto::console::Subject;
 use proto::inspection::EventKind;
 
 use super::Case;
 use crate::api::console::Verdict;
+use crate::console::SKEW_MS;
 use crate::console::search::Wanted;
-use crate::journal::{Entry, EventDetails, GatewayEvent};
-use crate::words::list;
+use crate::journal::{ENTRIES_MAX, Entry, EventDetails, GatewayEvent, NOTICED_MAX};
+use crate::words::{length, list};
 
 /// For how long each process knows that a gateway has ended.
 const JOURNAL_MS: u64 = 60 * 60_000;
@@ -16,6 +19,18 @@ const DRAIN_MS: u64 = 5 * 60_000;
 const TOO_OLD: &str = "that was more than an hour ago, and the evidence is not complete any more";
 
 impl Case {
+    /// Why the times of different processes cannot be compared.
+    pub(super) fn doubt_about_clocks(&self) -> Option<String> {
+        let replies = self.survey.replies.iter();
+        let clocks = replies.filter_map(|(name, evidence)| Some((evidence.at?, name.as_str())));
+        let clocks = clocks.chain([(self.now, "this process")]);
+        let ((slow_at, slow), (fast_at, fast)) = (clocks.clone().min()?, clocks.max()?);
+        (fast_at - slow_at > SKEW_MS && !self.has_one_clock).then(|| {
+            let ahead = length((fast_at - slow_at) / 1_000);
+            format!("the clock of {fast} is {ahead} ahead of that of {slow}")
+        })
+    }
+
     /// Why the channel may have had messages before its present state.
     pub(super) fn doubt_about_history(&self) -> Option<&'static str> {
         let oldest = self.now.saturating_sub(JOURNAL_MS);
@@ -24,13 +39,15 @@ impl Case {
             Wanted::Latest | Wanted::Position(..) => None,
         };
         let since = match self.wanted {
-            Wanted::Nearest { at, within } => at.saturating_sub(within),
+            Wanted::Nearest { at, within } => at.saturating_sub(within + SKEW_MS),
             Wanted::Latest | Wanted::Position(..) => oldest,
         };
         // A failover loses the channels that are not replicated.
         let is_loss = |entry: &Entry| entry.is_failure() || entry.is(EventKind::Restored);
         if at.is_some_and(|at| at < oldest) {
             Some(TOO_OLD)
+        } else if self.has_crashed && self.replies().any(|evidence| evidence.started_at > oldest) {
+            Some("the server has crashed, which may have lost it")
         } else if self
             .journal
             .iter()
@@ -46,6 +63,13 @@ impl Case {
 
     /// Why the subject may have had a connection or a subscription since a time that is not known.
     pub(super) fn doubt_about_clients(&self, since: u64, verdict: Verdict) -> Option<String> {
+        if let Some(doubt) = self.doubt_about_clocks() {
+            return Some(doubt);
+        }
+        // The time may be that of the fastest clock, and the evidence that of the slowest.
+        let clocks = self.replies().filter_map(|evidence| evidence.at);
+        let slowest = clocks.clone().fold(self.now, u64::min);
+        let since = since.saturating_sub(clocks.max().map_or(0, |fastest| fastest - slowest));
         // A connection has only one gateway.
         let own = self.survey.replies.iter().find(|(_, evidence)| {
             matches!(self.subject, Subject::Connection(_))
@@ -72,6 +96,58 @@ impl Case {
         })
     }
 
+    /// Whether the journal would show a gateway whose place this one has taken since a time. Nodes
+    /// record that with its start, unless they have forgotten it in a start of their own.
+    fn was_added(&self, name: &str, since: u64) -> bool {
+        let mut later = self
+            .journal
+            .iter()
+            .filter(|entry| entry.at.millis() >= since);
+        let is_its_start = |entry: &Entry| {
+            let is_start = matches!(
+                entry.what,
+                EventDetails::Gateway {
+                    event: GatewayEvent::Started,
+                    ..
+                }
+            );
+            is_start && entry.subject() == name
+        };
+        !self.has_one_clock
+            && later.clone().any(is_its_start)
+            && !later.any(|entry| entry.is(EventKind::Started))
+    }
+
+    /// Whether the journal is full, and may have dropped an event since a time.
+    fn may_lack_events(&self, since: u64) -> bool {
+        let later = || self.journal.iter().filter(|one| one.at.millis() >= since);
+        later().count() >= ENTRIES_MAX
+            || later().filter(|one| one.is_noticed()).count() >= NOTICED_MAX
+    }
+
+    /// A gateway whose end is not recorded, and that was not asked. A node that has started since a
+    /// time does not know the gateways that have been silent from then on.
+    fn forgotten_gateway(&self, since: u64) -> Option<&str> {
+        let is_new_node = |one: &Entry| one.at.millis() >= since && one.is(EventKind::Started);
+        let mut last = BTreeMap::new();
+        for entry in &self.journal {
+            let runs = match entry.what {
+                EventDetails::Gateway { event, .. } => {
+                    matches!(event, GatewayEvent::Started | GatewayEvent::Returned)
+                }
+                EventDetails::GatewayGone(_) => false,
+                _ => continue,
+            };
+            last.insert(entry.subject(), runs);
+        }
+        last.retain(|name, runs| {
+            *runs && self.survey.replies.iter().all(|(other, _)| other != name)
+        });
+        last.into_keys()
+            .next()
+            .filter(|_| self.journal.iter().any(is_new_node))
+    }
+
     fn missing_gateway(&self, since: u64) -> Option<String> {
         let replies = &self.survey.replies;
         let silent: Vec<_> = self
@@ -83,13 +159,16 @@ impl Case {
         if !silent.is_empty() {
             return Some(format!("there is no reply from {}", list(&silent)));
         }
+        if let Some(name) = self.forgotten_gateway(since) {
+            return Some(format!("there is no reply from {name}"));
+        }
         if replies.is_empty() {
             return Some("no gateway is running".into());
         }
-        if let Some((name, _)) = replies
+        let mut later = replies
             .iter()
-            .find(|(_, evidence)| evidence.started_at > since)
-        {
+            .filter(|(_, evidence)| evidence.started_at > since);
+        if let Some((name, _)) = later.find(|(name, _)| !self.was_added(name, since)) {
             return Some(format!(
                 "gateway {name} has started after that time, and has no earlier record"
             ));
@@ -107,14 +186,19 @@ impl Case {
                 | EventDetails::GatewayGone(_) => 0,
                 _ => return false,
             };
-            entry.at.millis() + lasts >= since
-                && replies.iter().all(|(name, _)| name != entry.subject())
+            let mut running = replies
+                .iter()
+                .filter(|(_, evidence)| evidence.started_at <= since);
+            entry.at.millis() + lasts >= since && running.all(|(name, _)| name != entry.subject())
         });
         match ended {
             Some(entry) => Some(format!(
                 "gateway {} has ended, and its record does not exist any more",
                 entry.subject()
             )),
+            None if self.may_lack_events(since) => {
+                Some("the cluster has had more events since then than it keeps".into())
+            }
             None => (self.now.saturating_sub(since) > JOURNAL_MS).then(|| TOO_OLD.into()),
         }
     }

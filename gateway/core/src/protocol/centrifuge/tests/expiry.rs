@@ -129,9 +129,9 @@ fn a_refresh_proxy_extends_or_ends_a_subscription() {
 fn a_token_that_is_refused_does_not_extend_anything() {
     use crate::token::Error::{Expired, KeysUnavailable};
     for (method, error, expected) in [
-        ("refresh", Expired, 3005),
+        ("refresh", Expired(None), 3005),
         ("refresh", KeysUnavailable, 100),
-        ("sub_refresh", Expired, 109),
+        ("sub_refresh", Expired(None), 109),
         ("sub_refresh", KeysUnavailable, 100),
     ] {
         let (mut client, _) = subscribed(None);

@@ -1,0 +1,171 @@
+//! What an explanation says beside its verdict: what else has happened, and what to do next.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use proto::console::Subject;
+
+use super::{Case, Evidence, Finding, RECENT_MS, cause};
+use crate::api::console::{Event, Kind, Verdict};
+use crate::console::search::{Located, Wanted};
+use crate::words::{counted, length};
+
+/// Most events of other clients and of backends.
+const OTHERS_MAX: usize = 16;
+
+impl Case {
+    /// Sentences that prove nothing about the user, and the events behind them.
+    pub(super) fn remarks(&self, finding: &Finding) -> (Vec<String>, Vec<Event>) {
+        let publishes = self.refused_publishes(finding);
+        let strangers = self.refused_strangers(finding);
+        let mut notes = Vec::new();
+        let named_first = |event: &&&Event| (event.channel.is_none(), Reverse(event.at));
+        if let Some(event) = publishes.iter().min_by_key(named_first) {
+            let to = match event.channel {
+                Some(_) => format!("to {}", self.key.channel),
+                None => "to this app, whose channel is not known,".into(),
+            };
+            let ago = length(self.now.saturating_sub(event.at) / 1_000);
+            notes.push(format!(
+                "A publish {to} was refused {ago} ago ({}).",
+                cause(event)
+            ));
+        }
+        if let Some(event) = strangers.iter().min_by_key(named_first) {
+            let place = event.channel.as_ref().map_or("app", |_| "channel");
+            notes.push(format!(
+                "A client without a known user was refused in this {place} ({}). It need not be this one.",
+                cause(event)
+            ));
+        }
+        notes.extend(self.note_on_unidentified(finding));
+        notes.extend(self.note_on_time());
+        let mut others = Vec::from_iter(publishes.into_iter().chain(strangers).cloned());
+        others.sort_by_key(|event| Reverse(event.at));
+        others.truncate(OTHERS_MAX);
+        (notes, others)
+    }
+
+    /// The refused publishes that the operator may mean instead of the message that was found.
+    fn refused_publishes(&self, finding: &Finding) -> Vec<&Event> {
+        let is_meant = |event: &&Event| match (self.wanted, &self.located) {
+            (Wanted::Nearest { at, within }, _) => event.at.abs_diff(at) <= within,
+            (Wanted::Latest, Located::Possible(target)) => Some(event.at) >= target.at,
+            (Wanted::Latest, _) => true,
+            (Wanted::Position(..), _) => finding.verdict == Verdict::NeverPublished,
+        };
+        let all = self
+            .replies()
+            .flat_map(|evidence| &evidence.refused_publishes);
+        all.filter(is_meant).collect()
+    }
+
+    /// The refusals of clients without a user, unless the user's own evidence explains the verdict.
+    fn refused_strangers(&self, finding: &Finding) -> Vec<&Event> {
+        let (Located::Possible(target), Verdict::NotConnected | Verdict::NotSubscribed) =
+            (&self.located, finding.verdict)
+        else {
+            return Vec::new();
+        };
+        let is_near = |event: &Event| {
+            target
+                .at
+                .is_some_and(|at| event.at.abs_diff(at) < RECENT_MS)
+        };
+        let is_absent = finding.verdict == Verdict::NotConnected && !self.events().any(is_near);
+        let all = self.replies().flat_map(|evidence| &evidence.anonymous);
+        all.filter(|event| event.kind == Kind::Refusal && is_near(event))
+            .filter(|event| event.channel.is_some() || is_absent)
+            .collect()
+    }
+
+    fn note_on_time(&self) -> Option<String> {
+        let (Wanted::Nearest { at, .. }, Located::Possible(target)) = (self.wanted, &self.located)
+        else {
+            return None;
+        };
+        let found = target.at.filter(|found| found.abs_diff(at) >= 1_000)?;
+        Some(format!(
+            "This is the nearest message in the history, {} {} that time.",
+            length(found.abs_diff(at) / 1_000),
+            if found < at { "before" } else { "after" }
+        ))
+    }
+
+    fn note_on_unidentified(&self, finding: &Finding) -> Option<String> {
+        let (
+            Located::Possible(target),
+            Verdict::NotConnected | Verdict::NotSubscribed | Verdict::Refused | Verdict::CutOff,
+            Subject::User(..),
+        ) = (&self.located, finding.verdict, &self.subject)
+        else {
+            return None;
+        };
+        let reached = self.reached_unidentified(target);
+        let number = BTreeSet::from_iter(reached.iter().map(|one| &one.connection)).len() as u64;
+        let connections = match self.replies().any(Evidence::may_lack_unidentified) {
+            true => "other connections".into(),
+            false if number == 0 => return None,
+            false => counted(number, "connection"),
+        };
+        Some(format!(
+            "The message may also have reached {connections} without a known user, such as another page of this user."
+        ))
+    }
+
+    /// The channels that the operator or the client may have meant.
+    pub(super) fn similar(&self, finding: &Finding) -> Vec<String> {
+        let is_in_use = self.replies().any(|evidence| {
+            let open = evidence.connections.iter().flat_map(|open| &open.channels);
+            let ended = evidence.events.iter().flat_map(|event| &event.channels);
+            open.chain(ended).next().is_some()
+        });
+        if is_in_use || matches!(finding.verdict, Verdict::Refused | Verdict::Unknown) {
+            return Vec::new();
+        }
+        let names = self.replies().flat_map(|evidence| &evidence.similar);
+        Vec::from_iter(BTreeSet::from_iter(names.map(ToString::to_string)))
+    }
+
+    pub(super) fn next_step(&self, finding: &Finding, similar: &[String]) -> String {
+        let channel = &self.key.channel;
+        match (finding.verdict, &finding.unidentified, similar.first()) {
+            (_, Some(connection), _) => format!(
+                "Compare {connection} with the socket id in the user's page. A sign-in, a token or a presence channel gives connections their user."
+            ),
+            (Verdict::NeverPublished, _, Some(name)) => {
+                format!(
+                    "Did you mean {name}? Clients subscribe to that name, and not to {channel}."
+                )
+            }
+            (.., Some(name)) => format!(
+                "Clients subscribe to {name}, and the backend publishes to {channel}. Use one name in both."
+            ),
+            (verdict, ..) => usual_step(verdict).into(),
+        }
+    }
+}
+
+fn usual_step(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::NeverPublished => {
+            "Check the name of the channel in the backend, the response to its publish, and whether it has excluded this connection."
+        }
+        Verdict::NotConnected => {
+            "Let the client resume, so that it gets what is published while it is away."
+        }
+        Verdict::NotSubscribed => {
+            "Compare the client's subscriptions with the name of the channel."
+        }
+        Verdict::Refused => {
+            "Correct the cause of the refusal; the reference of errors explains each reason."
+        }
+        Verdict::CutOff => {
+            "Correct the cause, and let the client resume or reload its state after a gap."
+        }
+        Verdict::Written => {
+            "Check the client: whether it listens for this event, and whether its handler fails."
+        }
+        Verdict::Unknown => "Start a trace of this client, and publish again.",
+    }
+}
