@@ -17,7 +17,7 @@ unless(withoutBrowser)("readers and timelines are listed, without the ids of acc
   await visit(page, "#clients");
   await reads(page, "section:has-text('Some connections') td", /^mastodon/);
   await visit(page, "#channels");
-  await reads(page, ".stack tr", /public2/);
+  await reads(page, ".stack", "the scope content:read");
   const names = "section:has-text('Largest fan-outs') td:first-child";
   await page.locator(names).nth(1).waitFor();
   const [shared, own] = await page.locator(names).allTextContents();

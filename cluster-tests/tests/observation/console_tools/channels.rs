@@ -75,7 +75,10 @@ async fn lists_channels_and_members(site: &Site) -> Result<()> {
         names
     );
     viewer
-        .prints("inspect channels", &["presence-a      3  -", "sport"])
+        .prints(
+            "inspect channels",
+            &["presence-a      3            3", "sport"],
+        )
         .await?;
     assert!(
         viewer

@@ -164,7 +164,8 @@ pub fn files(
     };
     let mut cluster = json!(overview);
     if let Some(parts) = cluster.as_object_mut() {
-        parts.retain(|name, _| !["findings", "events", "hot"].contains(&name.as_str()));
+        let left_out = ["findings", "events", "hot", "largest", "top_shards"];
+        parts.retain(|name, _| !left_out.contains(&name.as_str()));
     }
     let mut files = vec![
         file("manifest", &json!(manifest)),
