@@ -14,6 +14,7 @@ use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::servers::Servers;
+use crate::split;
 use crate::variant::{Program, Shape};
 
 #[derive(Debug)]
@@ -26,6 +27,10 @@ pub(crate) enum Load {
     Restart,
     /// The number of clients, and the seconds of publishing.
     Http2(usize, usize),
+    /// The same for one channel at all gateways.
+    Split(usize, usize),
+    /// The arguments of `dunlin bench publish`, which takes the place of a gateway.
+    OverBus(String),
 }
 
 impl fmt::Display for Load {
@@ -35,7 +40,10 @@ impl fmt::Display for Load {
             Self::Failover => "a cluster is idle, then loses a follower and its leader".into(),
             Self::Crowd(channels) => format!("a node dies, with {channels} followed channels"),
             Self::Restart => "a server with up to 1 GB of log is killed and started".into(),
-            Self::Http2(clients, _) => format!("{clients} clients of one channel"),
+            Self::Http2(clients, _) | Self::Split(clients, _) => {
+                format!("{clients} clients of one channel")
+            }
+            Self::OverBus(arguments) => format!("dunlin bench {arguments} --bus"),
         })
     }
 }
@@ -54,11 +62,13 @@ impl Load {
             }
             Self::Restart => restart(servers).await,
             Self::Http2(clients, seconds) => crate::http2::run(servers, *clients, *seconds).await,
+            Self::Split(clients, seconds) => split::followers(servers, *clients, *seconds).await,
+            Self::OverBus(arguments) => split::over_bus(servers, arguments).await,
         }
     }
 }
 
-async fn bench(servers: &Servers, arguments: &str) -> Result<Value> {
+pub(crate) async fn bench(servers: &Servers, arguments: &str) -> Result<Value> {
     let (variant, urls) = (servers.variant, servers.urls());
     let mut bench = servers.tool(&format!("bench {arguments} {}", variant.arguments));
     let pids = Vec::from_iter(servers.pids()?.iter().map(u32::to_string));
@@ -67,7 +77,7 @@ async fn bench(servers: &Servers, arguments: &str) -> Result<Value> {
     let scenario = arguments.split(' ').next().unwrap_or_default();
     match variant.shape {
         Shape::Cluster if scenario != "publish" => bench.args(["--subscribe-url", &urls[1]]),
-        Shape::Spread => bench.args(["--spread", &urls.join(",")]),
+        Shape::Two | Shape::Four | Shape::Spread => bench.args(["--spread", &urls.join(",")]),
         _ => &mut bench,
     };
     let is_paced = matches!(scenario, "fanout" | "many");

@@ -11,6 +11,7 @@ mod performance;
 mod rows;
 mod servers;
 mod small_channels;
+mod split;
 mod turns;
 mod variant;
 
@@ -90,7 +91,7 @@ impl Arguments {
         self.runs.unwrap_or(match self.set {
             _ if self.compare => 5,
             Set::Delivery | Set::Durable | Set::Http2 => 1,
-            Set::Performance => 3,
+            Set::Performance | Set::Split => 3,
             Set::Wss | Set::Centrifuge | Set::History | Set::Cluster | Set::Channels => 5,
         })
     }

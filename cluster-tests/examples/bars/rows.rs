@@ -49,6 +49,8 @@ pub(crate) enum Set {
     Centrifuge,
     /// Tokens, rewinds and pages of a history
     History,
+    /// One large channel on 2, 4 and 8 gateways, and the highest rate of one channel
+    Split,
     /// The tables of docs/performance.md
     Performance,
 }
@@ -70,13 +72,14 @@ impl Set {
             Self::Http2 => http2(clients.unwrap_or(1_000), time(5)),
             Self::Centrifuge => centrifuge(clients.unwrap_or(10_000), time(10)),
             Self::History => history(clients.unwrap_or(10_000)),
+            Self::Split => crate::split::rows(clients.unwrap_or(4_000), time(10)),
             Self::Performance => crate::performance::rows(clients.unwrap_or(4_000), time(3)),
         }
     }
 }
 
 impl Row {
-    fn new(name: &'static str, load: Load, variants: &[Variant]) -> Self {
+    pub(crate) fn new(name: &'static str, load: Load, variants: &[Variant]) -> Self {
         Self {
             name,
             load,

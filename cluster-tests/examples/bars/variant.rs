@@ -37,6 +37,10 @@ pub(crate) enum Shape {
     Durable,
     /// Three nodes; publishers use one gateway, and subscribers another
     Cluster,
+    /// Three nodes, and subscribers at two gateways
+    Two,
+    /// Three nodes, and subscribers at four gateways
+    Four,
     /// Three nodes, and subscribers at eight gateways
     Spread,
 }
@@ -46,7 +50,8 @@ impl Shape {
     pub(crate) const fn gateways(self) -> usize {
         match self {
             Self::Dev | Self::Server | Self::Durable => 1,
-            Self::Cluster => 2,
+            Self::Cluster | Self::Two => 2,
+            Self::Four => 4,
             // None needs more than 16,384 open files.
             Self::Spread => 8,
         }
