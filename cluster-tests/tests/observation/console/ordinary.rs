@@ -56,6 +56,13 @@ async fn open_stream_with_expired_token(server: &Dev, user: &str) -> Result<()> 
     Ok(())
 }
 
+/// A client can have its refusal before the record has dated it.
+async fn wait_for_refusal(operator: &Operator) -> Result<()> {
+    let refused = json!({ "events": [{ "kind": "refusal" }] });
+    let user = "inspect/user?app=app-id&id=42";
+    operator.sees(user, refused).await.map(drop)
+}
+
 async fn start_server() -> Result<(Dev, Operator)> {
     let server = Dev::start().await?;
     let operator = Operator::at(&server.admin);
@@ -199,6 +206,7 @@ async fn an_added_gateway_is_no_doubt() -> Result<()> {
     let (mut cluster, [node, _]) = start(&folder, &[]).await?;
     let mut client = sign_in(cluster.gateway("g2"), "42").await?;
     subscribe_wrongly(&mut client, "private-orders").await?;
+    wait_for_refusal(&node).await?;
     for channel in ["news", "private-orders"] {
         publish(cluster.gateway("g1"), channel, "e", "x").await?;
     }
@@ -223,6 +231,7 @@ async fn a_refused_second_device_is_in_the_sentence() -> Result<()> {
     let (mut phone, mut laptop) = (sign_in(&server, "42").await?, sign_in(&server, "42").await?);
     subscribe_signed(&mut phone, "private-orders").await?;
     subscribe_wrongly(&mut laptop, "private-orders").await?;
+    wait_for_refusal(&operator).await?;
     publish(&server, "private-orders", "e", "x").await?;
     let words = "Written to 1 of 2 connections";
     let answer = operator.explanation(ORDERS, "written", words).await?;
@@ -243,8 +252,7 @@ async fn a_second_device_with_an_expired_token_counts() -> Result<()> {
     let connect = json!({ "id": 1, "connect": { "token": token } });
     laptop.send(&connect).await?;
     laptop.frame().await?;
-    drop(laptop);
-    lasts(Duration::from_millis(50)).await;
+    wait_for_refusal(&operator).await?;
     publish(&server, "private-orders", "e", "x").await?;
     let words = "Written to 1 of 2 connections";
     operator.explains(ORDERS, "written", words).await
