@@ -111,12 +111,14 @@ impl BusyChannel {
                 node_load.map_or(0.0, |all| (busy.load_per_s / all).min(1.0)),
             ),
         };
-        let hidden = hidden_name(&busy.key);
+        let (name, hidden) = (&busy.key.channel, hidden_name(&busy.key));
+        // This keeps the whole prefix of a user's own channel.
+        let of_user = Some(name.without_user()).filter(|shown| *shown != name.as_str());
         Self {
             app: busy.key.app.to_string(),
-            channel: hidden
-                .as_deref()
-                .unwrap_or(busy.key.channel.as_str())
+            channel: of_user
+                .or(hidden.as_deref())
+                .unwrap_or(name.as_str())
                 .into(),
             shard: busy.shard.0,
             node: node.to_string(),
