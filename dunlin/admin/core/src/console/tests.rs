@@ -284,6 +284,18 @@ fn an_empty_history_proves_nothing_after_a_crash() {
 }
 
 #[test]
+fn the_largest_time_of_a_question_does_not_overflow() {
+    let mut subscriptions = span(0, 9, 9);
+    subscriptions[0].since = Some(AT);
+    let mut case = case(Some(subscriptions), vec![]);
+    case.located = Located::Possible(Target {
+        at: Some(u64::MAX),
+        ..Target::default()
+    });
+    assert_eq!(case.explain().verdict, Unknown);
+}
+
+#[test]
 fn a_client_that_resumes_does_not_get_what_was_not_kept() {
     for (since, expected) in [(AT - 1, Written), (AT + 1, Unknown)] {
         let mut subscriptions = span(4, 5, 5);

@@ -239,6 +239,7 @@ impl Case {
     fn place_by_time(&self, span: &Span<'_>, target: &Target) -> Place {
         let subscription = span.subscription;
         let skew = if self.has_one_clock { 0 } else { SKEW_MS };
+        let ordered_by = |at: u64| at.saturating_add(skew + PUBLISHING_MS);
         // Its first message can be of any age.
         let may_reach_back = subscription.can_resume
             || subscription.has_past
@@ -247,11 +248,11 @@ impl Case {
         match target.at.filter(|_| self.doubt_about_clocks().is_none()) {
             Some(at) if span.end.is_some_and(|end| end.at + skew < at) => Place::After,
             _ if subscription.has_past && target.position.is_some() => Place::Past,
-            Some(at) if began_at > at + skew + PUBLISHING_MS && !may_reach_back => Place::Before,
+            Some(at) if began_at > ordered_by(at) && !may_reach_back => Place::Before,
             Some(at)
                 if target.position.is_none()
                     && subscription.since.is_some_and(|since| since + skew <= at)
-                    && self.has_all_until(span, target, at + skew + PUBLISHING_MS) =>
+                    && self.has_all_until(span, target, ordered_by(at)) =>
             {
                 Place::Written
             }
