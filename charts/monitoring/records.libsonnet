@@ -11,8 +11,8 @@ function(config)
   // Events per second: errors, and all events.
   local indicators = {
     publish: {
-      errors: 'sum by (%(installation)s) (rate(dunlin_publishes_total{source="http", result="failed"}[%(m5)s]))',
-      events: 'sum by (%(installation)s) (rate(dunlin_publishes_total{source="http"}[%(m5)s]))',
+      errors: 'sum by (%(installation)s) (rate(dunlin_publishes_total{source=~"http|client", result="failed"}[%(m5)s]))',
+      events: 'sum by (%(installation)s) (rate(dunlin_publishes_total{source=~"http|client", result=~"ok|failed"}[%(m5)s]))',
     },
     latency: {
       errors: |||

@@ -201,7 +201,7 @@ fn count_for_busiest(bencher: Bencher<'_, '_>, channels: usize) {
 #[divan::bench]
 fn count_in_metrics(bencher: Bencher<'_, '_>) {
     let metrics = Metrics::register(&Registry::new(), "memory").expect("nothing is registered");
-    let shard = metrics.shard(ShardId(9));
+    let shard = metrics.shards.add(ShardId(9));
     bencher.bench(|| shard.publish(black_box(4), false, black_box(128)));
 }
 

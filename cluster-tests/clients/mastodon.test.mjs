@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { EventSource } from "eventsource";
 import { createStreamingAPIClient } from "masto";
 import { API, eventStream, listened, metric, publish, redis, request, socket, sql, status, test, until, user } from "./mastodon.mjs";
+import { inManual } from "./metrics/manual.mjs";
 import { server, within } from "./support.mjs";
 
 const UPGRADE = { connection: "Upgrade", upgrade: "websocket", "sec-websocket-version": "13", "sec-websocket-key": `${"A".repeat(22)}==` };
@@ -30,7 +31,7 @@ test("metrics have Mastodon's names, and return to 0", async (t) => {
   for (const name of ["pg_pool_total_connections", "pg_pool_idle_connections", "pg_pool_waiting_queries", "nodejs_eventloop_lag_p99_seconds", "process_open_fds"]) assert.ok((await metric(name)) >= 0, name);
   const series = (await request("/metrics")).body.split("\n").filter((line) => /^\w/.test(line));
   assert.deepEqual(series.filter((line) => line.includes('shard="')), []);
-  assert.ok(series.length < 600, `${series.length} series`);
+  inManual("`dunlin mastodon`, at the port of its clients", series.length);
   stream.response.destroy();
   await are(gauges, "0,0,0");
 });

@@ -14,6 +14,7 @@ mod faults_resume;
 mod faults_voters;
 mod faults_zones;
 mod mastodon;
+mod metrics;
 mod moves;
 mod outages;
 mod presence;

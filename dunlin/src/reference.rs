@@ -1,7 +1,7 @@
 //! `dunlin reference PAGE`: generates the pages of docs/reference from the code. A test
 //! fails when a page is stale.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -14,7 +14,6 @@ use prometheus::Registry;
 use prometheus::proto::{MetricFamily, MetricType};
 use proto::app::{App, Apps};
 use proto::error::ErrorCode;
-use proto::shard::ShardId;
 use proto::time::UnixTime;
 use proto_bus::{BusHandle, MemoryBus};
 
@@ -86,7 +85,6 @@ fn metrics() -> Result<String, prometheus::Error> {
     ];
     let gateway = gateway::Metrics::register(&registries[0], bus.name(), &apps)?;
     let node = node::Metrics::register(&registries[1], bus.name())?;
-    node.shard(ShardId(0));
     let workers = [("gateway", 1), ("node", 1)];
     let exporter = Exporter::new(registries.into(), bus, &workers, crate::COMMIT)?;
     let mut page = String::from(
@@ -97,7 +95,14 @@ fn metrics() -> Result<String, prometheus::Error> {
          | name | type | labels | meaning |\n|---|---|---|---|\n",
     );
     let fresh = exporter.families();
-    rows(&mut page, &fresh);
+    let of_shards = node::SHARD_FAMILIES.iter().map(|family| {
+        (
+            family.name,
+            row(family.name, family.kind(), "`role`, `shard`", family.help),
+        )
+    });
+    let others = fresh.iter().map(|family| (family.name(), row_of(family)));
+    page.extend(BTreeMap::from_iter(of_shards.chain(others)).into_values());
     let cluster = Registry::new();
     node::ClusterMetrics::register(&cluster)?;
     page.push_str(
@@ -128,16 +133,18 @@ fn metrics() -> Result<String, prometheus::Error> {
 }
 
 fn rows(page: &mut String, families: &[MetricFamily]) {
-    for family in families {
-        let _ = writeln!(
-            page,
-            "| `{}` | {} | {} | {} |",
-            family.name(),
-            kind(family),
-            labels(family),
-            family.help().replace('|', "\\|")
-        );
-    }
+    page.extend(families.iter().map(row_of));
+}
+
+fn row_of(family: &MetricFamily) -> String {
+    row(family.name(), kind(family), &labels(family), family.help())
+}
+
+fn row(name: &str, kind: &str, labels: &str, help: &str) -> String {
+    format!(
+        "| `{name}` | {kind} | {labels} | {} |\n",
+        help.replace('|', "\\|")
+    )
 }
 
 fn kind(family: &MetricFamily) -> &'static str {

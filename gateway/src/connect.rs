@@ -13,7 +13,7 @@ mod recording;
 pub(crate) mod websocket;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -32,7 +32,6 @@ use crate::context::{Context, Handover, Slot};
 use crate::core::admission::Refusal;
 use crate::core::rebalance::SendOn;
 use crate::core::worker::{GuardedSession, Transport};
-use crate::metrics::TYPES;
 use crate::problem::Problem;
 use crate::protocol::{Close, Farewell, Session};
 use crate::request::{is_websocket_stream, origin};
@@ -57,15 +56,15 @@ pub(crate) struct Attempt {
     pub(crate) always_sends_retry: bool,
     pub(crate) applicant: recording::Applicant,
     transport: Transport,
+    /// The outcome of the limit that it has exceeded.
+    exceeded: OnceLock<Outcome>,
 }
 
 /// Why a client was refused, as metrics and status distinguish it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RefusalCause {
-    /// The client connects too often.
-    Rate,
-    /// The gateway or the app has too many connections.
-    Capacity,
+    /// The client exceeds a limit of its address, its app or the gateway.
+    Limit,
     /// The request is invalid or not allowed.
     Request(Outcome),
     /// The path has no route. Status ignores this, because the request concerns no app.
@@ -75,8 +74,7 @@ pub(crate) enum RefusalCause {
 impl RefusalCause {
     pub(crate) fn of(code: ErrorCode) -> Self {
         match code {
-            ErrorCode::RateLimited => Self::Rate,
-            ErrorCode::OverQuota | ErrorCode::OverCapacity => Self::Capacity,
+            ErrorCode::RateLimited | ErrorCode::OverQuota | ErrorCode::OverCapacity => Self::Limit,
             _ => Self::Request(code.into()),
         }
     }
@@ -91,6 +89,7 @@ impl Attempt {
             always_sends_retry: false,
             applicant: Default::default(),
             transport,
+            exceeded: OnceLock::new(),
         }
     }
 
@@ -223,22 +222,20 @@ impl Attempt {
     ) {
         self.record_refusal(app, reason, message);
         // For limits, `check_rate` and `admit` have counted the outcome.
-        let result = match cause {
-            RefusalCause::Rate => "rate_limited",
-            RefusalCause::Capacity => "overload",
-            RefusalCause::Path => "refused",
+        let outcome = match cause {
+            // Without one, the gateway itself had no room for the client.
+            RefusalCause::Limit => *self.exceeded.get_or_init(|| ErrorCode::OverCapacity.into()),
+            RefusalCause::Path => ErrorCode::UnknownRoute.into(),
             RefusalCause::Request(outcome) => {
                 self.count_outcome(app, outcome);
-                "refused"
+                outcome
             }
         };
-        let labels = [TYPES[self.transport as usize], result];
-        self.context
-            .metrics
-            .connections
-            .connects
-            .with_label_values(&labels)
-            .inc();
+        let metrics = &self.context.metrics;
+        metrics.connections.count_connect(self.transport, outcome);
+        if self.applicant.channel.get().is_some() {
+            metrics.subscriptions.refused.inc();
+        }
     }
 
     /// The address of the client. `None`: addresses are not counted, or it is unknown.
@@ -260,7 +257,9 @@ impl Attempt {
 
     fn count_limit(&self, app: Option<&App>, refusal: Refusal) {
         self.context.metrics.count_limited(refusal.limiter, 1);
-        self.count_outcome(app, Problem::from(refusal).code.into());
+        let outcome = Problem::from(refusal).outcome();
+        self.exceeded.get_or_init(|| outcome);
+        self.count_outcome(app, outcome);
     }
 
     fn count_outcome(&self, app: Option<&App>, outcome: Outcome) {

@@ -40,12 +40,6 @@ mod error;
     reason = "shell: starts a task for each shared read"
 )]
 mod history;
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "shell: starts a thread that reads the clock"
-)]
-mod lag;
 #[expect(
     clippy::disallowed_methods,
     reason = "shell: starts the tasks of the gateway"
@@ -69,6 +63,7 @@ mod problem;
 )]
 pub mod protocol;
 mod publisher;
+#[expect(clippy::disallowed_methods, reason = "shell: dates publications")]
 mod publishing;
 pub mod rebinding;
 #[expect(clippy::disallowed_methods, reason = "shell: dates events")]

@@ -20,8 +20,8 @@ use crate::protocol::Frontends;
 use crate::tokens::Tokens;
 use crate::work::SharedLedger;
 use crate::{
-    Config, Error, Gateway, Inspector, Metrics, Mode, context, core, lag, mesh, restart, server,
-    tls, worker,
+    Config, Error, Gateway, Inspector, Metrics, Mode, context, core, mesh, restart, server, tls,
+    worker,
 };
 
 /// Starts a gateway: binds its address and subscribes on the bus. The gateway then searches
@@ -167,7 +167,7 @@ async fn serve(
     let draining = metrics.connections.draining.clone();
     let mut tasks = JoinSet::new();
     let mut workers = Vec::new();
-    let mut probed = Vec::new();
+    let mut probes = Vec::new();
     let answers = SharedLedger::new(
         Resource::Answers,
         config.outbox.total_bytes_max / core::work::OUTBOX_SHARE,
@@ -197,7 +197,10 @@ async fn serve(
         )
         .map_err(Error::Thread)?;
         let lag = metrics.delivery.worker_lag.clone();
-        probed.push(lag::ProbedRuntime::new(handle.runtime(), lag));
+        let probe = proto_bus::lag::watch(handle.runtime(), move |waited| {
+            lag.observe(waited.as_secs_f64());
+        });
+        probes.push(probe.map_err(Error::Thread)?);
         workers.push(handle);
         tasks.spawn(async move {
             // A worker that panics drops the sender.
@@ -216,7 +219,6 @@ async fn serve(
         }
         restart::announce(&config, &to_mesh, &to_workers).await;
     });
-    let _probe = lag::start(probed).map_err(Error::Thread)?;
     let context = context::Context {
         started: std::time::Instant::now(),
         config: Arc::clone(&config),

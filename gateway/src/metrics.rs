@@ -7,6 +7,7 @@ mod delivery;
 mod evidence;
 mod mesh;
 mod outcomes;
+mod publish;
 mod reading;
 mod requests;
 mod subscriptions;
@@ -18,13 +19,16 @@ use prometheus::{
     Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 use proto::app::Apps;
+use proto::error::ErrorCode;
 use proto::id::AppId;
+use proto::outcome::{Operation, Outcome};
 use proto::probe::Evidence;
 use proto::time::{Timestamp, UnixTime};
 use proto_bus::pem::EXPIRY_METRIC;
 
 use crate::core::limits::Limiter;
 use crate::core::token;
+use crate::core::worker::Publisher;
 use compression::CompressionMetrics;
 use connections::ConnectionMetrics;
 pub(crate) use connections::TYPES;
@@ -32,11 +36,16 @@ use delivery::DeliveryMetrics;
 use evidence::ProbeMetrics;
 use mesh::MeshMetrics;
 pub use outcomes::Outcomes;
+pub(crate) use publish::PublishCount;
 pub use reading::{LiveGaps, Reading};
 use requests::RequestMetrics;
+pub(crate) use requests::Source;
 use subscriptions::SubscriptionMetrics;
 pub use tallies::Tallies;
 pub use tracer::Tracer;
+
+/// The reason for a client of Mastodon without a valid token.
+pub(crate) const MASTODON_TOKEN: &str = "mastodon_token";
 
 /// All metrics of a gateway.
 #[derive(Debug)]
@@ -110,8 +119,8 @@ impl Metrics {
             certificate_expiry: registrar.add(IntGaugeVec::new(Opts::new(EXPIRY_METRIC.0, EXPIRY_METRIC.1), &["use"])?)?,
             config_reloads: registrar.counters("dunlin_config_reloads_total", "Times that the gateway has read its configuration file again after a change, by result. After `failed`, the apps stay as they were.", &["result"])?,
             clients: registrar.add(IntGaugeVec::new(Opts::new("dunlin_connected_clients", "Current client connections, by type and app."), &["type", "app"])?)?,
-            sent: registrar.counters("dunlin_messages_sent_total", "Publications sent to clients, by type and app.", &["type", "app"])?,
-            sent_bytes: registrar.counters("dunlin_messages_sent_bytes_total", "Bytes of publications sent to clients, by type and app.", &["type", "app"])?,
+            sent: registrar.counters("dunlin_messages_sent_total", "Messages sent to clients, live or when they resume, by type and app. A message counts when it is written or queued. Joins, leaves, counts and gaps are not included.", &["type", "app"])?,
+            sent_bytes: registrar.counters("dunlin_messages_sent_bytes_total", "Bytes of the messages sent to clients, by type and app.", &["type", "app"])?,
         };
         metrics.add_apps(apps);
         metrics.prime();
@@ -170,6 +179,22 @@ impl Metrics {
         limited.inc_by(times);
     }
 
+    /// Counts one request to publish, whatever its protocol.
+    pub(crate) fn count_publish(&self, source: Source, outcome: Outcome) {
+        self.requests.publishes(source, outcome).inc();
+        if outcome == ErrorCode::TooLarge.into() {
+            self.count_limited(Limiter::MessageSize, 1);
+        }
+    }
+
+    /// Counts an order of a worker, whose session gets no result. Without an event, no client has sent it.
+    pub(crate) fn conclude_publish(&self, app: &AppId, publisher: &Publisher, outcome: Outcome) {
+        self.outcomes.count(Some(app), Operation::Publish, outcome);
+        if publisher.event.is_some() {
+            self.count_publish(Source::Client, outcome);
+        }
+    }
+
     /// Counts a signature or token that was refused.
     pub(crate) fn count_auth_failure(&self, reason: &str) {
         self.auth_failures.with_label_values(&[reason]).inc();
@@ -182,7 +207,10 @@ impl Metrics {
     }
 
     fn prime(&self) {
-        for reason in token::Error::REASONS.into_iter().chain(["missing"]) {
+        for reason in token::Error::REASONS
+            .into_iter()
+            .chain(["missing", MASTODON_TOKEN])
+        {
             self.auth_failures.with_label_values(&[reason]);
         }
         self.certificate_reloads();

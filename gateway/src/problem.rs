@@ -10,6 +10,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
+use proto::outcome::Outcome;
 use serde_json::{Map, Value};
 
 use crate::core::access::Rule;
@@ -38,6 +39,8 @@ pub(crate) struct About {
     pub(crate) channel: Option<String>,
     /// The user of its token, if that has only expired.
     user: Option<Arc<str>>,
+    /// Whether a proxy of the app has not answered.
+    has_proxy_failed: bool,
 }
 
 impl Problem {
@@ -68,6 +71,27 @@ impl Problem {
     /// The error for a caller that may not do something in a channel.
     pub(crate) fn of_rule(channel: &ChannelName, rule: Rule) -> Self {
         Self::new(rule.code(), format!("{channel}: {rule}"))
+    }
+
+    /// The error for a request that a proxy of the app has refused, or has not answered.
+    pub(crate) fn of_proxy(code: ErrorCode, message: String) -> Self {
+        let mut problem = Self::new(code, message);
+        problem.about.get_or_insert_default().has_proxy_failed = code == ErrorCode::Unavailable;
+        problem
+    }
+
+    /// Who is at fault, and why.
+    pub(crate) fn outcome(&self) -> Outcome {
+        match &self.about {
+            Some(about) if about.has_proxy_failed => Outcome::PROXY_FAILED,
+            _ => self.code.into(),
+        }
+    }
+
+    pub(crate) fn outcome_of<T>(result: &Result<T, Self>) -> Outcome {
+        result
+            .as_ref()
+            .map_or_else(Self::outcome, |_| Outcome::ACCEPTED)
     }
 
     pub(crate) fn of_token(error: &token::Error) -> Self {

@@ -1,14 +1,18 @@
 //! Publishes for a backend, whatever its protocol: applies the app's rate, sends the orders to
 //! their owners, and combines the results. This is not a transaction: some orders can fail.
 
+use std::sync::Arc;
+
 use proto::app::App;
 use proto::channel::ChannelName;
 use proto::error::ErrorCode;
+use proto::time::UnixTime;
 use serde::Deserialize;
 
 use crate::context::Context;
 use crate::core::uplink::{Accepted, Order};
 use crate::core::work::Party;
+use crate::metrics::PublishCount;
 use crate::problem::Problem;
 use crate::work::NoRoom;
 
@@ -36,21 +40,21 @@ impl Receipt {
     }
 }
 
-/// Publishes the orders of one app, in order within each channel. `source` is the label of the
-/// metric. An error means that nothing was published.
+/// Publishes the orders of one app, in order within each channel. An error means that nothing was
+/// published.
 pub(crate) async fn publish(
     context: &Context,
     app: &App,
     party: Party,
     orders: Vec<Order>,
-    source: &str,
+    count: &Arc<PublishCount>,
 ) -> Result<Receipt, Problem> {
     debug_assert!(
         orders.iter().all(|order| order.key.app == app.id),
         "the orders belong to the app whose rate they use"
     );
     check_rate(context, app, party, orders.len())?;
-    Ok(publish_unlimited(context, party, orders, source).await)
+    Ok(publish_unlimited(context, party, orders, count).await)
 }
 
 /// Counts this many publications against the rate of the app.
@@ -70,14 +74,17 @@ pub(crate) fn check_rate(
 pub(crate) async fn publish_unlimited(
     context: &Context,
     party: Party,
-    orders: Vec<Order>,
-    source: &str,
+    mut orders: Vec<Order>,
+    count: &Arc<PublishCount>,
 ) -> Receipt {
+    // Not earlier, because the time of an app's proxy is no delay of Dunlin.
+    let now = UnixTime::now();
+    orders.iter_mut().for_each(|order| order.accepted_at = now);
     let channels: Vec<_> = orders
         .iter()
         .map(|order| order.key.channel.clone())
         .collect();
-    let (results, no_room) = match context.mesh.publish_all(party, orders).await {
+    let (results, no_room) = match context.mesh.publish_all(party, orders, Some(count)).await {
         Ok(results) => (results, None),
         Err(no_room) => (
             vec![Err(ErrorCode::Overloaded); channels.len()],
@@ -85,8 +92,6 @@ pub(crate) async fn publish_unlimited(
         ),
     };
     assert_eq!(results.len(), channels.len(), "each order has one result");
-    let is_ok = results.iter().all(Result::is_ok);
-    context.metrics.requests.count_publish(source, is_ok);
     Receipt {
         results: channels.into_iter().zip(results).collect(),
         no_room,

@@ -173,6 +173,7 @@ impl Context {
             user,
             bad_credential,
             limiter,
+            ..
         } = refused;
         let (metrics, app) = (&self.metrics, app.map(|app| &app.id));
         bad_credential
@@ -208,7 +209,7 @@ impl Context {
                     .as_ref()
                     .and_then(|about| about.channel.clone()),
                 user: problem.user(),
-                ..RefusedRequest::new(operation, problem.code.into(), &problem.message)
+                ..RefusedRequest::new(operation, problem.outcome(), &problem.message)
             },
         );
     }

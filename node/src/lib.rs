@@ -89,7 +89,9 @@ pub use membership::recover::Recovery;
 pub use membership::single::Single;
 pub use membership::tenants::Tenants;
 pub use membership::{MemberError, Membership, PlacedShard, PlacementError};
-pub use metrics::{ClusterMetrics, MemoryMetrics, MemoryReading, Metrics};
+pub use metrics::{
+    ClusterMetrics, MemoryMetrics, MemoryReading, Metrics, SHARD_FAMILIES, ShardTable,
+};
 pub use node_core as core;
 pub use peers::tls;
 use proto::id::{Incarnation, NodeId, NodeRef};

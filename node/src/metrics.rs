@@ -6,8 +6,6 @@ mod disk;
 mod jobs;
 mod memory;
 mod shards;
-mod summary;
-mod sums;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +15,6 @@ use prometheus::{
     IntGauge, IntGaugeVec, Opts, Registry, core::Collector,
 };
 use proto::node_state::Liveness;
-use proto::shard::ShardId;
 
 use crate::core::cluster::Row;
 use crate::core::cluster::detection::Cause;
@@ -26,22 +23,26 @@ use crate::core::cluster::raft_status::RaftStatus;
 pub(crate) use agreeing::{GossipMetrics, RaftMetrics};
 pub(crate) use disk::DiskMetrics;
 pub use memory::{MemoryMetrics, MemoryReading};
-use shards::ShardFamilies;
 pub(crate) use shards::ShardMetrics;
+pub use shards::{SHARD_FAMILIES, ShardTable};
 
 /// Buckets for the time of confirmations. A pair lease lasts 0.3 s.
 const LAG_SECONDS: [f64; 9] = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.3, 1.0];
 /// Buckets for the time until a new owner knows all members. It waits for at least 2 s.
 const CONVERGENCE_SECONDS: [f64; 9] = [2.0, 2.1, 2.25, 2.5, 3.0, 4.0, 5.0, 10.0, 60.0];
 /// Buckets for the time of hand-offs.
-const HANDOFF_SECONDS: [f64; 9] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0];
+const HANDOFF_SECONDS: [f64; 20] = [
+    0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.4, 0.5, 0.6, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0,
+    10.0, 30.0, 60.0,
+];
 
 /// All metrics of a node.
 #[derive(Debug)]
 pub struct Metrics {
     /// Messages on the bus.
     pub bus: BusMetrics,
-    shards: ShardFamilies,
+    /// The shards that this node serves. They are not in the registry.
+    pub shards: ShardTable,
     pub(crate) disk: Arc<DiskMetrics>,
     /// The memory budget.
     pub memory: Arc<MemoryMetrics>,
@@ -232,13 +233,13 @@ impl Metrics {
         let gauge = |name: &str, help: &str| add(registry, IntGauge::new(name, help)?);
         let moves = counters(
             "dunlin_shard_moves_total",
-            "Planned shard moves to this node, by the previous owner's reason: `drain` (it is leaving) or `balance` (it had more than its share).",
+            "Planned shard moves to this node, by the previous owner's reason: `drain` (it is leaving, stalled or off the bus) or `balance` (it had more than its share).",
             &["reason"],
         )?;
         let handoffs = HistogramVec::new(
             HistogramOpts::new(
                 "dunlin_shard_handoff_duration_seconds",
-                "Time from when this node learns that it owns a shard until it serves it, after planned moves (`drain`, `balance`) or the loss of the previous owner (`failover`).",
+                "Time until this node serves a shard that it takes over. For a `failover`, it counts from the last message of the previous owner. For planned moves (`drain`, `balance`), it counts from when this node learns of the move.",
             )
             .buckets(HANDOFF_SECONDS.into()),
             &["reason"],
@@ -266,7 +267,7 @@ impl Metrics {
                 refused: errors.with_label_values(&[bus, "refused"]),
             },
             malformed: errors.with_label_values(&[bus, "malformed"]),
-            shards: add(registry, ShardFamilies::new()?)?,
+            shards: ShardTable::default(),
             jobs: jobs::JobMetrics::register(registry)?,
             traces: Default::default(),
             disk: Arc::new(DiskMetrics::register(registry)?), memory: Arc::new(MemoryMetrics::register(registry)?),
@@ -303,7 +304,7 @@ impl Metrics {
                 IntGaugeVec::new(
                     Opts::new(
                         "dunlin_presence_members",
-                        "Members of presence channels that this node owns, by app. Each connection counts.",
+                        "Members of the channels that this node owns, in any protocol, by app. Each connection counts. Channels with `presence = \"count\"` are not included.",
                     ),
                     &["app"],
                 )?,
@@ -375,31 +376,6 @@ impl Metrics {
         }
         let took = self.handoffs.with_label_values(&[reason]);
         took.observe(after.as_secs_f64());
-    }
-
-    /// Exports the sum of all shards instead of each one. To be called before any shard is served.
-    pub fn sum_shards(&self) {
-        self.shards.sum();
-    }
-
-    /// The handles of a shard that this node begins to serve.
-    pub fn shard(&self, shard: ShardId) -> ShardMetrics {
-        self.shards.add(shard)
-    }
-
-    /// The publications of each shard since this node began to serve it.
-    pub fn publications(&self) -> Vec<(ShardId, u64)> {
-        self.shards.publications()
-    }
-
-    /// The deliveries of each shard since this node began to serve it.
-    pub fn deliveries(&self) -> Vec<(ShardId, u64)> {
-        self.shards.deliveries()
-    }
-
-    /// Removes the series of a shard that this node no longer serves.
-    pub fn remove_shard(&self, shard: ShardId) {
-        self.shards.remove(shard);
     }
 }
 

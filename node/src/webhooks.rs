@@ -125,8 +125,9 @@ impl Webhooks {
                     app,
                     endpoint,
                     loss,
+                    answer,
                 } => {
-                    let total = self.metrics.jobs.lose(&app, &endpoint, loss);
+                    let total = self.metrics.jobs.lose(&app, &endpoint, loss, answer);
                     if loss == Loss::Overflow {
                         dropped.insert((app, endpoint), total);
                     }

@@ -391,12 +391,7 @@ impl Worker {
         self.report_lacking();
         for (id, shard) in self.shards.served() {
             if let Some(metrics) = self.by_shard.get_mut(&id) {
-                metrics.set_work(shard.work().units());
-                metrics.channels.set(shard.channels() as i64);
-                metrics.interest.set(shard.interest() as i64);
-                metrics
-                    .idempotency_keys
-                    .set(shard.idempotency_keys() as i64);
+                metrics.measure(shard);
             }
         }
         self.count_members();
@@ -567,7 +562,7 @@ impl Worker {
             ToWorker::Dropped(fed) => self.send_to_feed(feed::Input::Dropped(fed)),
             ToWorker::Started(shard) => {
                 self.send_to_feed(feed::Input::Started(shard));
-                self.by_shard.insert(shard, self.metrics.shard(shard));
+                self.by_shard.insert(shard, self.metrics.shards.add(shard));
                 self.metrics.shards_owned.inc();
             }
             ToWorker::Released(shard) => self.send_to_feed(feed::Input::Released(shard)),
@@ -575,7 +570,7 @@ impl Worker {
                 self.send_to_feed(feed::Input::Stopped(shard));
                 self.dispatch(dispatcher::Input::Stopped(shard));
                 self.by_shard.remove(&shard);
-                self.metrics.remove_shard(shard);
+                self.metrics.shards.remove(shard);
                 self.reports.drop_shard(shard);
                 self.metrics.shards_owned.dec();
             }

@@ -288,6 +288,13 @@ pub struct ChannelKey {
 }
 
 impl ChannelKey {
+    /// Whether a gateway follows it for its own purposes: it is the channel of a user or a session,
+    /// or one by which Mastodon ends connections. Metrics of subscriptions leave it out.
+    pub fn is_internal(&self) -> bool {
+        self.channel.user().is_some()
+            || crate::mastodon::is_app(&self.app) && crate::mastodon::is_system(&self.channel)
+    }
+
     /// A hash of app and name, the same in every process; for digests of sets
     /// of channels ([`crate::message::InterestDigest`]).
     pub fn fingerprint(&self) -> u64 {

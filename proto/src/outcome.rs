@@ -42,6 +42,9 @@ impl Outcome {
         reason: "",
     };
 
+    /// A proxy of the app has not answered, which is not the cluster's fault.
+    pub const PROXY_FAILED: Self = Self::of_status(400, "proxy_failed");
+
     /// It is ordered before all others.
     pub const FIRST: Self = Self {
         verdict: Verdict::Failed,

@@ -68,8 +68,9 @@ function(config) [
     name: 'DunlinSignaturesRefused',
     severity: 'warning',
     wait: 900,
+    // Apps of Mastodon keep trying with tokens that were revoked, and no operator can end that.
     expr: |||
-      sum by (%(installation)s, reason) (rate(dunlin_auth_failures_total[%(m5)s])) > %(signatures_refused_per_s)g
+      sum by (%(installation)s, reason) (rate(dunlin_auth_failures_total{reason!="mastodon_token"}[%(m5)s])) > %(signatures_refused_per_s)g
     |||,
     summary: 'Many signatures are refused',
     meaning: 'Clients cannot subscribe, or backends cannot publish ({{ $labels.reason }}).',

@@ -103,12 +103,17 @@ function(config) [
     name: 'DunlinDeliveryStalled',
     severity: 'critical',
     wait: 300,
-    // The shared link also carries publications that this gateway does not need.
+    // The shared link also carries publications that this gateway does not need. Joins, leaves and
+    // orders make the workers busy, but have no recipients of a message.
     expr: |||
       sum by (%(process)s) (rate(dunlin_bus_messages_received_total{kind="batch"}[%(m5)s]))
       + sum by (%(process)s) (rate(dunlin_shared_entries_total{followed="yes"}[%(m5)s])) > 1
       and sum by (%(process)s) (rate(dunlin_messages_sent_total[%(m5)s])) == 0
       and sum by (%(process)s) (dunlin_connected_clients) >= %(clients_min)d
+      unless (
+        sum by (%(process)s) (rate(dunlin_fanout_batches_total[%(m5)s])) > 0
+        and sum by (%(process)s) (rate(dunlin_fanout_recipients_count[%(m5)s])) == 0
+      )
     |||,
     summary: 'A gateway receives publications and delivers none',
     meaning: '{{ $labels.pod }} {{ $labels.instance }} has clients, but writes nothing to them.',

@@ -10,7 +10,7 @@ function(config)
         panels: [
           {
             title: 'Channels and subscriptions',
-            about: 'A channel counts once for each gateway worker in which it has a subscriber.',
+            about: 'A channel counts once for each gateway at which it has a subscriber.',
             queries: [
               ['channels', q.sum(q.select('dunlin_active_channels'))],
               ['subscriptions', q.sum(q.select('dunlin_subscriptions'))],
@@ -37,7 +37,7 @@ function(config)
         panels: [
           {
             title: 'Publishes',
-            about: '`failed`: refused by the cluster, or without a known result. Normal: 0.',
+            about: '`failed`: a fault of Dunlin, which is normally 0. `refused`: a mistake of the caller. `rate_limited`: a limit.',
             unit: 'cps',
             queries: [
               ['{{source}}: {{result}}', q.rate('dunlin_publishes_total', ['source', 'result'])],

@@ -22,7 +22,7 @@ function(config)
           },
           {
             title: 'New connections',
-            about: '`overload`: the gateway is full. `refused`: the client made a mistake, such as an unknown app.',
+            about: '`overload`: the gateway is full. `rate_limited`: a limit of the app or the address. `refused`: the client made a mistake, such as an unknown app. `failed`: PostgreSQL or the keys of an issuer are missing.',
             unit: 'cps',
             queries: [['{{result}}', q.rate('dunlin_connects_total', ['result'])]],
           },
@@ -157,7 +157,7 @@ function(config)
         panels: [
           {
             title: 'Runtime lag',
-            about: 'How long tasks wait for a thread. Above the dashed line, everything in the gateway is late: it needs more CPU.',
+            about: 'How long new work waits for a thread, or for the CPU. Above the dashed line, everything in the gateway is late: it needs more CPU.',
             unit: 's',
             limit: config.runtime_lag_s,
             queries: q.quantiles('dunlin_runtime_lag_seconds', ['runtime'], q.gateways, '{{runtime}} '),

@@ -87,7 +87,7 @@ function(config)
           },
           {
             title: 'Time until a shard is served again (p99, 24 hours)',
-            about: 'Normal: some milliseconds for moves, about 0.3 s for failovers.',
+            about: 'Normal: some milliseconds for moves. A failover counts from the last message of the lost owner: about 0.5 s.',
             unit: 's',
             from: '24h',
             queries: [['{{reason}}', q.quantile_over('$__range', 'dunlin_shard_handoff_duration_seconds', ['reason'])]],
@@ -207,9 +207,12 @@ function(config)
           },
           {
             title: 'Jobs given up',
-            about: 'Normal: 0. Jobs with the reason `overflow` cannot be retried.',
+            about: 'Normal: 0. Each job is shown by its reason, and by the last answer of its endpoint. Jobs with the reason `overflow` cannot be retried.',
             unit: 'none',
-            queries: [['{{reason}}: {{endpoint}}', q.increase('dunlin_jobs_final_failures_total', ['endpoint', 'reason'])]],
+            queries: [
+              ['{{reason}}: {{endpoint}}', q.increase('dunlin_jobs_final_failures_total', ['endpoint', 'reason'])],
+              ['answer {{answer}}: {{endpoint}}', q.increase('dunlin_jobs_given_up_total', ['endpoint', 'answer'])],
+            ],
           },
           {
             title: 'Time of webhooks (p99)',

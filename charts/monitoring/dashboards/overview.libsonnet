@@ -48,7 +48,7 @@ function(config)
           },
           {
             title: 'Publishes',
-            about: 'Requests to publish, per second.',
+            about: 'Requests of backends and clients to publish, per second.',
             type: 'stat',
             width: 3,
             unit: 'cps',

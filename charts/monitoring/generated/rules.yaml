@@ -25,12 +25,12 @@ groups:
           slo: latency
       - record: dunlin:slo_errors:rate5m
         expr: |-
-          sum by (cluster, namespace) (rate(dunlin_publishes_total{source="http", result="failed"}[5m]))
+          sum by (cluster, namespace) (rate(dunlin_publishes_total{source=~"http|client", result="failed"}[5m]))
         labels:
           slo: publish
       - record: dunlin:slo_events:rate5m
         expr: |-
-          sum by (cluster, namespace) (rate(dunlin_publishes_total{source="http"}[5m]))
+          sum by (cluster, namespace) (rate(dunlin_publishes_total{source=~"http|client", result=~"ok|failed"}[5m]))
         labels:
           slo: publish
       - record: dunlin:slo_budget
@@ -219,6 +219,10 @@ groups:
           + sum by (cluster, namespace, pod, instance) (rate(dunlin_shared_entries_total{followed="yes"}[5m])) > 1
           and sum by (cluster, namespace, pod, instance) (rate(dunlin_messages_sent_total[5m])) == 0
           and sum by (cluster, namespace, pod, instance) (dunlin_connected_clients) >= 10
+          unless (
+            sum by (cluster, namespace, pod, instance) (rate(dunlin_fanout_batches_total[5m])) > 0
+            and sum by (cluster, namespace, pod, instance) (rate(dunlin_fanout_recipients_count[5m])) == 0
+          )
         for: 5m
         labels:
           severity: critical
@@ -718,7 +722,7 @@ groups:
           dashboard_url: https://grafana.example/d/dunlin-gateways
       - alert: DunlinSignaturesRefused
         expr: |-
-          sum by (cluster, namespace, reason) (rate(dunlin_auth_failures_total[5m])) > 1
+          sum by (cluster, namespace, reason) (rate(dunlin_auth_failures_total{reason!="mastodon_token"}[5m])) > 1
         for: 15m
         labels:
           severity: warning

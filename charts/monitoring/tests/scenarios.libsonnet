@@ -149,6 +149,14 @@ local never = '_x%d' % (installation.before + installation.after);
     },
   },
   {
+    name: 'a backend makes mistakes and exceeds its limit',
+    changes: [
+      set('dunlin_publishes_total', { result: 'refused' }, counter(0, 600)),
+      set('dunlin_publishes_total', { result: 'rate_limited' }, counter(0, 600)),
+    ],
+    fires: { '35': [] },
+  },
+  {
     name: 'a few publishes fail, with little traffic',
     changes: [
       set('dunlin_publishes_total', { result: 'ok' }, counter(0, 0.1)),
@@ -221,6 +229,23 @@ local never = '_x%d' % (installation.before + installation.after);
     name: 'a gateway delivers nothing',
     changes: [set('dunlin_messages_sent_total', { instance: 'g1' }, counter(6000, 0))],
     fires: { '20': ['DunlinDeliveryStalled critical'] },
+  },
+  {
+    name: 'the workers of a gateway stand still',
+    changes: [
+      set('dunlin_messages_sent_total', { instance: 'g1' }, counter(6000, 0)),
+      set('dunlin_fanout_recipients_count', { instance: 'g1' }, counter(600, 0)),
+      set('dunlin_fanout_batches_total', { instance: 'g1' }, counter(600, 0)),
+    ],
+    fires: { '20': ['DunlinDeliveryStalled critical'] },
+  },
+  {
+    name: 'a gateway receives only joins and leaves',
+    changes: [
+      set('dunlin_messages_sent_total', { instance: 'g1' }, counter(6000, 0)),
+      set('dunlin_fanout_recipients_count', { instance: 'g1' }, counter(600, 0)),
+    ],
+    fires: { '20': [] },
   },
   {
     name: 'a gateway receives only publications that it does not need',

@@ -28,10 +28,10 @@ export function http(path, { body, headers, at = far } = {}) {
 }
 
 /** A request to Pusher's API, signed with a secret. */
-export function signed({ key, secret }, path, body) {
+export function signed({ key, secret }, path, body, headers) {
   const md5 = body === undefined ? "" : `&body_md5=${createHash("md5").update(body).digest("hex")}`;
   const query = `auth_key=${key}&auth_timestamp=${Math.floor(Date.now() / 1000)}&auth_version=1.0${md5}`;
-  return http(`${path}?${query}&auth_signature=${hmac(secret, [body === undefined ? "GET" : "POST", path, query].join("\n"))}`, { body });
+  return http(`${path}?${query}&auth_signature=${hmac(secret, [body === undefined ? "GET" : "POST", path, query].join("\n"))}`, { body, headers });
 }
 
 /** `items` are the decoded messages, and `text` has all bytes. */
@@ -39,6 +39,11 @@ export class Wire extends Inbox {
   text = "";
   isClosed = false;
   #rest = "";
+
+  constructor(at = near) {
+    super();
+    this.at = at;
+  }
 
   /** `decode` turns the bytes of a frame, or of a part of a stream, into messages. */
   take(bytes, decode) {
@@ -64,7 +69,7 @@ export class Wire extends Inbox {
   }
 
   websocket(path, protocols) {
-    const socket = (this.socket = new WebSocket(`ws://${near.host}${path}`, protocols, { perMessageDeflate: false }));
+    const socket = (this.socket = new WebSocket(`ws://${this.at.host}${path}`, protocols, { perMessageDeflate: false }));
     socket.on("message", (data, isBinary) => this.take(data, isBinary ? (bytes) => protobuf.decodeReplies(bytes) : (bytes) => this.lines(`${bytes}\n`)));
     socket.on("close", (code) => this.ended(code)).on("error", () => {});
     const opened = new Promise((resolve) => socket.once("open", resolve));
@@ -74,7 +79,7 @@ export class Wire extends Inbox {
   }
 
   stream(path, { body, headers, decode = (bytes) => this.lines(bytes) } = {}) {
-    const sent = request(near.origin + path, { method: body === undefined ? "GET" : "POST", headers, agent: false }, (response) => {
+    const sent = request(this.at.origin + path, { method: body === undefined ? "GET" : "POST", headers, agent: false }, (response) => {
       response.on("data", (data) => this.take(data, decode)).on("close", () => this.ended()).on("error", () => {});
       this.push({ status: response.statusCode });
     });
@@ -85,8 +90,8 @@ export class Wire extends Inbox {
 }
 
 export class PusherWire extends Wire {
-  static async open(app) {
-    const wire = new PusherWire().websocket(`/app/${app.key}?protocol=7`);
+  static async open(app, at) {
+    const wire = new PusherWire(at).websocket(`/app/${app.key}?protocol=7`);
     wire.id = JSON.parse((await wire.next("a greeting", ({ event }) => event)).data).socket_id;
     return wire;
   }
@@ -109,8 +114,8 @@ export class CentrifugeWire extends Wire {
   #lastId = 1;
 
   /** `form`: the name of a transport, perhaps with `+protobuf`. `connected` is the result of the connect, if it has one. */
-  static async open(app, form, connect) {
-    const [wire, [transport, isProtobuf]] = [new CentrifugeWire(), form.split("+")];
+  static async open(app, form, connect, at) {
+    const [wire, [transport, isProtobuf]] = [new CentrifugeWire(at), form.split("+")];
     const [base, isUni] = [`/app/${app.key}`, transport.startsWith("uni_")];
     const encode = (commands) => (isProtobuf ? protobuf.encodeCommands(commands) : commands.map((command) => JSON.stringify(command)).join("\n"));
     const [path, first] = [`${base}/connection/${transport}`, isUni ? JSON.stringify(connect) : encode([{ id: 1, connect }])];

@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use cluster_tests::client::metric;
+use anyhow::{Context, Result, bail, ensure};
+use cluster_tests::client::{get, metric};
 use cluster_tests::cluster::is_ready;
 use cluster_tests::traffic::Publisher;
-use cluster_tests::{crowd, eventually, lasts};
+use cluster_tests::{crowd, eventually, lasts, pace};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -52,7 +52,10 @@ impl Load {
     pub(crate) async fn measure(&self, servers: &mut Servers) -> Result<Value> {
         match self {
             Self::Bench(arguments) => {
-                let report = bench(servers, arguments).await?;
+                let report = tokio::select! {
+                    report = bench(servers, arguments) => report?,
+                    failure = scrape(servers), if servers.variant.is_scraped => failure?,
+                };
                 with_derived_figures(report, servers).await
             }
             Self::Failover => failover(servers).await,
@@ -100,6 +103,21 @@ pub(crate) async fn bench(servers: &Servers, arguments: &str) -> Result<Value> {
     let is_timed = report["latency_us"]["max"] != 0;
     ensure!(is_timed, "the run was too short for a latency: {report}");
     Ok(report)
+}
+
+/// Reads the metrics of each process twice a second, for longer than any load takes.
+async fn scrape(servers: &Servers) -> Result<Value> {
+    let nodes = servers.cluster.iter().flat_map(|it| it.nodes.values());
+    let gateways = servers.gateways().map(|gateway| &gateway.admin);
+    let admins = Vec::from_iter(gateways.chain(nodes.map(|node| &node.admin)));
+    for admin in admins.iter().cycle().take(100_000) {
+        let (page, ()) = tokio::join!(
+            get(admin, "/metrics"),
+            pace(Duration::from_millis(500) / admins.len() as u32)
+        );
+        ensure!(page?.status == 200, "{admin} has no metrics");
+    }
+    bail!("the load does not end")
 }
 
 /// Adds each figure whose sources the report has.

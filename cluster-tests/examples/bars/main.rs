@@ -92,7 +92,12 @@ impl Arguments {
             _ if self.compare => 5,
             Set::Delivery | Set::Durable | Set::Http2 => 1,
             Set::Performance | Set::Split => 3,
-            Set::Wss | Set::Centrifuge | Set::History | Set::Cluster | Set::Channels => 5,
+            Set::Wss
+            | Set::Centrifuge
+            | Set::History
+            | Set::Cluster
+            | Set::Channels
+            | Set::Scrapes => 5,
         })
     }
 }

@@ -51,6 +51,8 @@ pub(crate) enum Set {
     History,
     /// One large channel on 2, 4 and 8 gateways, and the highest rate of one channel
     Split,
+    /// Deliveries with and without two scrapes of the metrics in a second
+    Scrapes,
     /// The tables of docs/performance.md
     Performance,
 }
@@ -73,6 +75,7 @@ impl Set {
             Self::Centrifuge => centrifuge(clients.unwrap_or(10_000), time(10)),
             Self::History => history(clients.unwrap_or(10_000)),
             Self::Split => crate::split::rows(clients.unwrap_or(4_000), time(10)),
+            Self::Scrapes => vec![scrapes(clients.unwrap_or(100), time(10))],
             Self::Performance => crate::performance::rows(clients.unwrap_or(4_000), time(3)),
         }
     }
@@ -111,6 +114,14 @@ impl Row {
         self.bars.push((figure, variant, limit));
         self
     }
+}
+
+fn scrapes(clients: usize, seconds: usize) -> Row {
+    let load = format!("fanout --subscribers {clients} --rate 200 --seconds {seconds} --no-floor");
+    let variants = [SERVER, SERVER.scraped(), CLUSTER, CLUSTER.scraped()];
+    Row::bench("fanout", load, &variants)
+        .bar(P99, SERVER.scraped(), Times(1.5, SERVER))
+        .bar(P99, CLUSTER.scraped(), Times(1.5, CLUSTER))
 }
 
 fn delivery(short_s: usize, long_s: usize, runs: usize) -> Vec<Row> {

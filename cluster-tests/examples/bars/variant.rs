@@ -65,6 +65,8 @@ pub(crate) struct Variant {
     pub(crate) has_compression: bool,
     /// Whether the Redis of Centrifugo has a replica.
     pub(crate) has_replica: bool,
+    /// Whether the metrics of each process are read twice a second.
+    pub(crate) is_scraped: bool,
     /// More arguments for the load.
     pub(crate) arguments: &'static str,
     pub(crate) program: Program,
@@ -81,6 +83,7 @@ impl Variant {
             has_tls: false,
             has_compression: false,
             has_replica: false,
+            is_scraped: false,
             arguments: "",
             program: Program::Dunlin,
         }
@@ -104,6 +107,11 @@ impl Variant {
         self
     }
 
+    pub(crate) const fn scraped(mut self) -> Self {
+        self.is_scraped = true;
+        self
+    }
+
     pub(crate) const fn compressed(mut self) -> Self {
         self.has_compression = true;
         self
@@ -116,6 +124,7 @@ impl fmt::Display for Variant {
         words.extend(self.has_replica.then(|| "replica".into()));
         words.extend(self.has_tls.then(|| "tls".into()));
         words.extend(self.has_compression.then(|| "deflate".into()));
+        words.extend(self.is_scraped.then(|| "scraped".into()));
         words.extend(self.arguments.split_whitespace().map(str::to_owned));
         formatter.pad(&words.join(" "))
     }

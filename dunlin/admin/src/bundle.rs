@@ -78,7 +78,9 @@ pub(super) async fn describe(admin: &Admin) -> Result<Description, Refusal> {
             conditions: proto_bus::conditions::current(),
             configuration: json!(admin.errands.configuration.get()),
             apps: apps.iter().map(|app| json!(app)).collect(),
-            metrics: admin.exporter.text(not_ready.is_none()),
+            metrics: admin
+                .exporter
+                .text(not_ready.is_none(), crate::telemetry::Shards::Shown),
         };
         description.redacted()
     });

@@ -44,12 +44,12 @@ use proto::shard::ShardId;
 use reporter::Parts;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tower_service::Service;
 use watcher::Watcher;
 
-use crate::telemetry::Exporter;
+use crate::telemetry::{Exporter, Shards};
 
 mod access;
 #[expect(
@@ -95,7 +95,7 @@ pub mod reporter;
 mod shards;
 #[expect(
     clippy::disallowed_methods,
-    reason = "shell: measures the runtime from a thread"
+    reason = "shell: reads the clock, and writes logs from a thread"
 )]
 pub mod telemetry;
 mod upgrade;
@@ -213,6 +213,9 @@ impl Admin {
     pub async fn run(self, listener: TcpListener, parts: Parts, shutdown: watch::Receiver<bool>) {
         let address = listener.local_addr().map(|address| address.to_string());
         self.errands.sources.set(&parts);
+        if let Some(node) = &parts.node {
+            self.exporter.node.get_or_init(|| Arc::clone(&node.metrics));
+        }
         let reporter = tokio::spawn(reporter::run(
             self.clone(),
             parts,
@@ -236,9 +239,10 @@ impl Admin {
         let _ = self.exporter.aliases.set((names, port.to_string()));
         if let Some(mastodon) = mastodon {
             let (exporter, ready) = (Arc::clone(&self.exporter), Arc::clone(&self.ready));
+            let page = move || Arc::clone(&exporter).page(ready().is_ok(), Shards::LeftOut);
             mastodon
                 .exporter
-                .get_or_init(|| Box::new(move || exporter.text_without_shards(ready().is_ok())));
+                .get_or_init(|| Box::new(move || Box::pin(page())));
         }
         if let Some(address) = clients.metrics_listen {
             let listener = TcpListener::bind(address).await.map_err(|error| {
@@ -380,14 +384,8 @@ async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Respon
 async fn metrics(State(admin): State<Admin>) -> Response {
     let headers = [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let ready = (admin.ready)().is_ok();
-    // On another thread, because a node with one would stand still for the series of all shards.
-    static SCRAPES: Semaphore = Semaphore::const_new(1);
-    let turn = SCRAPES.acquire().await;
-    let page = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        admin.exporter.text(ready)
-    });
-    let page = page.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR);
+    let page = admin.exporter.page(ready, Shards::Shown).await;
+    let page = page.ok_or(StatusCode::SERVICE_UNAVAILABLE);
     page.map(|page| (headers, page)).into_response()
 }
 

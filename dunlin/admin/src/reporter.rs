@@ -186,7 +186,12 @@ impl Reporter {
         {
             let published = match feed {
                 // Events from Redis are not acknowledged.
-                Some(_) => metrics.publications().iter().map(|(_, count)| count).sum(),
+                Some(_) => metrics
+                    .shards
+                    .publications()
+                    .iter()
+                    .map(|(_, count)| count)
+                    .sum(),
                 None => metrics.acks.alone.get() + metrics.acks.replicated.get(),
             };
             let totals = NodeTotals {
@@ -200,7 +205,8 @@ impl Reporter {
                 .measure_memory(now, memory_totals(metrics.memory.read()));
             if self.node.needs_fanouts(now) {
                 let limit = self.admin.relay.bus.payload_limit();
-                let (publications, deliveries) = (metrics.publications(), metrics.deliveries());
+                let (publications, deliveries) =
+                    (metrics.shards.publications(), metrics.shards.deliveries());
                 self.node
                     .measure_fanouts(now, &publications, &deliveries, limit);
             }
@@ -328,7 +334,8 @@ impl Reporter {
                 .send(Address::Vitals, &Report::Gateway(part.name.clone(), vitals));
         }
         if let Some(part) = &self.parts.node {
-            self.node.measure_shards(now, &part.metrics.publications());
+            self.node
+                .measure_shards(now, &part.metrics.shards.publications());
             let vitals = &mut self.node.vitals;
             vitals.lacks_redis = part.feed.as_ref().is_some_and(|feed| !feed.is_connected());
             (vitals.jobs_failed, vitals.webhooks_fail) = part.metrics.jobs.failures();

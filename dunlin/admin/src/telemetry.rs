@@ -9,7 +9,7 @@ pub mod process;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use admin_core::escape::{self, one_line};
@@ -17,12 +17,15 @@ use dunlin_config::environment;
 use dunlin_config::metric_names::Names;
 use dunlin_config::values::LogFormat;
 use prometheus::core::Collector;
-use prometheus::proto::{Metric, MetricFamily};
+use prometheus::proto::MetricFamily;
 use prometheus::{
-    Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Registry, TextEncoder,
+    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    TextEncoder,
 };
+use proto::time::Timestamp;
+use proto_bus::lag::Probe;
 use proto_bus::{BusHandle, Stats};
+use tokio::sync::Semaphore;
 use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
@@ -129,11 +132,26 @@ impl Write for Lines {
     }
 }
 
+/// Whether a page has the series of shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shards {
+    Shown,
+    /// For scrape jobs that were made for a small page.
+    LeftOut,
+}
+
 /// Exports all metric registries of a process on one page.
 pub struct Exporter {
     registries: Vec<Registry>,
     /// Other servers whose names are served, and the port of the clients.
     pub(crate) aliases: OnceLock<(Vec<Names>, String)>,
+    /// The node of this process, which writes the series of its shards itself.
+    pub(crate) node: OnceLock<Arc<node::Metrics>>,
+    /// The labels that its registry adds to the other series.
+    node_labels: &'static str,
+    /// One page is built at a time, so that scrapes take at most one core.
+    turn: Arc<Semaphore>,
+    _probe: Option<Probe>,
     bus: BusHandle,
     bus_subscriptions: IntGauge,
     bus_connected: IntGauge,
@@ -250,11 +268,19 @@ impl Exporter {
         ] {
             registry.register(collector)?;
         }
-        lag::watch(&registry)?;
+        let probe = lag::watch(&registry)?;
         registries.push(registry);
         Ok(Self {
             registries,
             aliases: OnceLock::new(),
+            node: OnceLock::new(),
+            node_labels: if workers.len() > 1 {
+                ",role=\"node\""
+            } else {
+                ""
+            },
+            turn: Arc::new(Semaphore::new(1)),
+            _probe: probe,
             bus_subscriptions: subscriptions.with_label_values(&[bus.name()]),
             bus_connected: connected.with_label_values(&[bus.name()]),
             bus_refused: refused.with_label_values(&[bus.name()]),
@@ -270,38 +296,39 @@ impl Exporter {
         })
     }
 
-    /// The body of `/metrics`. `ready`: the present answer of `/readyz`.
-    pub fn text(&self, ready: bool) -> String {
-        self.text_of(ready, |_| true)
+    /// The body of `/metrics`. It is built on a thread that serves no client. `ready`: the present
+    /// answer of `/readyz`. `None`: the process stops.
+    pub async fn page(self: Arc<Self>, ready: bool, shards: Shards) -> Option<String> {
+        let turn = Arc::clone(&self.turn).acquire_owned().await.ok()?;
+        let page = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            self.text(ready, shards)
+        });
+        page.await.ok()
     }
 
-    /// The metrics without the series of shards, for scrape jobs that were made for a small page.
-    pub fn text_without_shards(&self, ready: bool) -> String {
-        self.text_of(ready, |family| {
-            let mut labels = family.get_metric().iter().flat_map(Metric::get_label);
-            labels.all(|label| label.name() != "shard")
-        })
-    }
-
-    fn text_of(&self, ready: bool, is_shown: fn(&MetricFamily) -> bool) -> String {
+    /// Builds the page on this thread.
+    pub(crate) fn text(&self, ready: bool, shards: Shards) -> String {
         let began = Instant::now();
         self.ready.set(i64::from(ready));
         let mut families = self.families();
-        families.retain(is_shown);
         if let Some((names, port)) = self.aliases.get() {
             for names in names {
                 families.extend(aliases::families(*names, &families, port));
             }
         }
-        let mut text = Vec::new();
+        let mut text = String::new();
         // Encoding into memory fails only for families without metrics, which
         // `families` leaves out.
-        let _ = TextEncoder::new().encode(&families, &mut text);
+        let _ = TextEncoder::new().encode_utf8(&families, &mut text);
+        if let (Some(node), Shards::Shown) = (self.node.get(), shards) {
+            node.shards.write(self.node_labels, &mut text);
+        }
         self.scrape_duration.observe(began.elapsed().as_secs_f64());
-        String::from_utf8(text).unwrap_or_default()
+        text
     }
 
-    /// All metric families. Metrics with the same name from several components are
+    /// All metric families, except those of shards. Metrics with the same name from several components are
     /// in one family, with different labels.
     pub fn families(&self) -> Vec<MetricFamily> {
         self.observe_bus();
@@ -318,7 +345,7 @@ impl Exporter {
         }
         if let Some(lag) = families.get(lag::NAME) {
             let mut percentiles = self.lag.lock().unwrap_or_else(PoisonError::into_inner);
-            let percentiles = percentiles.families(lag);
+            let percentiles = percentiles.families(Timestamp::now(), lag);
             let named = percentiles
                 .into_iter()
                 .map(|family| (family.name().to_owned(), family));
@@ -350,8 +377,6 @@ impl Exporter {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
-
     use tracing_subscriber::fmt::MakeWriter;
 
     use super::*;

@@ -38,7 +38,7 @@ impl PreparedNode {
         let metrics = Metrics::register(&host.registries.node, host.relay.bus.name());
         let metrics = metrics.map_err(bug)?;
         if host.server.metrics_sum_shards {
-            metrics.sum_shards();
+            metrics.shards.sum();
         }
         Ok(Self {
             relay: host.relay.clone(),

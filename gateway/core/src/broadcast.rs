@@ -237,6 +237,12 @@ impl Broadcast {
         self.ends_user
     }
 
+    /// Whether it is a message for clients. Only those count as deliveries, because each protocol has
+    /// other frames for members, counts and gaps.
+    pub fn is_message(&self) -> bool {
+        matches!(self.body(), Some(Body::Message(_))) && !self.is_silent()
+    }
+
     /// Whether this connection does not receive it.
     pub fn excludes(&self, connection: ConnectionId) -> bool {
         matches!(self.body(), Some(Body::Message(content)) if content.exclude == Some(connection))

@@ -367,6 +367,11 @@ impl Edge {
         self.channels.count()
     }
 
+    /// The number of channels with a subscriber at any worker, without the internal ones.
+    pub fn active_channels(&self) -> usize {
+        self.channels.active
+    }
+
     /// Whether a channel is followed, or was until recently.
     pub fn follows(&self, key: &ChannelKey) -> bool {
         self.channels.get(self.owners.of(key).shard, key).is_some()

@@ -46,6 +46,8 @@ pub struct Hub {
     connections: Vec<Vec<Subscription>>,
     follows: u64,
     subscriptions: usize,
+    /// Those that metrics count.
+    counted: usize,
     /// The latest time in any [`Subscription::since`], without the wrap.
     latest_tenth: u64,
 }
@@ -118,6 +120,8 @@ struct Subscription {
     has_past: bool,
     /// Whether its session may withhold messages.
     withholds: bool,
+    /// Whether metrics count it.
+    is_counted: bool,
 }
 
 // Each subscription pays for this.
@@ -280,6 +284,7 @@ impl Hub {
             since: 0,
             has_past: false,
             withholds: false,
+            is_counted: false,
         });
         self.subscriptions += 1;
         match (known, list, channel.position) {
@@ -487,6 +492,21 @@ impl Hub {
         self.subscriptions
     }
 
+    /// Lets metrics count a subscription, unless its channel is internal. Returns whether that is new.
+    pub fn count(&mut self, connection: ConnectionIndex, key: &ChannelKey) -> bool {
+        let link = self
+            .link_mut(connection, key)
+            .filter(|_| !key.is_internal());
+        let is_new = link.is_some_and(|link| !std::mem::replace(&mut link.is_counted, true));
+        self.counted += usize::from(is_new);
+        is_new
+    }
+
+    /// The number of subscriptions that metrics count.
+    pub fn counted(&self) -> usize {
+        self.counted
+    }
+
     /// The number of channels.
     pub fn channels(&self) -> usize {
         self.channels.len()
@@ -592,9 +612,11 @@ impl Hub {
             channel: index,
             list,
             slot,
+            is_counted,
             ..
         } = links.swap_remove(at);
         self.subscriptions -= 1;
+        self.counted -= usize::from(is_counted);
         if let Some(moved) = links.get(at) {
             let channel = &mut self.channels[moved.channel.0 as usize];
             let subscriber = match moved.list {

@@ -87,7 +87,7 @@ use delivery::Delivery;
 pub use guarded_session::GuardedSession;
 pub use inspecting::{Selection, Subscribers};
 pub use interface::{
-    Config, Count, Counts, Effect, Gauges, Input, Lookup, NewClient, Opening, Publisher, Rewinder,
+    Config, Count, Counts, Effect, Input, Lookup, NewClient, Opening, Publisher, Rewinder,
 };
 pub use moving::MoveOrder;
 use moving::Moving;
@@ -478,13 +478,14 @@ impl<S: io::Write> Worker<S> {
         hub.live(key).map_or(0, |channel| hub.audience(channel))
     }
 
-    /// The current gauges.
-    pub fn gauges(&self) -> Gauges {
-        Gauges {
-            subscriptions: self.channels.hub.subscriptions(),
-            channels: self.channels.hub.channels(),
-            waiting_bytes: self.clients.budget.waiting(),
-        }
+    /// All subscriptions, also those that are pending or internal.
+    pub fn subscriptions(&self) -> usize {
+        self.channels.hub.subscriptions()
+    }
+
+    /// The bytes that wait for clients.
+    pub fn waiting_bytes(&self) -> usize {
+        self.clients.budget.waiting()
     }
 
     fn broadcast(&mut self, broadcast: Arc<Broadcast>) {

@@ -88,7 +88,7 @@ fn too_often(attempt: &Attempt, app: Option<&App>, refusal: Refusal) -> Response
     let problem = Problem::from(refusal);
     attempt.refuse(
         app,
-        RefusalCause::Rate,
+        RefusalCause::Limit,
         problem.code.as_str(),
         &problem.message,
     );
@@ -102,7 +102,7 @@ async fn close_with(
     close: Close,
 ) -> Response {
     let cause = match close.reason {
-        CloseReason::Full | CloseReason::OverQuota => RefusalCause::Capacity,
+        CloseReason::Full | CloseReason::OverQuota => RefusalCause::Limit,
         CloseReason::UnknownPath => RefusalCause::Path,
         reason => RefusalCause::Request(Outcome::of_status(400, reason.label())),
     };

@@ -6,7 +6,7 @@ use proto::console::Event;
 use proto::error::ErrorCode;
 use proto::inspection::Answer;
 use proto::message::QueryAnswer;
-use proto::outcome::{Operation, Outcome};
+use proto::outcome::Outcome;
 
 use super::handle::{Backend, Caller, Results};
 use crate::core::uplink::{Accepted, Ticket};
@@ -77,13 +77,20 @@ impl Callers {
             if request.unanswered == 0
                 && let Some(request) = self.requests.remove(&first)
             {
+                if let Some(count) = request.backend.count {
+                    let failures = request.results.iter().filter_map(|result| result.err());
+                    count.note(
+                        failures
+                            .map(Outcome::from)
+                            .min()
+                            .unwrap_or(Outcome::ACCEPTED),
+                    );
+                }
                 let _ = request.backend.answer.send(request.results);
             }
         } else if let Some(Caller::Client { publisher, app, .. }) = self.waiting.remove(&ticket) {
             let outcome = result.map_or_else(Outcome::from, |_| Outcome::ACCEPTED);
-            metrics
-                .outcomes
-                .count(Some(&app), Operation::Publish, outcome);
+            metrics.conclude_publish(&app, &publisher, outcome);
             if let Err(code) = result {
                 reject(publisher, code, workers);
             }

@@ -19,6 +19,7 @@ use crate::core::edge::{ASK_PATIENCE, Input};
 use crate::core::uplink::{Accepted, Action, DEADLINE, Order, Ticket};
 use crate::core::work::{Party, Resource, WAIT_MAX};
 use crate::core::worker::Publisher;
+use crate::metrics::PublishCount;
 use crate::work::{NoRoom, Reservation, SharedLedger};
 
 /// Inputs that may wait. When the mailbox is full, requests wait for it, and get room before the workers,
@@ -33,10 +34,6 @@ const ORDER_BYTES: usize = 512;
 
 /// What the mesh receives from other tasks.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost an allocation for each input"
-)]
 pub(super) enum Mail {
     /// An input for the edge, and the caller that waits for the answer.
     Input(Input, Option<(Ticket, Caller)>),
@@ -61,6 +58,8 @@ pub(super) type Results = Vec<Result<Accepted, ErrorCode>>;
 #[derive(Debug)]
 pub(super) struct Backend {
     pub(super) answer: oneshot::Sender<Results>,
+    /// Takes the results too, because the caller may have left.
+    pub(super) count: Option<Arc<PublishCount>>,
     /// Counts the orders until the edge has answered them.
     pub(super) _reservation: Reservation,
 }
@@ -127,15 +126,17 @@ impl Handle {
 
     /// Publishes for a backend. Returns after [`DEADLINE`] at the latest, plus a margin.
     pub(crate) async fn publish(&self, order: Order) -> Result<Accepted, ErrorCode> {
-        let results = self.publish_all(Party::Backend, vec![order]).await;
+        let results = self.publish_all(Party::Backend, vec![order], None).await;
         results.map_err(|_| ErrorCode::Overloaded)?.remove(0)
     }
 
-    /// Publishes for one app in order, and waits for all results under one deadline.
+    /// Publishes for one app in order, and waits for all results under one deadline. `counted`:
+    /// the publish that they belong to, unless they are orders of the server.
     pub(crate) async fn publish_all(
         &self,
         party: Party,
         orders: Vec<Order>,
+        counted: Option<&Arc<PublishCount>>,
     ) -> Result<Results, NoRoom> {
         let Some(first) = orders.first() else {
             return Ok(Vec::new());
@@ -151,6 +152,7 @@ impl Handle {
         let (answer, answered) = oneshot::channel();
         let backend = Backend {
             answer,
+            count: counted.cloned(),
             _reservation: reservation,
         };
         room.send(Mail::Orders(self.tickets(count), orders, backend));

@@ -1,10 +1,13 @@
 //! Metrics of client connections: how they begin, what they send, and how they end.
 
 use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge};
+use proto::error::ErrorCode;
+use proto::outcome::{Outcome, Verdict};
 
 use super::Registrar;
 use crate::core::admission;
 use crate::core::rebalance::SendOn;
+use crate::core::worker::Transport;
 use crate::protocol::CloseReason;
 
 /// The two kinds of client connection, as labels, by `Transport`.
@@ -36,7 +39,7 @@ const WEBSOCKET_ERRORS: [&str; 4] = [
 
 #[derive(Debug)]
 pub(crate) struct ConnectionMetrics {
-    pub(crate) connects: IntCounterVec,
+    connects: IntCounterVec,
     pub(crate) disconnects: IntCounterVec,
     pub(crate) sent_on: IntCounterVec,
     pub(crate) moved: IntCounterVec,
@@ -58,8 +61,8 @@ impl ConnectionMetrics {
             &["kind", "source"],
         )?;
         let metrics = Self {
-            connects: registrar.counters("dunlin_connects_total", "Client connections, by type and result.", &["type", "result"])?,
-            disconnects: registrar.counters("dunlin_disconnects_total", "Client connections ended, by type and reason.", &["type", "reason"])?,
+            connects: registrar.counters("dunlin_connects_total", "Attempts of clients to connect, by type and result: `ok`, a fault of the client or of a proxy of its app (`refused`), a limit of its app or address (`rate_limited`), a full gateway (`overload`), or another fault, as of PostgreSQL (`failed`).", &["type", "result"])?,
+            disconnects: registrar.counters("dunlin_disconnects_total", "Accepted client connections that have ended, by type and reason.", &["type", "reason"])?,
             sent_on: registrar.counters("dunlin_clients_sent_on_total", "New clients that were asked to connect again because another gateway has more room, by reason: this one is far above its share (above_share), is full (full), or is full and sends on more clients than arrive at the others (full_delayed).", &["reason"])?,
             moved: registrar.counters("dunlin_clients_moved_total", "Clients that were disconnected so that they connect to a gateway with more room, by whether they can resume all their channels.", &["resumes"])?,
             duration: registrar.histogram(
@@ -83,6 +86,18 @@ impl ConnectionMetrics {
         Ok(metrics)
     }
 
+    pub(crate) fn count_connect(&self, transport: Transport, outcome: Outcome) {
+        let result = match outcome.verdict {
+            Verdict::Accepted => "ok",
+            Verdict::Refused => "refused",
+            Verdict::Limited => "rate_limited",
+            Verdict::Failed if outcome == ErrorCode::OverCapacity.into() => "overload",
+            Verdict::Failed => "failed",
+        };
+        let labels = [TYPES[transport as usize], result];
+        self.connects.with_label_values(&labels).inc();
+    }
+
     pub(crate) fn set_capacity(&self, limits: &admission::Limits) {
         let most = limits.connections_max.min(limits.files_max);
         self.capacity.set(i64::try_from(most).unwrap_or(i64::MAX));
@@ -90,7 +105,7 @@ impl ConnectionMetrics {
 
     fn prime(&self) {
         for kind in TYPES {
-            for result in ["ok", "refused", "rate_limited", "overload"] {
+            for result in ["ok", "refused", "rate_limited", "overload", "failed"] {
                 self.connects.with_label_values(&[kind, result]);
             }
             for reason in ENDS {

@@ -1,6 +1,7 @@
 //! Metrics of the way of publications from the workers to the sockets.
 
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntGauge};
+use proto_bus::lag;
 
 use super::Registrar;
 
@@ -28,7 +29,7 @@ impl DeliveryMetrics {
     pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
         let deliveries = registrar.counters(
             "dunlin_deliveries_total",
-            "Deliveries of publications to clients, by result: written or queued (ok), the client had disconnected (client_gone), or was too slow (slow_dropped).",
+            "Deliveries of messages to clients, by result: written or queued (ok), the client had disconnected (client_gone), or was too slow (slow_dropped).",
             &["result"],
         )?;
         let slow = registrar.counters(
@@ -42,11 +43,7 @@ impl DeliveryMetrics {
             &["reason"],
         )?;
         let lag = registrar.add(HistogramVec::new(
-            HistogramOpts::new(
-                "dunlin_runtime_lag_seconds",
-                "Time until a tokio runtime starts a new task, measured every 200 ms, or every second without traffic. `main` is the runtime of the process, `worker` a thread that serves connections.",
-            )
-            .buckets(vec![0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5]),
+            HistogramOpts::new(lag::METRIC.0, lag::METRIC.1).buckets(lag::BUCKETS.into()),
             &["runtime"],
         )?)?;
         Ok(Self {

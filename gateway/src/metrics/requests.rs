@@ -1,22 +1,45 @@
-//! Metrics of HTTP requests, and of publishes by backends.
+//! Metrics of HTTP requests, and of publishes.
 
-use prometheus::{HistogramOpts, HistogramVec, IntCounterVec};
+use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec};
+use proto::error::ErrorCode;
+use proto::outcome::{Outcome, Verdict};
 
 use super::Registrar;
+
+/// The labels of [`Source`].
+const SOURCES: [&str; 3] = ["http", "client", "playground"];
+const RESULTS: [&str; 4] = ["ok", "failed", "rate_limited", "refused"];
+
+/// The way by which a publish comes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Source {
+    /// The API of any protocol.
+    Http,
+    /// The connection of a client.
+    Client,
+    /// The page of `dunlin dev`.
+    Playground,
+}
 
 #[derive(Debug)]
 pub(crate) struct RequestMetrics {
     pub(crate) total: IntCounterVec,
     pub(crate) duration: HistogramVec,
-    pub(crate) publishes: IntCounterVec,
+    /// By source and result.
+    publishes: [[IntCounter; 4]; 3],
 }
 
 impl RequestMetrics {
     pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
+        let publishes = registrar.counters(
+            "dunlin_publishes_total",
+            "Requests to publish, by source (`http`, `client`, `playground`) and result: `ok`, a fault of the caller, its proxy or its issuer (`refused`), a limit (`rate_limited`), or a fault of Dunlin (`failed`). A batch or a broadcast counts once, with its worst result.",
+            &["source", "result"],
+        )?;
         Ok(Self {
             total: registrar.counters(
                 "dunlin_http_requests_total",
-                "HTTP requests, by route, method and status code.",
+                "HTTP requests, by route, method and status code. A publish whose caller has left before the response has the code 499.",
                 &["route", "method", "code"],
             )?,
             duration: registrar.add(HistogramVec::new(
@@ -29,16 +52,20 @@ impl RequestMetrics {
                 ]),
                 &["route"],
             )?)?,
-            publishes: registrar.counters(
-                "dunlin_publishes_total",
-                "Requests to publish, by source and result.",
-                &["source", "result"],
-            )?,
+            publishes: SOURCES
+                .map(|source| RESULTS.map(|result| publishes.with_label_values(&[source, result]))),
         })
     }
 
-    pub(crate) fn count_publish(&self, source: &str, is_ok: bool) {
-        let result = if is_ok { "ok" } else { "failed" };
-        self.publishes.with_label_values(&[source, result]).inc();
+    pub(super) fn publishes(&self, source: Source, outcome: Outcome) -> &IntCounter {
+        let [ok, failed, rate_limited, refused] = &self.publishes[source as usize];
+        match outcome.verdict {
+            Verdict::Accepted => ok,
+            // The issuer of the token is at fault, and the error budget is Dunlin's own.
+            Verdict::Failed if outcome == ErrorCode::KeysUnavailable.into() => refused,
+            Verdict::Failed => failed,
+            Verdict::Limited => rate_limited,
+            Verdict::Refused => refused,
+        }
     }
 }

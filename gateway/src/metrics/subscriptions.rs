@@ -14,11 +14,12 @@ use super::{LiveGaps, Registrar};
 pub(crate) struct SubscriptionMetrics {
     pub(crate) current: IntGauge,
     pub(crate) active_channels: IntGauge,
-    pub(crate) accepted: IntCounter,
+    accepted: IntCounter,
     pub(crate) refused: IntCounter,
-    pub(crate) ended_by_client: IntCounter,
-    pub(crate) ended_by_disconnect: IntCounter,
-    recoveries_gap: IntCounter,
+    ended_by_client: IntCounter,
+    ended_by_server: IntCounter,
+    ended_by_disconnect: IntCounter,
+    pub(crate) recoveries_gap: IntCounter,
     gaps_announced: IntCounterVec,
     recoveries_recovered: IntCounter,
     recoveries_not_needed: IntCounter,
@@ -31,27 +32,28 @@ impl SubscriptionMetrics {
     pub(super) fn register(registrar: &Registrar<'_>) -> prometheus::Result<Self> {
         let subscribes = registrar.counters(
             "dunlin_channel_subscribes_total",
-            "Requested subscriptions, by result.",
+            "Subscriptions that were acknowledged (ok) or refused.",
             &["result"],
         )?;
         let unsubscribes = registrar.counters(
             "dunlin_channel_unsubscribes_total",
-            "Subscriptions ended, by reason.",
+            "Subscriptions ended, by reason: the `client` has asked, the `server` has decided, or the connection has ended (`disconnect`).",
             &["reason"],
         )?;
-        let recoveries = registrar.counters("dunlin_recoveries_total", "Clients that resumed a channel, by result: they received what they had missed (recovered), had missed nothing (not_needed), or were notified of a gap (gap).", &["result"])?;
+        let recoveries = registrar.counters("dunlin_recoveries_total", "Clients that resumed a channel, by result: they received what they had missed (recovered), had missed nothing (not_needed), or could not get it (gap).", &["result"])?;
         let metrics = Self {
             current: registrar.gauge(
                 "dunlin_subscriptions",
-                "Current subscriptions of all clients.",
+                "Current subscriptions of all clients. Like the other metrics of subscriptions, it leaves out `#server-to-user-…` and the system channels of Mastodon.",
             )?,
             active_channels: registrar.gauge(
                 "dunlin_active_channels",
-                "Channels with at least one subscriber, summed over workers.",
+                "Channels with at least one subscriber at this gateway.",
             )?,
             accepted: subscribes.with_label_values(&["ok"]),
             refused: subscribes.with_label_values(&["refused"]),
             ended_by_client: unsubscribes.with_label_values(&["client"]),
+            ended_by_server: unsubscribes.with_label_values(&["server"]),
             ended_by_disconnect: unsubscribes.with_label_values(&["disconnect"]),
             recoveries_gap: recoveries.with_label_values(&["gap"]),
             gaps_announced: registrar.counters(
@@ -68,6 +70,24 @@ impl SubscriptionMetrics {
             metrics.gaps_announced.with_label_values(&[reason.as_str()]);
         }
         Ok(metrics)
+    }
+
+    pub(crate) fn begin(&self) {
+        self.accepted.inc();
+        self.current.inc();
+    }
+
+    pub(crate) fn end(&self, is_by_client: bool) {
+        match is_by_client {
+            true => self.ended_by_client.inc(),
+            false => self.ended_by_server.inc(),
+        }
+        self.current.dec();
+    }
+
+    pub(crate) fn end_by_disconnect(&self, subscriptions: usize) {
+        self.ended_by_disconnect.inc_by(subscriptions as u64);
+        self.current.sub(subscriptions as i64);
     }
 
     /// Counts a client that has resumed a channel without a gap.

@@ -23,6 +23,7 @@ use messages::Reply;
 use proto::app::App;
 use proto::app::centrifuge::Settings;
 use proto::error::ErrorCode;
+use proto::outcome::Operation;
 use proto::time::UnixTime;
 
 use super::{DirectAnswer, Frontend, Opaque};
@@ -31,6 +32,7 @@ use crate::context::{Context, Slot};
 use crate::core::access::PublishQuestion;
 use crate::core::admission::emulation::EmulationRates;
 use crate::core::work::Party;
+use crate::metrics::{PublishCount, Source};
 use crate::problem::Problem;
 use crate::server::counted;
 
@@ -160,9 +162,13 @@ impl Shell {
                     content: content.clone(),
                     idempotency_key: key.clone(),
                 };
-                owners::publish(context, Party::Clients, [message])
-                    .await
-                    .remove(0)?;
+                let count = PublishCount::new(&context.metrics, Source::Client);
+                let mut results =
+                    owners::publish(context, Party::Clients, [message], Some(&count)).await;
+                results.remove(0).map_err(|refusal| {
+                    count.note(refusal.describe(Operation::Publish, None).outcome);
+                    refusal.counted()
+                })?;
                 Found::Reply(question.encode(Reply {
                     publish: Some(Default::default()),
                     ..Reply::default()

@@ -51,10 +51,13 @@ pub struct Config {
     pub socket: Option<PathBuf>,
 }
 
+/// Builds the page of metrics away from the threads that serve. `None`: the process stops.
+pub type Exporter = Box<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
 /// The database of an instance, with the tasks and caches in front of it.
 pub struct Mastodon {
     /// Returns the body of `/metrics`.
-    pub exporter: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
+    pub exporter: OnceLock<Exporter>,
     socket: Option<PathBuf>,
     app: Arc<App>,
     tokens: Tokens,
@@ -85,7 +88,7 @@ impl Mastodon {
             exporter: OnceLock::new(),
             socket: config.socket,
             app: Arc::new(App::new(proto::mastodon::app(), "", "")),
-            tokens: Tokens::start(database.clone()),
+            tokens: Tokens::start(database.clone(), metrics.clone()),
             rechecking: TokenChecker::start(database.clone(), metrics.clone()),
             filtering: StatusFilter::start(database.clone(), shares.queue_bytes, metrics.clone()),
             lists: cache(LIST_AGE),

@@ -21,7 +21,7 @@ use super::{Close, CloseReason, DirectAnswer, Frontend};
 use crate::connect::{Attempt, websocket};
 use crate::context::{Context, Slot};
 use crate::core::worker::Transport;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, TYPES};
 use crate::problem::{Problem, refused, shown_path};
 use crate::request::wants_websocket;
 use crate::server::counted;
@@ -74,17 +74,11 @@ pub(crate) fn prime_metrics(metrics: &Metrics) {
         "pong",
         "unsupported",
     ] {
-        metrics
-            .connections
-            .messages_received
-            .with_label_values(&["websocket", op]);
-    }
-    for source in [api::SOURCE, playground::SOURCE] {
-        for result in ["ok", "failed"] {
+        for kind in TYPES {
             metrics
-                .requests
-                .publishes
-                .with_label_values(&[source, result]);
+                .connections
+                .messages_received
+                .with_label_values(&[kind, op]);
         }
     }
     let route = api::publishing::Kind::Event.route();

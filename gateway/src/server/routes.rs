@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
@@ -18,6 +18,9 @@ use crate::context::{Context, Slot};
 use crate::metrics::Metrics;
 use crate::problem::Problem;
 use crate::protocol::Frontends;
+
+/// The status in the metrics if a caller has left before the response, as in nginx.
+const CALLER_LEFT: u16 = 499;
 
 /// All routes of the client address.
 pub(crate) struct Routes {
@@ -45,15 +48,11 @@ impl Routes {
         for frontend in self.frontends.iter() {
             if let Some(answer) = frontend.answer_directly(&self.context, (&head, &slot), &mut body)
             {
-                let (method, began) = (known_method(&head.method), Instant::now());
+                let mut timed =
+                    TimedRequest::new(&self.context.metrics, answer.route, &head.method);
+                timed.status = StatusCode::from_u16(CALLER_LEFT).ok();
                 let response = answer.response.await;
-                record(
-                    &self.context.metrics,
-                    answer.route,
-                    method,
-                    began,
-                    &response,
-                );
+                timed.status = Some(response.status());
                 return response;
             }
         }
@@ -80,8 +79,7 @@ async fn count(State(context): State<Context>, request: Request, next: Next) -> 
         .extensions()
         .get::<MatchedPath>()
         .map_or_else(|| "unknown".to_owned(), |path| path.as_str().to_owned());
-    let method = known_method(request.method());
-    let began = Instant::now();
+    let mut timed = TimedRequest::new(&context.metrics, &route, request.method());
     let response = if is_text(request.uri().path()) {
         next.run(request).await
     } else {
@@ -90,21 +88,42 @@ async fn count(State(context): State<Context>, request: Request, next: Next) -> 
             .closing()
             .into_response()
     };
-    record(&context.metrics, &route, method, began, &response);
+    timed.status = Some(response.status());
     response
 }
 
-fn record(metrics: &Metrics, route: &str, method: &str, began: Instant, response: &Response) {
-    metrics
-        .requests
-        .total
-        .with_label_values(&[route, method, response.status().as_str()])
-        .inc();
-    metrics
-        .requests
-        .duration
-        .with_label_values(&[route])
-        .observe(began.elapsed().as_secs_f64());
+/// Counts a request when it is dropped.
+struct TimedRequest<'a> {
+    metrics: &'a Metrics,
+    route: &'a str,
+    method: &'static str,
+    began: Instant,
+    /// `None`: it does not count, because a worker may have taken its connection.
+    status: Option<StatusCode>,
+}
+
+impl<'a> TimedRequest<'a> {
+    fn new(metrics: &'a Metrics, route: &'a str, method: &Method) -> Self {
+        Self {
+            metrics,
+            route,
+            method: known_method(method),
+            began: Instant::now(),
+            status: None,
+        }
+    }
+}
+
+impl Drop for TimedRequest<'_> {
+    fn drop(&mut self) {
+        if let Some(status) = self.status {
+            let requests = &self.metrics.requests;
+            let labels = [self.route, self.method, status.as_str()];
+            requests.total.with_label_values(&labels).inc();
+            let duration = requests.duration.with_label_values(&[self.route]);
+            duration.observe(self.began.elapsed().as_secs_f64());
+        }
+    }
 }
 
 /// Whether a path is valid UTF-8 after percent-decoding.

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use proto::channel::ChannelKey;
 use proto::id::AppId;
-use proto::outcome::{Operation, Outcome, Verdict};
+use proto::outcome::{Operation, Outcome};
 use proto::time::UnixTime;
 
-use crate::core::worker::{Count, Counts, Gauges};
-use crate::metrics::{Metrics, TYPES, Traffic};
+use crate::core::worker::{Count, Counts};
+use crate::metrics::{Metrics, Source, TYPES, Traffic};
 
 /// The handles of the metrics of each app that has had clients.
 #[derive(Default)]
@@ -34,16 +34,19 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             reason,
             lasted,
             is_plain,
+            was_accepted,
         } => {
             metrics.outcomes.count_disconnect(reason, is_plain);
             let at = transport as usize;
             traffic.of(metrics, app)[at].clients.dec();
-            let disconnects = &metrics.connections.disconnects;
-            disconnects.with_label_values(&[TYPES[at], reason]).inc();
-            metrics.connections.duration.observe(lasted.as_secs_f64());
+            if was_accepted {
+                let disconnects = &metrics.connections.disconnects;
+                disconnects.with_label_values(&[TYPES[at], reason]).inc();
+                metrics.connections.duration.observe(lasted.as_secs_f64());
+            }
         }
         Count::Plain => metrics.outcomes.count_plain(),
-        Count::Subscribed => metrics.subscriptions.accepted.inc(),
+        Count::Subscribed => metrics.subscriptions.begin(),
         Count::Concluded {
             app,
             transport,
@@ -54,31 +57,22 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             if !is_repeated {
                 metrics.outcomes.count(Some(&app), operation, outcome);
             }
-            let result = match outcome.verdict {
-                Verdict::Accepted => "ok",
-                Verdict::Limited => "rate_limited",
-                Verdict::Failed | Verdict::Refused => "refused",
-            };
             match operation {
-                Operation::Connect => metrics
-                    .connections
-                    .connects
-                    .with_label_values(&[TYPES[transport as usize], result])
-                    .inc(),
+                Operation::Connect => metrics.connections.count_connect(transport, outcome),
                 Operation::Subscribe if outcome != Outcome::ACCEPTED => {
                     metrics.subscriptions.refused.inc()
                 }
                 _ => {}
             }
         }
-        Count::Unsubscribed(count) => metrics.subscriptions.ended_by_client.inc_by(count as u64),
-        Count::LostSubscriptions(count) => metrics
-            .subscriptions
-            .ended_by_disconnect
-            .inc_by(count as u64),
-        Count::Received(command) => {
+        Count::RefusedPublish(outcome) => metrics.count_publish(Source::Client, outcome),
+        Count::Unsubscribed { is_by_client } => metrics.subscriptions.end(is_by_client),
+        Count::LostSubscriptions(count) => metrics.subscriptions.end_by_disconnect(count),
+        Count::Received(transport, command) => {
             let received = &metrics.connections.messages_received;
-            received.with_label_values(&[TYPES[0], command]).inc();
+            received
+                .with_label_values(&[TYPES[transport as usize], command])
+                .inc();
         }
         Count::Inflated { saved } => metrics.compression.saved_received.inc_by(saved),
         Count::Invalid(kind) => metrics
@@ -101,6 +95,7 @@ pub(super) fn record(metrics: &Metrics, traffic: &mut AppTraffic, count: Count) 
             }
         }
         Count::Resumed { missed } => metrics.subscriptions.count_recovery(!missed),
+        Count::NotResumed => metrics.subscriptions.recoveries_gap.inc(),
         Count::ResumedWithGap(key, reason) => metrics.subscriptions.count_resume_gap(&key, reason),
         Count::Delivered(app, counts) => {
             record_deliveries(metrics, &counts);
@@ -153,14 +148,11 @@ fn record_deliveries(metrics: &Metrics, counts: &Counts) {
     metrics.compression.saved_sent.inc_by(counts.saved);
 }
 
-/// All workers share the gauges, so each adds the difference to its last values.
-pub(super) fn update_gauges(metrics: &Metrics, last: &mut Gauges, now: Gauges) {
-    let difference = |now: usize, last: usize| now as i64 - last as i64;
-    let subscriptions = difference(now.subscriptions, last.subscriptions);
-    metrics.subscriptions.current.add(subscriptions);
-    let channels = difference(now.channels, last.channels);
-    metrics.subscriptions.active_channels.add(channels);
-    let bytes = difference(now.waiting_bytes, last.waiting_bytes);
-    metrics.delivery.outbox_bytes.add(bytes);
-    *last = now;
+/// All workers share the gauge, so each adds the difference to its last value.
+pub(super) fn update_waiting_bytes(metrics: &Metrics, last: &mut usize, now: usize) {
+    let before = std::mem::replace(last, now);
+    metrics
+        .delivery
+        .outbox_bytes
+        .add(now as i64 - before as i64);
 }

@@ -16,14 +16,13 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use proto::app::Apps;
 use proto::error::ErrorCode;
-use proto::outcome::Operation;
 use proto::time::{Timestamp, UnixTime};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
-use super::recording::{AppTraffic, log_slow, record, update_gauges};
+use super::recording::{AppTraffic, log_slow, record, update_waiting_bytes};
 use super::socket::Socket;
 use super::{Environment, RETRY};
 use crate::config::Config;
@@ -31,7 +30,7 @@ use crate::core::broadcast::Broadcast;
 use crate::core::hub::{ChannelIndex, ConnectionIndex};
 use crate::core::shortcut::Shortcut;
 use crate::core::work;
-use crate::core::worker::{self, Effect, Gauges, Input, Lookup};
+use crate::core::worker::{self, Effect, Input, Lookup};
 use crate::core::workers::{WORKERS_MAX, WorkerId};
 use crate::history::Histories;
 use crate::mesh;
@@ -71,7 +70,7 @@ struct State {
     effects: Vec<Effect>,
     /// When the current deliveries began that take more than one slice.
     sweeps: HashMap<ChannelIndex, Instant>,
-    reported: Gauges,
+    reported_bytes: usize,
     traffic: AppTraffic,
     /// When a slow client was last logged.
     slow_logged_at: Option<Instant>,
@@ -102,7 +101,7 @@ impl Worker {
                 core: worker::Worker::new(id, of_core, Timestamp::now()).among(workers),
                 effects: Vec::new(),
                 sweeps: HashMap::new(),
-                reported: Gauges::default(),
+                reported_bytes: 0,
                 traffic: AppTraffic::default(),
                 slow_logged_at: None,
             }),
@@ -207,9 +206,7 @@ impl Worker {
                     let app = order.key.app.clone();
                     if !self.mesh.publish_for(publisher.clone(), order) {
                         let outcome = ErrorCode::Overloaded.into();
-                        self.metrics
-                            .outcomes
-                            .count(Some(&app), Operation::Publish, outcome);
+                        self.metrics.conclude_publish(&app, &publisher, outcome);
                         refused.push(publisher);
                     }
                 }
@@ -401,7 +398,11 @@ impl Worker {
         }
         self.flush();
         let state = &mut *self.state();
-        update_gauges(&self.metrics, &mut state.reported, state.core.gauges());
+        update_waiting_bytes(
+            &self.metrics,
+            &mut state.reported_bytes,
+            state.core.waiting_bytes(),
+        );
         if let Some(tally) = state.core.take_tally() {
             self.metrics.tallies.add(tally);
         }

@@ -10,7 +10,7 @@ use proto::time::Timestamp;
 use proto::webhook::EndpointInfo;
 
 use super::add;
-use crate::core::webhooks::dispatcher::{Loss, Request};
+use crate::core::webhooks::dispatcher::{LastAnswer, Loss, Request};
 
 const SECONDS: [f64; 11] = [
     0.01, 0.025, 0.05, 0.1, 0.3, 1.0, 4.0, 15.0, 60.0, 600.0, 3_600.0,
@@ -23,6 +23,7 @@ pub struct JobMetrics {
     processed: IntCounterVec,
     failed: IntCounterVec,
     lost: IntCounterVec,
+    last_answers: IntCounterVec,
     /// Waiting, dead, the oldest age, unreachable.
     gauges: [IntGaugeVec; 4],
     duration: Histogram,
@@ -60,6 +61,11 @@ impl JobMetrics {
                 "dunlin_jobs_final_failures_total",
                 "Webhook events that were given up, by reason: expired, refused, removed or overflow.",
                 &["app", "endpoint", "reason"],
+            )?,
+            last_answers: counter(
+                "dunlin_jobs_given_up_total",
+                "Webhook events that were given up, by the last answer of the endpoint: `unreachable` (no answer), `unavailable` (408, 429, 502 to 504), `unauthorized` (401, 403), `gone` (404, 410), `redirect`, `server_error`, `rejected` (any other status), or `none` (no request had failed, or the endpoint was removed).",
+                &["app", "endpoint", "answer"],
             )?,
             gauges: [
                 gauge(
@@ -102,6 +108,10 @@ impl JobMetrics {
         for loss in Loss::ALL {
             self.lost.with_label_values(&[app, name, loss.as_str()]);
         }
+        for answer in LastAnswer::ALL {
+            self.last_answers
+                .with_label_values(&[app, name, answer.as_str()]);
+        }
     }
 
     pub(crate) fn count(
@@ -128,7 +138,9 @@ impl JobMetrics {
     }
 
     /// Returns how many jobs the endpoint has lost for this reason.
-    pub(crate) fn lose(&self, app: &AppId, endpoint: &str, loss: Loss) -> u64 {
+    pub(crate) fn lose(&self, app: &AppId, endpoint: &str, loss: Loss, answer: LastAnswer) -> u64 {
+        let labels = [app.as_str(), endpoint, answer.as_str()];
+        self.last_answers.with_label_values(&labels).inc();
         let lost = self
             .lost
             .with_label_values(&[app.as_str(), endpoint, loss.as_str()]);

@@ -7,8 +7,8 @@
 //! process. A [`Switcher`] takes a process to another server when the bus is split.
 //!
 //! This crate also has the other IO that gateways and nodes share: certificates ([`pem`]),
-//! [`outgoing`] TLS and HTTP, watched [`files`], the data [`directory`], [`conditions`] and
-//! timers ([`ticks`]). No core depends on it.
+//! [`outgoing`] TLS and HTTP, watched [`files`], the data [`directory`], [`conditions`],
+//! timers ([`ticks`]) and the [`lag`] of runtimes. No core depends on it.
 #![warn(missing_docs)]
 
 use std::sync::Arc;
@@ -31,6 +31,11 @@ pub mod directory;
     reason = "shell: waits for changes of files"
 )]
 pub mod files;
+#[expect(
+    clippy::disallowed_methods,
+    reason = "shell: measures runtimes from a thread"
+)]
+pub mod lag;
 mod memory;
 #[expect(
     clippy::disallowed_methods,

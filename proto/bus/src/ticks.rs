@@ -90,11 +90,6 @@ pub async fn after_tick() {
     }
 }
 
-/// The time until the next measurement of a runtime's lag, each of which wakes two threads.
-pub fn lag_period() -> Duration {
-    Duration::from_millis(if is_quiet() { 1_000 } else { 200 })
-}
-
 /// For the timers of libraries. Without trouble, returns the common tick that follows the
 /// deadline within one [`STEP`], if there is one.
 pub fn align(deadline: Instant) -> Instant {

@@ -3,75 +3,52 @@
 
 use std::collections::HashMap;
 
+use admin_core::meter::Window;
 use prometheus::proto::{Gauge, Metric, MetricFamily, MetricType};
 use prometheus::{HistogramOpts, HistogramVec, Registry};
+use proto::time::Timestamp;
+use proto_bus::lag::{self, BUCKETS, METRIC, Probe};
 
 /// The histogram with all measurements.
-pub(super) const NAME: &str = "dunlin_runtime_lag_seconds";
+pub(super) const NAME: &str = METRIC.0;
 
 const PERCENTILES: [(u32, f64); 3] = [(50, 0.5), (90, 0.9), (99, 0.99)];
 
-/// Measures how long a new task waits until it runs, which is what a new message
-/// would wait. Uses its own thread, which ends with the runtime.
-pub(super) fn watch(registry: &Registry) -> Result<(), prometheus::Error> {
-    let lag = HistogramVec::new(
-        HistogramOpts::new(
-            NAME,
-            "Time until a tokio runtime starts a new task, measured every 200 ms, or every second without traffic. `main` is the runtime of the process, `worker` a thread that serves connections.",
-        )
-        .buckets(vec![
-            0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
-        ]),
-        &["runtime"],
-    )?;
+/// Measures the current runtime, if there is one.
+pub(super) fn watch(registry: &Registry) -> Result<Option<Probe>, prometheus::Error> {
+    let opts = HistogramOpts::new(NAME, METRIC.1).buckets(BUCKETS.into());
+    let lag = HistogramVec::new(opts, &["runtime"])?;
     registry.register(Box::new(lag.clone()))?;
     let lag = lag.with_label_values(&["main"]);
     let Ok(runtime) = tokio::runtime::Handle::try_current() else {
-        return Ok(());
+        return Ok(None);
     };
-    let started = std::thread::Builder::new()
-        .name("lag".into())
-        .spawn(move || {
-            loop {
-                let began = std::time::Instant::now();
-                let lag = lag.clone();
-                let task = runtime.spawn(async move { lag.observe(began.elapsed().as_secs_f64()) });
-                std::thread::sleep(proto_bus::ticks::lag_period());
-                // Cancelled: the runtime is shutting down.
-                if task.is_finished() && runtime.block_on(task).is_err() {
-                    return;
-                }
-            }
-        });
-    if let Err(error) = started {
+    let probe = lag::watch(runtime, move |waited| lag.observe(waited.as_secs_f64()));
+    let warn = |error: &std::io::Error| {
         tracing::warn!(%error, "could not start the thread that measures runtime lag");
-    }
-    Ok(())
+    };
+    Ok(probe.inspect_err(warn).ok())
 }
 
-/// Percentiles of the measurements since the last scrape.
+/// Percentiles of the measurements since the last scrape that is ten seconds old. So two scrapers
+/// do not take the measurements from each other.
 #[derive(Debug, Default)]
 pub(super) struct Percentiles {
-    of: HashMap<String, Window>,
+    of: HashMap<String, Scrapes>,
 }
 
-#[derive(Debug, Default)]
-struct Window {
-    /// Cumulative bucket counts at the last scrape.
-    before: Vec<u64>,
-    /// The percentiles of the last scrape.
-    shown: [f64; 3],
-}
+/// The cumulative bucket counts of one runtime at earlier scrapes.
+#[derive(Debug)]
+struct Scrapes(Window<Vec<u64>>);
 
 impl Percentiles {
-    /// A gauge for each percentile and runtime. Without new measurements it keeps its
-    /// last value.
-    pub(super) fn families(&mut self, lag: &MetricFamily) -> Vec<MetricFamily> {
+    /// A gauge for each percentile and runtime.
+    pub(super) fn families(&mut self, now: Timestamp, lag: &MetricFamily) -> Vec<MetricFamily> {
         let mut families = PERCENTILES.map(|(percent, _)| {
             let mut family = MetricFamily::default();
             family.set_name(format!("dunlin_runtime_lag_p{percent}_seconds"));
             family.set_help(format!(
-                "The {percent}th percentile of `{NAME}` since the last scrape."
+                "The {percent}th percentile of `{NAME}` since the last scrape, and at least over 10 s."
             ));
             family.set_field_type(MetricType::GAUGE);
             family
@@ -80,7 +57,7 @@ impl Percentiles {
             let labels = metric.get_label();
             let runtime = labels.iter().find(|label| label.name() == "runtime");
             let runtime = runtime.map(|label| label.value()).unwrap_or_default();
-            let window = self.of.entry(runtime.to_owned()).or_default();
+            let scrapes = self.of.entry(runtime.to_owned()).or_default();
             let buckets = metric.get_histogram().get_bucket();
             let bounds: Vec<f64> = buckets.iter().map(|bucket| bucket.upper_bound()).collect();
             let mut counts: Vec<u64> = buckets
@@ -89,7 +66,7 @@ impl Percentiles {
                 .collect();
             // The last count includes values above the last bound.
             counts.push(metric.get_histogram().get_sample_count());
-            let shown = window.next(&bounds, counts);
+            let shown = scrapes.next(now, &bounds, counts);
             for (family, shown) in families.iter_mut().zip(shown) {
                 let mut gauge = Gauge::default();
                 gauge.set_value(shown);
@@ -102,20 +79,22 @@ impl Percentiles {
     }
 }
 
-impl Window {
-    fn next(&mut self, bounds: &[f64], counts: Vec<u64>) -> [f64; 3] {
-        self.before.resize(counts.len(), 0);
-        let since = counts.iter().zip(&self.before);
-        let since: Vec<u64> = since
-            .map(|(now, before)| now.saturating_sub(*before))
-            .collect();
-        for (shown, (_, quantile)) in self.shown.iter_mut().zip(PERCENTILES) {
-            if let Some(value) = value_at(quantile, bounds, &since) {
-                *shown = value;
-            }
+impl Default for Scrapes {
+    /// The first scrape covers the time since the start.
+    fn default() -> Self {
+        let mut window = Window::default();
+        window.add(Timestamp(0), Vec::new());
+        Self(window)
+    }
+}
+
+impl Scrapes {
+    fn next(&mut self, now: Timestamp, bounds: &[f64], mut counts: Vec<u64>) -> [f64; 3] {
+        let (before, _) = self.0.add(now, counts.clone());
+        for (count, before) in counts.iter_mut().zip(before) {
+            *count = count.saturating_sub(*before);
         }
-        self.before = counts;
-        self.shown
+        PERCENTILES.map(|(_, quantile)| value_at(quantile, bounds, &counts).unwrap_or(0.0))
     }
 }
 
@@ -157,15 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn window_covers_only_new_samples() {
-        let mut window = Window::default();
-        let bounds = [1.0, 2.0];
-        assert_eq!(window.next(&bounds, vec![10, 10, 10])[0], 0.5);
-        assert_eq!(window.next(&bounds, vec![10, 20, 20])[0], 1.5);
-        assert_eq!(
-            window.next(&bounds, vec![10, 20, 20])[0],
-            1.5,
-            "nothing came"
-        );
+    fn percentiles_cover_the_time_since_a_scrape_that_is_old_enough() {
+        let mut scrapes = Scrapes::default();
+        let mut median = |second: u64, counts: [u64; 3]| {
+            scrapes.next(Timestamp(second * 1_000), &[1.0, 2.0], counts.into())[0]
+        };
+        assert_eq!(median(30, [10, 10, 10]), 0.5);
+        assert_eq!(median(60, [10, 20, 20]), 1.5);
+        assert_eq!(median(61, [10, 20, 20]), 1.5, "for a second scraper");
+        assert_eq!(median(90, [20, 30, 30]), 0.5);
     }
 }

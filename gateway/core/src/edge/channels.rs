@@ -26,6 +26,8 @@ pub(super) struct Channels {
     windows: RecentPublications<ChannelAddress>,
     /// Reused, so that deliveries do not allocate.
     steps: Vec<Step>,
+    /// The channels that a worker follows now, without the internal ones.
+    pub(super) active: usize,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +45,7 @@ impl Channels {
             shards: (0..shards).map(|_| ShardChannels::default()).collect(),
             windows: RecentPublications::new(window_bytes, WINDOW_AGE),
             steps: Vec::new(),
+            active: 0,
         }
     }
 

@@ -110,7 +110,9 @@ impl Following<'_> {
     ) {
         let rules = self.namespaces.rules(&key);
         let channel = self.address(key);
-        let is_new = self.channels.get(channel.shard, &channel.key).is_none();
+        let known = self.channels.get(channel.shard, &channel.key);
+        let (is_new, is_first) = (known.is_none(), !known.is_some_and(Attachment::is_followed));
+        self.channels.active += usize::from(is_first && !channel.key.is_internal());
         if is_new {
             self.channels
                 .insert(&channel, Attachment::new(rules.is_cache));
@@ -140,6 +142,7 @@ impl Following<'_> {
         let Some(attachment) = self.channels.get_mut(&channel) else {
             return;
         };
+        let was_active = attachment.is_followed() && !channel.key.is_internal();
         attachment.unfollow(worker);
         if attachment.is_followed() {
             // The worker does not report that it has no subscribers any more.
@@ -147,6 +150,7 @@ impl Following<'_> {
         } else {
             let leave_at = self.context.now + LINGER;
             attachment.leave_at = Some(leave_at);
+            self.channels.active -= usize::from(was_active);
             self.context.timers.set(leave_at, Timer::Linger(channel));
         }
     }

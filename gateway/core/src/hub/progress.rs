@@ -157,7 +157,7 @@ impl Hub {
         self.latest_tenth as u32
     }
 
-    fn link_mut(
+    pub(super) fn link_mut(
         &mut self,
         connection: ConnectionIndex,
         key: &ChannelKey,

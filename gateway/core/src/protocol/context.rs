@@ -203,6 +203,8 @@ pub enum Recover {
 pub enum Metric {
     /// The client sent this command.
     Received(&'static str),
+    /// The client has a position from which it cannot resume, and begins without it.
+    NotResumed,
     /// The client sent something that is no command.
     Malformed,
 }
@@ -222,17 +224,21 @@ impl Context<'_> {
         self.output.outbox.owe();
     }
 
-    /// Queues the shared frame of a broadcast, if it has one. This does not count as a delivery.
+    /// Queues the retained message of a cache channel, if it has a shared frame, and counts it.
     pub fn send_broadcast(&mut self, broadcast: &Broadcast, encoding: Encoding) {
         if let Encoded::Frame(frame) = broadcast.encoded(encoding) {
-            self.send_shared(frame);
+            let (sent, saved) = frame.for_client(self.output.coding(self.deflater.as_deref_mut()));
+            self.writes.delivered.add(sent);
+            self.writes.saved += saved;
+            let deflater = self.deflater.as_deref_mut();
+            self.output.push_shared(frame, deflater, self.now);
+            self.writes.has_queued = true;
         }
     }
 
-    fn send_shared(&mut self, frame: &SharedFrame) {
-        let deflater = self.deflater.as_deref_mut();
-        self.output.push_shared(frame, deflater, self.now);
-        self.writes.has_queued = true;
+    /// Counts a message that the session sends by itself, such as in a reply.
+    pub fn count_delivery(&mut self, bytes: &Bytes) {
+        self.writes.delivered.add(bytes);
     }
 
     /// Sends a publication from a filter, and counts it.

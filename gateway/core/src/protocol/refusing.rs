@@ -26,6 +26,8 @@ pub struct RefusedRequest {
     pub bad_credential: Option<&'static str>,
     /// The limit that it exceeds.
     pub limiter: Option<Limiter>,
+    /// Whether it is a publish that has reached the shell, which has counted it.
+    pub is_counted: bool,
 }
 
 impl RefusedRequest {
@@ -39,6 +41,7 @@ impl RefusedRequest {
             user: None,
             bad_credential: None,
             limiter: None,
+            is_counted: false,
         }
     }
 }

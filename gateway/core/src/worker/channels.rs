@@ -101,7 +101,7 @@ impl Channels {
         }
     }
 
-    /// Enters and counts the subscription of a session. `member`: it waits for a membership as this user.
+    /// Enters the subscription of a session. `member`: it waits for a membership as this user.
     /// `None`: the client has left.
     pub(super) fn add<S: io::Write>(
         &mut self,
@@ -157,7 +157,6 @@ impl Channels {
             // No client can resume the channel of a user.
             let is_plain = recover == Recover::No && !rules.is_of_user();
             let becomes_plain = is_plain && !std::mem::replace(&mut client.is_plain, true);
-            clients.count(Count::Subscribed);
             if becomes_plain {
                 clients.count(Count::Plain);
             }
@@ -206,10 +205,12 @@ impl Channels {
                 .touch(connection.app(), key, &self.namespaces.rules(key));
         }
         self.beginnings.take(index, &key.channel);
-        self.observe_stop(clients, index, key, None);
-        let before = self.hub.subscriptions();
+        let is_by_client = !self.observe_stop(clients, index, key, None);
+        let before = self.hub.counted();
         let unfollowed = self.hub.unsubscribe(index, key);
-        clients.count(Count::Unsubscribed(before - self.hub.subscriptions()));
+        if self.hub.counted() < before {
+            clients.count(Count::Unsubscribed { is_by_client });
+        }
         self.unfollow(unfollowed);
     }
 
@@ -259,10 +260,11 @@ impl Channels {
         );
         self.recount(index, app);
         self.beginnings.remove(index);
-        let lost = self.hub.subscriptions_of(index);
+        let before = self.hub.counted();
         for unfollowed in self.hub.remove(index) {
             self.unfollow(Some(unfollowed));
         }
+        let lost = before - self.hub.counted();
         if lost > 0 {
             clients.count(Count::LostSubscriptions(lost));
         }

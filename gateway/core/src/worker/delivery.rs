@@ -160,10 +160,14 @@ impl<S: io::Write> Delivery<'_, S> {
                     messages: 1,
                     bytes: frame.len() as u64,
                 };
-                counts.add(transport, sent, saved);
+                if broadcast.is_message() {
+                    counts.add(transport, sent, saved);
+                }
             } else if let None | Some(Encoded::Parsed(_)) = shared {
                 let (sent, saved, has_ended) = self.filter(index, broadcast, is_direct);
-                counts.add(transport, sent, saved);
+                if broadcast.is_message() {
+                    counts.add(transport, sent, saved);
+                }
                 counts.gone += u64::from(self.clients.get(index).is_none());
                 if has_ended {
                     break;
@@ -207,7 +211,11 @@ impl<S: io::Write> Delivery<'_, S> {
             .call(&self.channels.hub, index, |session, context| {
                 context.writes.is_direct = is_direct;
                 session.filter(broadcast, context);
-                (context.writes.delivered, context.writes.saved)
+                // The caller counts them, once for all recipients.
+                (
+                    std::mem::take(&mut context.writes.delivered),
+                    context.writes.saved,
+                )
             });
         let has_ended = self
             .clients

@@ -15,7 +15,7 @@ use proto::time::Timestamp;
 use super::channels::Channels;
 use super::client::OpenClient;
 use super::clients::{Clients, Ending};
-use super::{Transport, Worker};
+use super::{Count, Transport, Worker};
 use crate::hub::Start;
 use crate::workers::ConnectionIndex;
 
@@ -165,6 +165,9 @@ impl Channels {
         if key.channel.user().is_none() && clients.open_mut(index).is_some_and(is_counted) {
             clients.conclude(index, Operation::Subscribe, Outcome::ACCEPTED);
         }
+        if self.hub.count(index, key) {
+            clients.count(Count::Subscribed);
+        }
         // An acknowledgement can bring messages.
         clients.observer.before_input = None;
         let withholds = clients.withholds(index, key);
@@ -189,22 +192,21 @@ impl Channels {
     }
 
     /// A subscription is about to end, and its connection stays. `refusal`: the error of the owner.
+    /// Returns whether the server ends it.
     pub(super) fn observe_stop<S: io::Write>(
         &self,
         clients: &mut Clients<S>,
         index: ConnectionIndex,
         key: &ChannelKey,
         refusal: Option<ErrorCode>,
-    ) {
+    ) -> bool {
         let mut event = Event::in_channel(Kind::Unsubscribe, key);
         let revoked = (clients.observer.revocations).extract_if(.., |(of, channel, _)| {
             *of == index && *channel == key.channel
         });
-        if let Some(reason) = revoked
-            .last()
-            .map(|(.., reason)| reason)
-            .or(refusal.map(ErrorCode::as_str))
-        {
+        let reason = revoked.last().map(|(.., reason)| reason);
+        let reason = reason.or(refusal.map(ErrorCode::as_str));
+        if let Some(reason) = reason {
             event = event.because("revoked", reason);
         }
         let ended = self
@@ -226,6 +228,7 @@ impl Channels {
                 },
             );
         }
+        reason.is_some()
     }
 
     /// All subscriptions of a client are about to end.

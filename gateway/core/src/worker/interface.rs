@@ -175,10 +175,12 @@ pub enum Count {
         lasted: Duration,
         /// Whether it had a subscription that it cannot resume.
         is_plain: bool,
+        /// Whether its attempt to connect had succeeded.
+        was_accepted: bool,
     },
     /// A client has its first subscription that it cannot resume.
     Plain,
-    /// A client subscribed to a channel.
+    /// A subscription was acknowledged, and its channel is not internal.
     Subscribed,
     /// A request of a client has ended.
     Concluded {
@@ -193,12 +195,17 @@ pub enum Count {
         /// Whether status has counted enough refusals of this client.
         is_repeated: bool,
     },
-    /// Clients ended this many subscriptions.
-    Unsubscribed(usize),
+    /// A session has refused a publish of its client. The shell counts all others.
+    RefusedPublish(Outcome),
+    /// A subscription that was counted has ended, and its connection stays.
+    Unsubscribed {
+        /// Whether the client has asked for that.
+        is_by_client: bool,
+    },
     /// This many subscriptions ended with their connection.
     LostSubscriptions(usize),
-    /// A WebSocket client sent a command. Contains the label of the metric.
-    Received(&'static str),
+    /// A client sent a command. Contains the label of the metric.
+    Received(Transport, &'static str),
     /// A WebSocket client sent a compressed message.
     Inflated {
         /// Bytes by which it was shorter than the plain message.
@@ -224,6 +231,8 @@ pub enum Count {
         /// Whether it had missed publications.
         missed: bool,
     },
+    /// A client wanted to resume a channel from a position that its session cannot use.
+    NotResumed,
     /// A client resumed a channel with a gap.
     ResumedWithGap(ChannelKey, GapReason),
     /// Deliveries in a channel of this app.
@@ -242,7 +251,7 @@ pub enum Count {
 /// Deliveries of one slice.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Publications that were written or queued.
+    /// Messages that were written or queued.
     pub delivered: u64,
     /// Clients that were left out because they are being disconnected.
     pub closing: u64,
@@ -256,17 +265,6 @@ pub struct Counts {
     pub saved: u64,
     /// By [`Transport`], in the order of its variants.
     pub sent: [Sent; 2],
-}
-
-/// Gauges of a worker.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Gauges {
-    /// Subscriptions of all clients.
-    pub subscriptions: usize,
-    /// Channels with subscribers.
-    pub channels: usize,
-    /// Bytes that wait for clients.
-    pub waiting_bytes: usize,
 }
 
 impl Counts {

@@ -162,7 +162,7 @@ fn event_of(broadcast: &Broadcast) -> Option<Event> {
     };
     match (&broadcast.content, broadcast.body()) {
         (Content::Gap(gap), _) => Some(event(Kind::Gap).because(gap.reason.as_str(), "")),
-        (_, Some(Body::Message(content))) if !broadcast.is_silent() => {
+        (_, Some(Body::Message(content))) if broadcast.is_message() => {
             Some(event(Kind::Delivery).with_content(content))
         }
         _ => None,

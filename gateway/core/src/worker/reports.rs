@@ -103,8 +103,7 @@ pub(super) fn measure<S: io::Write>(
     let share = (recipients as f64 / clients.len().max(1) as f64).min(1.0);
     for broadcast in &*slice.broadcasts {
         if let Content::Publication(publication) = &broadcast.content
-            && !publication.is_blank()
-            && publication.change().is_none()
+            && broadcast.is_message()
         {
             let accepted_at = publication.accepted_at;
             total.fanout.spreads += 1;

@@ -134,12 +134,11 @@ impl<S: io::Write> Delivery<'_, S> {
                 // A long history comes in parts, and only the first one counts.
                 if !subscriber.told || cause == Cause::Acknowledged {
                     self.clients.count(Count::Resumed {
-                        missed: !missed.is_empty(),
+                        missed: missed.iter().any(|step| step.is_message()),
                     });
                 }
                 included
             };
-            counts.delivered += included as u64;
             self.send_observed(subscriber.recipient, missed, included, cause, &mut counts);
         }
         self.clients

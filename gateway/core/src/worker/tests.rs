@@ -457,7 +457,7 @@ fn a_binary_frame_ends_a_protocol_that_has_none() {
     bench.send(client, Frame::Binary(b"x"));
     bench.run();
     assert!(socket.take(usize::MAX).contains(r#""code":1003"#));
-    assert_eq!(bench.worker.gauges().subscriptions, 0);
+    assert_eq!(bench.worker.subscriptions(), 0);
 }
 
 #[test]

@@ -34,14 +34,13 @@ use crate::body::{RequestBody, read_body};
 use crate::context::{Context, Slot};
 use crate::core::access::{Caller, Principal};
 use crate::core::work::Party;
+use crate::metrics::{PublishCount, Source};
 use crate::problem::{Problem, refused};
 use crate::publishing::{check_rate, only_channel};
 use crate::request::parameter;
 
 /// Most bytes of a request. Batches and broadcasts have no other bound.
 const BODY_BYTES_MAX: usize = 16 * 1_024 * 1_024;
-/// The label of publishes, as for Pusher's API.
-const SOURCE: &str = "http";
 
 /// Room for the answer to a publish.
 const ANSWER_BYTES: usize = 72;
@@ -79,10 +78,12 @@ impl<'a> Target<'a> {
     }
 }
 
-#[derive(Clone)]
+/// One request. It lives until its response is complete.
 struct Api {
     shell: Arc<Shell>,
     app: Arc<App>,
+    /// A batch or a broadcast is one publish in the metrics, as in Pusher's API.
+    count: Arc<PublishCount>,
 }
 
 pub(super) async fn route(
@@ -112,6 +113,7 @@ pub(super) async fn handle(
             let api = Api {
                 shell: Arc::clone(&shell),
                 app,
+                count: PublishCount::new(&context.metrics, Source::Http),
             };
             api.answer(target.method, &settings, head, &mut body).await
         }
@@ -122,12 +124,13 @@ pub(super) async fn handle(
         if let Some(slot) = slot {
             head.extensions.insert(slot.clone());
         }
-        context.refuse(
-            operation(target.method.unwrap_or("publish")),
-            app.as_deref(),
-            Some(&head),
-            &problem,
-        );
+        let operation = operation(target.method.unwrap_or("publish"));
+        if operation == Operation::Publish && head.method == Method::POST {
+            context
+                .metrics
+                .count_publish(Source::Http, problem.outcome());
+        }
+        context.refuse(operation, app.as_deref(), Some(&head), &problem);
         refused(problem, !body.is_end_stream())
     })
 }
@@ -294,11 +297,12 @@ impl Api {
             Invalid::Refused(refusal) => refusal,
         };
         let channel = only_channel(request);
-        self.context().record_refusal(
-            Some(&self.app),
-            None,
-            refusal.describe(operation(method), channel.as_deref()),
-        );
+        let refused = refusal.describe(operation(method), channel.as_deref());
+        if refused.operation == Operation::Publish {
+            self.count.note(refused.outcome);
+        }
+        self.context()
+            .record_refusal(Some(&self.app), None, refused);
         refusal.into_error()
     }
 
@@ -314,9 +318,14 @@ impl Api {
         if !answers::is_large(request.len()) {
             return api::call(method, request, self.caller());
         }
-        let (api, method, request) = (self.clone(), method.to_owned(), request.to_owned());
+        let (shell, app) = (Arc::clone(&self.shell), Arc::clone(&self.app));
+        let (method, request) = (method.to_owned(), request.to_owned());
         answers::compute(request.len(), move || {
-            api::call(&method, &request, api.caller())
+            api::call(
+                &method,
+                &request,
+                shell.context.caller(&app, Principal::ApiKey),
+            )
         })
         .await
     }
@@ -341,7 +350,7 @@ impl Api {
     async fn perform(&self, method: &str, call: Call, has_reader: bool) -> Result<Bytes, Refusal> {
         let (context, app) = (self.context(), &self.app);
         let json = match call {
-            Call::Order(order) => owners::publish(context, Party::Backend, [order])
+            Call::Order(order) => owners::publish(context, Party::Backend, [order], None)
                 .await
                 .remove(0)
                 .map(|_| "{}".into())?,
@@ -393,10 +402,9 @@ impl Api {
     async fn publish(&self, message: Message) -> Result<Response, Refusal> {
         self.check_rate(1)?;
         let is_kept = self.is_kept(&message);
-        let result = owners::publish(self.context(), Party::Backend, [message])
+        let result = owners::publish(self.context(), Party::Backend, [message], Some(&self.count))
             .await
             .remove(0);
-        self.count_publish(result.is_ok());
         let mut answer = String::with_capacity(ANSWER_BYTES);
         answer.push('{');
         self.write_position(&mut answer, "result", Some(result?).filter(|_| is_kept));
@@ -417,10 +425,6 @@ impl Api {
             .namespaces
             .rules(message.authorization.key());
         rules.history.publications > 0 && !message.content.keeping().is_transient
-    }
-
-    fn count_publish(&self, is_ok: bool) {
-        self.context().metrics.requests.count_publish(SOURCE, is_ok);
     }
 
     /// Counts an accepted publication, and writes its result as a member with this name.

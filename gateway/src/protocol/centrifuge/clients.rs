@@ -77,6 +77,10 @@ pub(super) async fn connect(
                 Some(&head),
                 &problem,
             );
+            if let Some(form) = form.filter(|_| head.method != Method::OPTIONS) {
+                let connections = &context.metrics.connections;
+                connections.count_connect(form.transport(), problem.outcome());
+            }
             return refused(problem, !body.is_end_stream());
         }
         _ => return pusher::unknown_path(State(context), Request::from_parts(head, body)).await,
@@ -314,7 +318,7 @@ async fn forward(shell: &Shell, app: &App, head: &Parts, body: Body) -> Result<(
         content: Order::Commands(request.data).content(),
         idempotency_key: String::new(),
     };
-    let published = owners::publish(context, Party::Clients, vec![message])
+    let published = owners::publish(context, Party::Clients, vec![message], None)
         .await
         .remove(0);
     published

@@ -1,6 +1,7 @@
 //! What clients and the server API ask of the owners of channels.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use gateway_core::protocol::centrifuge::api::Message;
@@ -28,6 +29,7 @@ use crate::core::limits::Limiter;
 use crate::core::uplink::Order;
 use crate::core::work::Party;
 use crate::listing::{self, QUERIES_MAX};
+use crate::metrics::PublishCount;
 use crate::work::NoRoom;
 
 /// Most bytes of messages in the answer about a history.
@@ -47,6 +49,7 @@ pub(super) async fn publish(
     context: &Context,
     party: Party,
     all: impl IntoIterator<Item = Message>,
+    counted: Option<&Arc<PublishCount>>,
 ) -> Vec<Result<Position, Refusal>> {
     let accepted_at = UnixTime::now();
     let order = |Message {
@@ -61,7 +64,7 @@ pub(super) async fn publish(
     };
     let orders = Vec::from_iter(all.into_iter().map(order));
     let count = orders.len();
-    match context.mesh.publish_all(party, orders).await {
+    match context.mesh.publish_all(party, orders, counted).await {
         Ok(results) => results
             .into_iter()
             .map(|result| Ok(result?.position))

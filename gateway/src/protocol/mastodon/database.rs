@@ -68,9 +68,11 @@ impl Database {
         let pool = PgPoolOptions::new()
             .max_connections(size)
             .acquire_timeout(CONNECT_TIMEOUT)
-            .idle_timeout(Duration::from_secs(10));
+            .idle_timeout(Duration::from_secs(10))
+            .connect_lazy_with(options);
+        metrics.watch(&pool);
         Ok(Self {
-            pool: pool.connect_lazy_with(options),
+            pool,
             connector,
             metrics,
             is_away: Arc::default(),
@@ -187,11 +189,6 @@ impl Database {
         self.rows(Query::Text(query)).await
     }
 
-    pub(super) fn measure(&self) {
-        self.metrics.connections.set(self.pool.size().into());
-        self.metrics.idle.set(self.pool.num_idle() as i64);
-    }
-
     pub(super) fn is_away(&self) -> bool {
         self.is_away.load(Ordering::Relaxed)
     }
@@ -234,11 +231,9 @@ impl Database {
     }
 
     async fn fetch(&self, query: Query<'_>) -> sqlx::Result<Vec<PgRow>> {
-        self.metrics.waiting.inc();
-        let connection = self.pool.acquire().await;
-        self.metrics.waiting.dec();
-        self.measure();
-        let mut connection = connection?;
+        let waiting = self.metrics.wait();
+        let mut connection = self.pool.acquire().await?;
+        drop(waiting);
         let result = timeout(QUERY_TIMEOUT, run(&mut connection, query)).await;
         result.unwrap_or_else(|late| {
             drop(connection.detach());

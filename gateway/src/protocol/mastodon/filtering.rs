@@ -123,7 +123,6 @@ impl Task {
     async fn run(mut self, mut mailbox: mpsc::UnboundedReceiver<Mail>) {
         let (mut mail, mut refresh) = (Vec::new(), Pace::new(FILTER_AGE));
         while timeout(Duration::from_secs(1), mailbox.recv_many(&mut mail, ROUND)).await != Ok(0) {
-            self.database.measure();
             if refresh.allows(Timestamp::now()) {
                 self.audience.forget_filters(None);
             }

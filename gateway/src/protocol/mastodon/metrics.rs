@@ -1,7 +1,11 @@
 //! Names without a prefix are those of Mastodon's streaming server.
 
-use prometheus::core::Collector;
+use std::sync::{Arc, OnceLock};
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use sqlx::PgPool;
 
 use crate::core::worker::{Count, Transport};
 use crate::protocol::mastodon::session::{Change, SYSTEM};
@@ -22,9 +26,39 @@ pub struct Metrics {
     pub(super) recheck_age: IntGauge,
     pub(super) revoked: IntCounter,
     pub(super) reloads: IntCounter,
-    pub(super) connections: IntGauge,
-    pub(super) idle: IntGauge,
-    pub(super) waiting: IntGauge,
+    pool: PoolGauges,
+    waiting: IntGauge,
+}
+
+/// Counts as a waiting query until it is dropped.
+pub(super) struct Waiting(IntGauge);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+/// Reads the pool at each scrape, because the pool reports no change.
+#[derive(Debug, Clone)]
+struct PoolGauges {
+    pool: Arc<OnceLock<PgPool>>,
+    total: IntGauge,
+    idle: IntGauge,
+}
+
+impl Collector for PoolGauges {
+    fn desc(&self) -> Vec<&Desc> {
+        [self.total.desc(), self.idle.desc()].concat()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        if let Some(pool) = self.pool.get() {
+            self.total.set(pool.size().into());
+            self.idle.set(pool.num_idle() as i64);
+        }
+        [self.total.collect(), self.idle.collect()].concat()
+    }
 }
 
 impl Metrics {
@@ -96,16 +130,34 @@ impl Metrics {
                 "dunlin_mastodon_reloads_total",
                 "Clients that have lost events, and are disconnected so that they reload.",
             )?,
-            connections: gauge("pg_pool_total_connections", "Connections to PostgreSQL.")?,
-            idle: gauge(
-                "pg_pool_idle_connections",
-                "Connections to PostgreSQL without a query.",
+            pool: add(
+                registry,
+                PoolGauges {
+                    pool: Arc::default(),
+                    total: IntGauge::new(
+                        "pg_pool_total_connections",
+                        "Connections to PostgreSQL.",
+                    )?,
+                    idle: IntGauge::new(
+                        "pg_pool_idle_connections",
+                        "Connections to PostgreSQL without a query.",
+                    )?,
+                },
             )?,
             waiting: gauge(
                 "pg_pool_waiting_queries",
-                "Queries that wait for a connection.",
+                "Queries that wait for a connection, and new clients whose tokens wait for the next query.",
             )?,
         })
+    }
+
+    pub(super) fn watch(&self, pool: &PgPool) {
+        self.pool.pool.get_or_init(|| pool.clone());
+    }
+
+    pub(super) fn wait(&self) -> Waiting {
+        self.waiting.inc();
+        Waiting(self.waiting.clone())
     }
 
     pub(super) fn record(&self, count: &Count) {

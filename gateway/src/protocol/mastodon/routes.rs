@@ -15,6 +15,7 @@ use crate::admission::Denial;
 use crate::connect::{Attempt, RefusalCause, event_source};
 use crate::context::Context;
 use crate::core::worker::Transport;
+use crate::metrics::MASTODON_TOKEN;
 use crate::protocol::mastodon::message::Format;
 use crate::protocol::mastodon::request::Parameters;
 use crate::protocol::mastodon::session::Opening;
@@ -70,7 +71,7 @@ pub(super) async fn answer(
             )
         });
     }
-    let mut response = match call.fixed() {
+    let mut response = match call.fixed().await {
         Some(response) => response,
         None => call.event_stream().await.unwrap_or_else(|refusal| {
             call.count(refusal);
@@ -95,7 +96,7 @@ impl Call {
     }
 
     /// The responses that need no token.
-    fn fixed(&self) -> Option<Response> {
+    async fn fixed(&self) -> Option<Response> {
         if self.attempt.request.method == Method::OPTIONS {
             let headers = [
                 (
@@ -125,7 +126,7 @@ impl Call {
                     (TYPE, "text/plain; version=0.0.4; charset=utf-8"),
                     NOT_STORED,
                 ],
-                self.instance.exporter.get()?(),
+                self.instance.exporter.get()?().await?,
             )),
             "/favicon.ico" => Some(respond(404, &[], "")),
             _ => None,
@@ -152,13 +153,15 @@ impl Call {
             .stream_at(uri.path())
             .ok_or(Refusal::UNKNOWN_CHANNEL)?;
         let viewer = self.viewer().await?;
-        check_scope(&viewer, name)?;
+        let subscriptions = &self.attempt.context.metrics.subscriptions;
+        let count = |_: &Refusal| subscriptions.refused.inc();
+        check_scope(&viewer, name).inspect_err(count)?;
         if !self.reads() {
             return Ok(not_found(method, uri.path()));
         }
-        let mut stream = Stream::new(&viewer, name, &self.query)?;
+        let mut stream = Stream::new(&viewer, name, &self.query).inspect_err(count)?;
         if let Some(question) = stream.question {
-            stream.allow(self.instance.ask(question).await?);
+            stream.allow(self.instance.ask(question).await.inspect_err(count)?);
         }
         let head = respond(
             200,
@@ -260,9 +263,14 @@ impl Call {
     }
 
     fn count(&self, refusal: Refusal) {
+        if matches!(refusal, Refusal::MISSING_TOKEN | Refusal::INVALID_TOKEN) {
+            self.attempt
+                .context
+                .metrics
+                .count_auth_failure(MASTODON_TOKEN);
+        }
         let cause = match refusal {
-            Refusal::TOO_MANY => RefusalCause::Rate,
-            Refusal::FULL => RefusalCause::Capacity,
+            Refusal::TOO_MANY | Refusal::FULL => RefusalCause::Limit,
             _ => RefusalCause::Request(Outcome::of_status(refusal.status, refusal.text)),
         };
         self.attempt

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 
 use super::database::Database;
+use super::metrics::{Metrics, Waiting};
 use crate::protocol::mastodon::{Refusal, Viewer};
 
 /// How often a database that has failed is queried without a client, to notice its return.
@@ -17,18 +18,19 @@ const PROBE: Duration = Duration::from_secs(2);
 const TOGETHER: usize = 256;
 
 type LookupResult = Result<Arc<Viewer>, Refusal>;
-type Lookup = (String, oneshot::Sender<LookupResult>);
+type Lookup = (String, oneshot::Sender<LookupResult>, Waiting);
 
 /// The handle of the task that looks up tokens. The task ends with it.
 pub(super) struct Tokens {
     asked: mpsc::Sender<Lookup>,
+    metrics: Metrics,
 }
 
 impl Tokens {
-    pub(super) fn start(database: Database) -> Self {
+    pub(super) fn start(database: Database, metrics: Metrics) -> Self {
         let (asked, queue) = mpsc::channel(16 * TOGETHER);
         tokio::spawn(look_up(database, queue));
-        Self { asked }
+        Self { asked, metrics }
     }
 
     pub(super) async fn viewer(&self, token: &str) -> LookupResult {
@@ -38,7 +40,7 @@ impl Tokens {
         }
         let (answer, answered) = oneshot::channel();
         self.asked
-            .try_send((token.into(), answer))
+            .try_send((token.into(), answer, self.metrics.wait()))
             .map_err(|_| Refusal::FULL)?;
         answered.await.unwrap_or(Err(Refusal::UNEXPECTED))
     }
@@ -55,15 +57,16 @@ async fn look_up(database: Database, mut queue: mpsc::Receiver<Lookup>) {
             },
             () = tokio::time::sleep(PROBE), if database.is_away() => {}
         }
-        let tokens: Vec<&str> = asked.iter().map(|(token, _)| token.as_str()).collect();
+        let begun = asked.drain(..).map(|(token, answer, _)| (token, answer));
+        let (tokens, answers): (Vec<String>, Vec<_>) = begun.unzip();
+        let tokens: Vec<&str> = tokens.iter().map(String::as_str).collect();
         let Ok(found) = database.viewers(&tokens).await else {
             // The clients that have come meanwhile fail too, instead of waiting in turn.
-            asked.clear();
             (0..queue.len()).for_each(|_| drop(queue.try_recv()));
             continue;
         };
-        for (token, answer) in asked.drain(..) {
-            let row = found.get(&token).ok_or(Refusal::INVALID_TOKEN);
+        for (token, answer) in tokens.into_iter().zip(answers) {
+            let row = found.get(token).ok_or(Refusal::INVALID_TOKEN);
             let _ = answer.send(row.and_then(|row| {
                 Viewer::deserialize(row)
                     .map(Arc::new)

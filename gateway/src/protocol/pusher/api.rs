@@ -12,9 +12,6 @@ mod listing;
 pub(super) mod publishing;
 mod users;
 
-/// The label of publishes that come by the API.
-pub(super) const SOURCE: &str = "http";
-
 /// Maximum size of a body without the data of its events: names, channels, and JSON syntax.
 const BODY_OVERHEAD: usize = 64 * 1_024;
 

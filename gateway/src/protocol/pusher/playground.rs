@@ -27,14 +27,12 @@ use crate::context::Context;
 use crate::core::access::Principal;
 use crate::core::token;
 use crate::core::work::Party;
+use crate::metrics::{PublishCount, Source};
 use crate::problem::Problem;
 use crate::protocol::pusher::{auth, event};
 use crate::publishing::publish_unlimited;
 use crate::rebinding::is_rebindable;
 use crate::request::wants_websocket;
-
-/// The label of publishes that come from the page.
-pub(super) const SOURCE: &str = "playground";
 
 const PAGE: &str = concat!(
     include_str!("playground/index.html"),
@@ -144,13 +142,20 @@ async fn publish(State(context): State<Context>, request: Request) -> Response {
     if request.method() != Method::POST {
         return Problem::method_not_allowed("POST").into_response();
     }
-    match try_publish(&context, request).await {
+    let count = PublishCount::new(&context.metrics, Source::Playground);
+    let published = try_publish(&context, request, &count).await;
+    count.note(Problem::outcome_of(&published));
+    match published {
         Ok(()) => Json(json!({})).into_response(),
         Err(problem) => problem.into_response(),
     }
 }
 
-async fn try_publish(context: &Context, request: Request) -> Result<(), Problem> {
+async fn try_publish(
+    context: &Context,
+    request: Request,
+    count: &Arc<PublishCount>,
+) -> Result<(), Problem> {
     let app = &app_of_page(context, &request)?;
     let (head, body) = request.into_parts();
     let permit = context.bodies.reservation(&app.id, Party::Backend);
@@ -159,8 +164,8 @@ async fn try_publish(context: &Context, request: Request) -> Result<(), Problem>
         .map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
     // The page of `dunlin dev` stands for the backend.
     let caller = context.caller(app, Principal::Backend);
-    let orders = events::orders(context, caller, &event, UnixTime::now()).await?;
-    let receipt = publish_unlimited(context, Party::Backend, orders, SOURCE).await;
+    let orders = events::orders(context, caller, &event).await?;
+    let receipt = publish_unlimited(context, Party::Backend, orders, count).await;
     events::copies(&receipt, false).map(drop)
 }
 

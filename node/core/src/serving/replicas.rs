@@ -63,7 +63,8 @@ pub struct Succession {
     pub shard: Option<Shard>,
     /// Whether the previous owner has confirmed that it has stopped.
     pub is_released: bool,
-    /// The time since this node learned that it is the owner.
+    /// For how long the shard was not served: since the last batch of its previous owner, or, after a
+    /// release, since this node learned that it is the owner.
     pub after: Duration,
     /// Whether the log of this node has the state.
     pub is_on_disk: bool,
@@ -128,6 +129,8 @@ struct PendingTakeover {
     /// The standbys that are recorded as in sync.
     in_sync: Vec<NodeRef>,
     since: Timestamp,
+    /// When the owner of the replica sent its last batch before `since`.
+    silent_since: Timestamp,
 }
 
 /// What this node has sent to an owner.
@@ -276,11 +279,21 @@ impl Replicas {
                     earlier: earlier.chain(own).collect(),
                     in_sync: replicas.row.in_sync.clone(),
                     since: now,
+                    silent_since: kept.map_or(now, |kept| self.last_batch(now, &kept.owner)),
                 };
                 self.coming.insert(id, coming);
             }
         }
         self.begin(now, effects);
+    }
+
+    /// When an owner has last sent a batch, at the latest. Unknown for a copy from this node's own disk.
+    fn last_batch(&self, now: Timestamp, owner: &NodeRef) -> Timestamp {
+        match self.owners.get(owner).and_then(|owner| owner.echoed) {
+            Some(echoed) => echoed,
+            None if *owner == self.me => now,
+            None => Timestamp(now.0.saturating_sub(FORGET.as_millis() as u64)),
+        }
     }
 
     /// Takes over the shards for which no earlier owner can have a lease any more. To be
@@ -345,7 +358,11 @@ impl Replicas {
             Some(&coming.fence),
             "shard {id} is taken over under a fence that is not its latest"
         );
-        let after = now.since(coming.since);
+        let after = now.since(if is_released {
+            coming.since
+        } else {
+            coming.silent_since
+        });
         self.coming.remove(&id);
         let shard = self.replicas.remove(&id).map(|replica| {
             let mut shard = replica.shard;

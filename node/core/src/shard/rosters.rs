@@ -16,7 +16,7 @@ pub(super) struct Rosters {
     by_key: BTreeMap<ChannelKey, Roster>,
     usage: Usage,
     by_gateway: MemberCounts,
-    /// The number of members in the presence channels of each app that has any.
+    /// The number of members of each app that has any, without the users who have signed in.
     by_app: BTreeMap<AppId, usize>,
 }
 
@@ -201,7 +201,7 @@ impl Rosters {
             .for_each(|source| self.by_gateway.add(source));
         self.usage
             .change(Some(&key.app), &before, &account(&roster));
-        if key.channel.kind() == ChannelKind::Presence {
+        if key.channel.kind() != ChannelKind::User {
             let members = self.by_app.entry(key.app.clone()).or_default();
             *members = *members + roster.members() - members_before;
             if *members == 0 {

@@ -46,6 +46,7 @@ pub enum Effect {
         app: AppId,
         endpoint: String,
         loss: Loss,
+        answer: LastAnswer,
     },
 }
 
@@ -72,6 +73,66 @@ impl Loss {
             Self::Refused => "refused",
             Self::Removed => "removed",
             Self::Overflow => "overflow",
+        }
+    }
+}
+
+/// What an endpoint had last answered when a job was given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastAnswer {
+    /// No request had failed, or the endpoint was removed.
+    None,
+    /// No connection, or no answer in time.
+    Unreachable,
+    /// 408, 429, or 502 to 504: the receiver is busy or away.
+    Unavailable,
+    /// 401 or 403, as for a wrong secret.
+    Unauthorized,
+    /// 404 or 410.
+    Gone,
+    /// 300 to 399.
+    Redirect,
+    /// Another status from 500.
+    ServerError,
+    /// Any other status.
+    Rejected,
+}
+
+impl LastAnswer {
+    pub const ALL: [Self; 8] = [
+        Self::None,
+        Self::Unreachable,
+        Self::Unavailable,
+        Self::Unauthorized,
+        Self::Gone,
+        Self::Redirect,
+        Self::ServerError,
+        Self::Rejected,
+    ];
+
+    pub(super) fn of(response: &Response) -> Self {
+        match response.status {
+            None => Self::Unreachable,
+            Some(408 | 429 | 502..=504) => Self::Unavailable,
+            Some(401 | 403) => Self::Unauthorized,
+            Some(404 | 410) => Self::Gone,
+            Some(300..=399) => Self::Redirect,
+            Some(500..) => Self::ServerError,
+            Some(_) => Self::Rejected,
+        }
+    }
+
+    /// As metrics name it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Unreachable => "unreachable",
+            Self::Unavailable => "unavailable",
+            Self::Unauthorized => "unauthorized",
+            Self::Gone => "gone",
+            Self::Redirect => "redirect",
+            Self::ServerError => "server_error",
+            Self::Rejected => "rejected",
         }
     }
 }

@@ -24,7 +24,7 @@ use proto::shard::{Fence, ShardId};
 use proto::time::Timestamp;
 use proto::webhook::Response;
 
-use super::dispatcher::{Effect, Loss, Request};
+use super::dispatcher::{Effect, LastAnswer, Loss, Request};
 use super::endpoints::Target;
 use super::{Failure, Fate, Job, Offer, Settlement};
 use crate::cluster::lease::NODE_LEASE;
@@ -181,7 +181,9 @@ impl Queue {
         };
         let count = lane.jobs.len().div_ceil(16);
         for offer in self.take(shard, |place, _| place < count) {
-            effects.extend([settle(&offer, Fate::Removed), self.lost(Loss::Overflow)]);
+            let response = self.trouble.as_ref().map(|trouble| &trouble.response);
+            let lost = self.lost(Loss::Overflow, response);
+            effects.extend([settle(&offer, Fate::Removed), lost]);
         }
     }
 
@@ -389,11 +391,12 @@ impl Queue {
         taken
     }
 
-    fn lost(&self, loss: Loss) -> Effect {
+    fn lost(&self, loss: Loss, response: Option<&Response>) -> Effect {
         Effect::Lost {
             app: self.app.clone(),
             endpoint: self.name.clone(),
             loss,
+            answer: response.map_or(LastAnswer::None, LastAnswer::of),
         }
     }
 }

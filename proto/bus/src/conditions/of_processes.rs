@@ -49,6 +49,16 @@ kinds! {
     .alert("DunlinBusOverrun")
     .grace_s(15);
 
+    /// New work waits for a thread again and again, as [`lag`](crate::lag) measures it.
+    RUNTIME_LAG = Kind::new(
+        "runtime_lag",
+        Impact::Risk,
+        "A process is short of CPU",
+        "Raise its CPU limit, find what else uses the CPU, or add processes.",
+    )
+    .alert("DunlinRuntimeLag")
+    .grace_s(5);
+
     /// The process has switched to another server lately. It cannot see the repair of the route.
     BUS_SPLIT = Kind::new(
         "bus_split",

@@ -115,7 +115,7 @@ impl Driver {
         }
         self.worker.lost(self.client, &mut self.effects);
         self.settle();
-        assert_eq!(self.worker.gauges().subscriptions, 0);
+        assert_eq!(self.worker.subscriptions(), 0);
         self.received
     }
 

@@ -14,6 +14,7 @@ pub(crate) const SILENT_MS: u64 = 2_000;
 /// The conditions that name a node which delays all gateways: those of the leader, and that of probes.
 const NODE_TROUBLES: [&str; 2] = ["node_stalled", "node_keeps_failing"];
 const PROBES_SLOW: &str = "probes_slow";
+const RUNTIME_LAG: &str = "runtime_lag";
 
 /// The names whose last points all stand out, and the longest of their delays.
 fn outliers<'a>(trends: impl Iterator<Item = (&'a str, &'a Trend)>) -> (Vec<&'a str>, u64) {
@@ -74,6 +75,9 @@ pub(super) fn slow(seen: &ClusterView<'_>, members: &Members, problems: &[Proble
     };
     if let Some(answer) = of_condition(&NODE_TROUBLES) {
         return answer;
+    }
+    if let Some(problem) = problems.iter().find(|problem| problem.name == RUNTIME_LAG) {
+        return Answer::of_problem("Yes", problem);
     }
     if let Some((silent, why)) = without_beats(members) {
         return bad(&silent, of_gateways, why);

@@ -237,7 +237,7 @@ fn normalized<'a>(body: &'a str, app: &App) -> Result<Cow<'a, str>, Invalid> {
             "the command has {} bytes; this app allows {most} for its data (payload_bytes_max), and 1 MiB for the rest",
             body.len()
         );
-        return Err(error::BAD_REQUEST.because(why).into());
+        return Err(Refusal::too_large(why).into());
     }
     Ok(normalize(body, REQUEST))
 }

@@ -16,9 +16,9 @@ use proto::surrogates;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::Terms;
 use super::codes::error;
-use super::messages::{ClientInfo, Error, Publication, Tag};
+use super::messages::{ClientInfo, Publication, Tag};
+use super::{Refusal, Terms};
 use crate::protocol::pusher::event::event_name;
 
 /// The event of a backend's message without the tag `event`.
@@ -37,14 +37,17 @@ pub fn content(
     data: &Bytes,
     options: &Terms,
     publisher: Option<Publisher>,
-) -> Result<Content, Error> {
+) -> Result<Content, Refusal> {
     let most = app.payload_bytes_max;
     if !(1..=most).contains(&data.len()) {
         let why = format!(
             "data has {} bytes; this app allows 1 to {most} (payload_bytes_max)",
             data.len()
         );
-        return Err(error::BAD_REQUEST.because(why));
+        return Err(match data.is_empty() {
+            true => error::BAD_REQUEST.because(why).into(),
+            false => Refusal::too_large(why),
+        });
     }
     let payload: Payload = match as_json(data) {
         Some(json) => (*surrogates::literal(json)).into(),
@@ -71,7 +74,7 @@ pub fn content(
                 .then(|| (options.version_epoch.as_str().into(), options.version)),
         });
     if content.bytes() - content.data.as_bytes().len() > TAGS_BYTES_MAX {
-        return Err(error::BAD_REQUEST.because("the tags are too many or too long"));
+        return Err(Refusal::too_large("the tags are too many or too long"));
     }
     Ok(publisher.into_iter().fold(content, Content::with_publisher))
 }

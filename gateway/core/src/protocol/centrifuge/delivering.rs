@@ -14,7 +14,7 @@ use super::session::{self, Centrifuge};
 use super::subscription::{Origin, Pending, Subscription};
 use super::{Form, broadcasts, convert};
 use crate::broadcast::Broadcast;
-use crate::protocol::{Acknowledgement, Action, Context, Recover};
+use crate::protocol::{Acknowledgement, Action, Context, Metric, Recover};
 
 /// Most bytes of missed publications in a reply. Some clients limit a message to 1 MiB.
 const REPLY_BYTES_MAX: usize = 512 * 1_024;
@@ -53,6 +53,12 @@ impl Centrifuge {
             is_member,
             ..
         } = *pending;
+        for publication in &result.publications {
+            context.count_delivery(&publication.data);
+        }
+        if request.recover && acknowledgement.recovered.is_none() {
+            context.count(Metric::NotResumed);
+        }
         let lifetime = Expiry::lifetime(subscription.expiry, context.now);
         (result.expires, result.ttl) = (lifetime.expires, lifetime.ttl);
         let own_join = (is_member && subscription.wants_joins).then(|| {
@@ -168,7 +174,10 @@ impl Centrifuge {
             &self.stage,
         ) {
             (Some(frame), session::Stage::Connected) => context.deliver(frame),
-            (Some(frame), _) => self.send_push(frame.plain().clone(), context),
+            (Some(frame), _) => {
+                context.count_delivery(frame.plain());
+                self.send_push(frame.plain().clone(), context);
+            }
             (None, _) => {}
         }
     }

@@ -16,6 +16,7 @@ use crate::token;
 pub struct Refusal {
     pub(super) rejection: Rejection,
     pub(super) cause: Cause,
+    is_counted: bool,
 }
 
 /// What the client gets.
@@ -43,6 +44,20 @@ impl Refusal {
     /// The refusal for a limit. `why` names it.
     pub fn limited(code: Code, limiter: Limiter, why: impl std::fmt::Display) -> Self {
         Self::from(code.because(why)).caused_by(Cause::Limit(limiter))
+    }
+
+    /// The refusal for a message that exceeds a size. `why` names it.
+    pub(super) fn too_large(why: impl std::fmt::Display) -> Self {
+        Self::from(error::BAD_REQUEST.because(why)).caused_by(Cause::Cluster(ErrorCode::TooLarge))
+    }
+
+    /// Marks the refusal of a publish that the shell has counted.
+    #[must_use]
+    pub fn counted(self) -> Self {
+        Self {
+            is_counted: true,
+            ..self
+        }
     }
 
     pub(super) fn caused_by(self, cause: Cause) -> Self {
@@ -86,14 +101,14 @@ impl Refusal {
             (Cause::Token(error), _) => error.code().into(),
             (Cause::Cluster(code), _) => (*code).into(),
             (Cause::Limit(_), _) | (_, 106 | 111 | 3_013 | 3_505) => ErrorCode::RateLimited.into(),
-            (Cause::Proxy, _) | (_, 100 | 3_004) => Outcome::of_status(400, "proxy_failed"),
+            (Cause::Proxy, _) | (_, 100 | 3_004) => Outcome::PROXY_FAILED,
             (_, 109 | 110 | 3_005) => ErrorCode::ExpiredToken.into(),
             (_, 3_500) => ErrorCode::BadToken.into(),
             (_, 102 | 104..=108 | 112 | 3_501 | 3_502 | 3_508) => ErrorCode::BadRequest.into(),
             _ => ErrorCode::ForbiddenChannel.into(),
         };
         let mut refused = RefusedRequest::new(operation, outcome, format!("{words} ({code})"));
-        refused.channel = channel.map(Into::into);
+        (refused.channel, refused.is_counted) = (channel.map(Into::into), self.is_counted);
         match &self.cause {
             Cause::Rule(rule) => refused.message += &format!(": {rule}"),
             Cause::Token(error) => {
@@ -113,6 +128,7 @@ impl From<Error> for Refusal {
         Self {
             rejection: Rejection::Error(error),
             cause: Cause::Request,
+            is_counted: false,
         }
     }
 }
@@ -122,6 +138,7 @@ impl From<Disconnect> for Refusal {
         Self {
             rejection: Rejection::Disconnect(end),
             cause: Cause::Request,
+            is_counted: false,
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use proto::app::App;
 use proto::channel::ChannelName;
+use proto::error::ErrorCode;
+use proto::outcome::Outcome;
 
 use super::message::ClientEvent;
 use crate::protocol::has_control;
@@ -9,32 +11,42 @@ use crate::protocol::has_control;
 /// The prefix of the names of such events.
 pub(super) const PREFIX: &str = "client-";
 
+/// The outcome of an event that is not valid, or not allowed.
+pub(super) const REJECTED: Outcome = Outcome::of_status(400, "client_event_rejected");
+
 /// Checks an event. Returns its channel.
 ///
 /// # Errors
-/// The message for the client.
-pub(super) fn check(client_event: &ClientEvent, app: &App) -> Result<ChannelName, String> {
+/// The outcome, and the message for the client.
+pub(super) fn check(
+    client_event: &ClientEvent,
+    app: &App,
+) -> Result<ChannelName, (Outcome, String)> {
+    let too_large = |why| Err((ErrorCode::TooLarge.into(), why));
     let ClientEvent {
         event,
         channel,
         data,
     } = client_event;
     if has_control(event) {
-        return Err("the name of an event cannot have control characters".into());
+        return Err((
+            REJECTED,
+            "the name of an event cannot have control characters".into(),
+        ));
     }
     let (bytes, most) = (event.len(), app.bounds.event_bytes_max);
     if bytes > most {
-        return Err(format!(
+        return too_large(format!(
             "the name of an event has at most {most} bytes; this one has {bytes}"
         ));
     }
     let channel = app
         .bounds
         .channel(channel)
-        .map_err(|invalid| format!("channel: {invalid}"))?;
+        .map_err(|invalid| (REJECTED, format!("channel: {invalid}")))?;
     let (bytes, most) = (data.len(), app.payload_bytes_max);
     if bytes > most {
-        return Err(format!(
+        return too_large(format!(
             "the data of an event has at most {most} bytes; this one has {bytes}"
         ));
     }
@@ -55,7 +67,8 @@ mod tests {
             data: "{}".into(),
         };
         change(&mut app, &mut event);
-        super::check(&event, &app).map(|channel| channel.to_string())
+        let channel = super::check(&event, &app).map_err(|(_, why)| why)?;
+        Ok(channel.to_string())
     }
 
     #[test]

@@ -46,10 +46,13 @@ impl PusherSession {
         proof: Proof,
         context: &mut Context<'_>,
     ) -> Result<(), Rejection> {
-        let rejected =
-            |status, message| (Outcome::of_status(status, "client_event_rejected"), message);
-        let channel = client_event::check(&event, context.connection.app())
-            .map_err(|why| rejected(400, why))?;
+        let rejected = |status, message| {
+            (
+                Outcome::of_status(status, client_event::REJECTED.reason),
+                message,
+            )
+        };
+        let channel = client_event::check(&event, context.connection.app())?;
         let grant = self
             .tokens
             .as_ref()

@@ -202,6 +202,7 @@ impl<S: io::Write> Clients<S> {
                 Event::refusal(Operation::Request, "ended_while_waiting", why),
             );
         }
+        let was_accepted = self.observer.is_accepted(index);
         let (Some(ending), Some(client)) =
             (self.observe_end(index, label, message), self.get_mut(index))
         else {
@@ -232,6 +233,7 @@ impl<S: io::Write> Clients<S> {
             reason: label,
             lasted: since.since(connection.opened_at()),
             is_plain,
+            was_accepted,
         });
         let is_moved = label == CloseReason::Rebalanced.label();
         self.queue(

@@ -44,6 +44,8 @@ pub(in crate::worker) struct Identity {
     pub(in crate::worker) is_traced: bool,
     /// Whether its attempt to connect has an outcome.
     is_concluded: bool,
+    /// Whether that attempt has succeeded.
+    is_accepted: bool,
     /// Its refused requests since one was accepted.
     refusals: u8,
 }
@@ -85,6 +87,11 @@ impl Observer {
 
     pub(in crate::worker) fn identity(&self, index: ConnectionIndex) -> &Identity {
         &self.identities[index.0 as usize]
+    }
+
+    pub(super) fn is_accepted(&self, index: ConnectionIndex) -> bool {
+        let identity = self.identities.get(index.0 as usize);
+        identity.is_some_and(|identity| identity.is_accepted)
     }
 
     /// No open client has this index or a higher one.
@@ -251,11 +258,14 @@ impl<S: io::Write> Clients<S> {
             user,
             bad_credential,
             limiter,
+            is_counted,
         } = refused;
+        let is_new_publish = operation == Operation::Publish && !is_counted;
         let counts = bad_credential
             .map(Count::AuthFailed)
             .into_iter()
-            .chain(limiter.map(Count::Limited));
+            .chain(limiter.map(Count::Limited))
+            .chain(is_new_publish.then_some(Count::RefusedPublish(outcome)));
         self.effects.extend(counts.map(Effect::Count));
         let refusal = Event {
             channel: channel.map(Into::into),
@@ -291,7 +301,9 @@ impl<S: io::Write> Clients<S> {
                 open.connection.app().id.clone(),
                 open.session.profile().transport,
             );
-            let refusals = &mut self.observer.identities[index.0 as usize].refusals;
+            let identity = &mut self.observer.identities[index.0 as usize];
+            identity.is_accepted |= (operation, outcome) == (Operation::Connect, Outcome::ACCEPTED);
+            let refusals = &mut identity.refusals;
             *refusals = match outcome.verdict {
                 Verdict::Refused => refusals.saturating_add(1),
                 Verdict::Accepted => 0,

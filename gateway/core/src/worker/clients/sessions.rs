@@ -14,7 +14,7 @@ use crate::protocol::{Action, Context, Metric, Notice, Session, Subscriptions};
 use crate::websocket::Message;
 use crate::worker::account::HeldInput;
 use crate::worker::client::Stage;
-use crate::worker::{Count, Effect, Lookup, Publisher};
+use crate::worker::{Count, Counts, Effect, Lookup, Publisher};
 use crate::workers::ConnectionIndex;
 
 /// The subscriptions of one client in the hub.
@@ -92,6 +92,11 @@ impl<S: io::Write> Clients<S> {
         };
         let result = open.session.call(&mut context, act);
         let writes = context.writes;
+        if writes.delivered.messages > 0 {
+            let (app, mut counts) = (open.connection.app().id.clone(), Counts::default());
+            counts.add(client.transport(), writes.delivered, writes.saved);
+            self.count(Count::Delivered(app, counts));
+        }
         self.budget.add_answer(writes.answered);
         if writes.has_queued {
             self.mark_dirty(index);
@@ -178,7 +183,10 @@ impl<S: io::Write> Clients<S> {
             Action::Schedule => self.queue(index, Task::Schedule),
             Action::Report(report) => self.effects.push(Effect::Report(report)),
             Action::Count(metric) => self.count(match metric {
-                Metric::Received(command) => Count::Received(command),
+                Metric::Received(command) => {
+                    Count::Received(self.table[index.0 as usize].transport(), command)
+                }
+                Metric::NotResumed => Count::NotResumed,
                 Metric::Malformed => Count::Invalid("malformed"),
             }),
             Action::Accept(operation) => self.conclude(index, operation, Outcome::ACCEPTED),

@@ -161,10 +161,7 @@ fn the_secret_of_an_emulated_session_is_no_user_and_no_channel() {
     bench.run();
     bench.attach_all(NOW);
     assert_eq!(
-        (
-            bench.worker.gauges().subscriptions,
-            subscriptions(&bench).len()
-        ),
+        (bench.worker.subscriptions(), subscriptions(&bench).len()),
         (1, 0)
     );
     bench.worker.lost(client, &mut bench.effects);

@@ -180,7 +180,7 @@ fn a_panic_in_any_method_closes_one_connection_and_is_counted() {
         assert_eq!(open, 1 + usize::from(is_spared), "{method}");
         (bench.worker).leave_now(NOW, CloseReason::GoingAway, &mut bench.effects);
         assert_eq!(panics(&bench), usize::from(method != "none"), "{method}");
-        assert_eq!(bench.worker.gauges().subscriptions, 0, "{method}");
+        assert_eq!(bench.worker.subscriptions(), 0, "{method}");
         let has_acted = bench.effects.iter().any(
             |effect| matches!(effect, Effect::Report(report) if report.get() == Some(&method)),
         );

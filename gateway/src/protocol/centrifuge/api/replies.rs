@@ -39,8 +39,6 @@ struct Place {
     /// The name of the member, unless it is an error.
     name: &'static str,
     is_kept: bool,
-    /// Whether it is the last of those that count as one publish in the metrics.
-    is_last: bool,
 }
 
 impl<'a> Replies<'a> {
@@ -90,22 +88,19 @@ impl<'a> Replies<'a> {
         while messages.peek().is_some() {
             let most = (GROUP_BYTES_MAX / bytes).clamp(1, GROUP_MAX);
             let slice = Vec::from_iter(messages.by_ref().take(most));
-            let mut left = slice.iter().flatten().count();
-            if !self.is_parallel || !self.group.has_room(left, left * bytes) {
+            let valid = slice.iter().flatten().count();
+            if !self.is_parallel || !self.group.has_room(valid, valid * bytes) {
                 self.send_group().await;
             }
-            let allowed = if left == 0 {
+            let allowed = if valid == 0 {
                 Ok(())
             } else {
-                self.api.check_rate(left)
+                self.api.check_rate(valid)
             };
             for message in slice {
                 self.push(std::mem::replace(&mut opening, ",{"));
                 match message.and_then(|message| allowed.clone().map(|()| message)) {
-                    Ok(message) => {
-                        left -= 1;
-                        self.add("result", message, left == 0);
-                    }
+                    Ok(message) => self.add("result", message),
                     Err(refusal) => self.error("broadcast", refusal.into()),
                 }
                 self.push("}");
@@ -127,12 +122,12 @@ impl<'a> Replies<'a> {
             self.send_group().await;
         }
         match self.api.check_rate(1) {
-            Ok(()) => self.add(name, message, true),
+            Ok(()) => self.add(name, message),
             Err(refusal) => self.error("publish", refusal.into()),
         }
     }
 
-    fn add(&mut self, name: &'static str, message: Message, is_last: bool) {
+    fn add(&mut self, name: &'static str, message: Message) {
         let (group, is_kept) = (&mut self.group, self.api.is_kept(&message));
         group.has_several_channels = !group.has_only_channel_of(&message);
         group.bytes += message.content.bytes();
@@ -140,7 +135,6 @@ impl<'a> Replies<'a> {
             at: group.text.len(),
             name,
             is_kept,
-            is_last,
         });
         group.messages.push(message);
     }
@@ -165,13 +159,15 @@ impl<'a> Replies<'a> {
             places,
             ..
         } = std::mem::take(&mut self.group);
-        let results = owners::publish(self.api.context(), Party::Backend, messages).await;
-        let (mut written, mut is_ok, mut member) = (0, true, String::new());
+        let results = owners::publish(
+            self.api.context(),
+            Party::Backend,
+            messages,
+            Some(&self.api.count),
+        )
+        .await;
+        let (mut written, mut member) = (0, String::new());
         for (place, result) in places.into_iter().zip(results) {
-            is_ok &= result.is_ok();
-            if place.is_last {
-                self.api.count_publish(std::mem::replace(&mut is_ok, true));
-            }
             member.clear();
             match result {
                 Ok(position) => self.api.write_position(

@@ -23,13 +23,12 @@ pub(crate) struct RequestKey<'a> {
     pub(super) digest: Digest,
 }
 
-/// One order for each channel of an event, without an idempotency key. A publish proxy may have to
+/// One order for each channel of an event, without a time and an idempotency key. A publish proxy may have to
 /// admit it, and can change its data.
 pub(crate) async fn orders(
     context: &Context,
     caller: Caller<'_>,
     event: &Event,
-    accepted_at: UnixTime,
 ) -> Result<Vec<Order>, Problem> {
     let mut orders = Vec::with_capacity(event.channels.len());
     for channel in &event.channels {
@@ -46,7 +45,7 @@ pub(crate) async fn orders(
                 };
                 let approved = Box::pin(context.backends.approve(&question)).await;
                 let data = approved
-                    .map_err(|(code, why)| Problem::new(code, format!("{channel}: {why}")))?;
+                    .map_err(|(code, why)| Problem::of_proxy(code, format!("{channel}: {why}")))?;
                 (
                     Caller {
                         proof: Proof::Approval,
@@ -62,7 +61,7 @@ pub(crate) async fn orders(
         let authorization = authorization.map_err(|rule| Problem::of_rule(channel, rule))?;
         orders.push(authorization.order(
             Content::new(Arc::clone(&event.name), data).excluding(event.exclude),
-            accepted_at,
+            UnixTime(0),
         ));
     }
     Ok(orders)

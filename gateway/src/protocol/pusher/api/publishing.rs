@@ -15,18 +15,17 @@ use proto::app::App;
 use proto::error::ErrorCode;
 use proto::outcome::Operation;
 use proto::position::Position;
-use proto::time::UnixTime;
 use serde_json::{Map, Value, json};
 
 use super::access::{check_body, signed, unknown_app};
 use super::events::{self, RequestKey};
-use super::{BODY_OVERHEAD, POSITION, SOURCE, channel};
+use super::{BODY_OVERHEAD, POSITION, channel};
 use crate::body::read_body;
 use crate::context::Context;
 use crate::core::access::{Caller, Principal, ReadMembers};
-use crate::core::limits::Limiter;
 use crate::core::work::Party;
 use crate::core::{idempotency, token};
+use crate::metrics::{PublishCount, Source};
 use crate::problem::{Problem, refused};
 use crate::protocol::pusher::auth;
 use crate::protocol::pusher::event::{self, Item};
@@ -95,7 +94,12 @@ pub(crate) async fn handle(
     }
     let unread = !body.is_end_stream();
     let mut response = if head.method == Method::POST {
-        let answered = answer(context, app, head, body, kind).await;
+        let count = PublishCount::new(&context.metrics, Source::Http);
+        let answered = answer(context, app, (head, body), kind, &count).await;
+        let outcome = answered
+            .as_ref()
+            .map_or_else(Problem::outcome, Problem::outcome_of);
+        count.note(outcome);
         match (&answered, app.map(AsRef::as_ref)) {
             (Ok(Err(problem)) | Err(problem), app) => {
                 context.refuse(Operation::Publish, app, Some(head), problem)
@@ -127,9 +131,9 @@ pub(crate) async fn handle(
 async fn answer(
     context: &Context,
     app: Option<&Arc<App>>,
-    head: &Parts,
-    body: Body,
+    (head, body): (&Parts, Body),
     kind: Kind,
+    count: &Arc<PublishCount>,
 ) -> Result<Result<Response, Problem>, Problem> {
     let app = app.ok_or_else(unknown_app)?;
     let credential = match bearer(&head.headers) {
@@ -143,6 +147,7 @@ async fn answer(
         kind,
         credential,
         key,
+        count,
     };
     Ok(publish_all(context, app, head_of, &head.headers, body).await)
 }
@@ -152,6 +157,7 @@ struct Head<'a> {
     kind: Kind,
     credential: Credential,
     key: Option<idempotency::Key<'a>>,
+    count: &'a Arc<PublishCount>,
 }
 
 /// The proof that a request may publish.
@@ -210,19 +216,12 @@ async fn publish_all(
         bytes_max,
         context.bodies.reservation(&app.id, party),
     )
-    .await;
-    let body = body.inspect_err(|problem| count_large(context, problem))?;
+    .await?;
     if let Credential::Signature(signed) = &head.credential {
         check_body(context, signed, &body)?;
     }
     let published = publish_events(context, app, &head, body.text()).await;
     published.map_err(|problem| problem.of_publish(body.text()))
-}
-
-fn count_large(context: &Context, problem: &Problem) {
-    if problem.code == ErrorCode::TooLarge {
-        context.metrics.count_limited(Limiter::MessageSize, 1);
-    }
 }
 
 /// Publishes all events of a body. The response has the smallest number of processes that have one of
@@ -241,17 +240,14 @@ async fn publish_events(
         Kind::Event => event::parse(body, app).map(|event| vec![Item { event, key: None }]),
         Kind::Batch => event::parse_batch(body, app),
     };
-    let items = items
-        .map_err(|invalid| Problem::new(invalid.code, invalid.message))
-        .inspect_err(|problem| count_large(context, problem))?;
-
+    let items = items.map_err(|invalid| Problem::new(invalid.code, invalid.message))?;
     let key = head.key.map(|key| RequestKey {
         key,
         digest: idempotency::body_digest(body),
     });
-    let (mut orders, accepted_at) = (Vec::new(), UnixTime::now());
+    let mut orders = Vec::new();
     for (at, item) in items.iter().enumerate() {
-        let mut of_event = events::orders(context, caller, &item.event, accepted_at).await?;
+        let mut of_event = events::orders(context, caller, &item.event).await?;
         if item.event.info.asks_owner()
             && item
                 .event
@@ -268,20 +264,14 @@ async fn publish_events(
             item,
             (head.kind == Kind::Batch).then_some(at),
             key,
-        )
-        .or_else(|invalid_key| {
-            // Such a batch counts as a publish that has failed.
-            publishing::check_rate(context, app, party, items.len())?;
-            context.metrics.requests.count_publish(SOURCE, false);
-            Err(invalid_key)
-        })?;
+        )?;
         if orders.is_empty() {
             orders = of_event;
         } else {
             orders.append(&mut of_event);
         }
     }
-    let receipt = publishing::publish(context, app, party, orders, SOURCE).await?;
+    let receipt = publishing::publish(context, app, party, orders, head.count).await?;
     let copies = events::copies(&receipt, key.is_some()).map_err(|problem| match head.kind {
         Kind::Event => problem,
         Kind::Batch => problem.with("failed_events", events::failed_events(&receipt)),

@@ -667,7 +667,10 @@ fn a_standby_that_becomes_the_owner_refuses_before_any_echo_and_waits() {
     two.standby.begin(Timestamp(from.0 - 1), &mut effects);
     assert!(effects.is_empty());
     two.standby.begin(from, &mut effects);
-    assert!(matches!(&effects[..], [replicas::Effect::Begin(_)]));
+    let [replicas::Effect::Begin(succession)] = &effects[..] else {
+        panic!("{effects:?}");
+    };
+    assert_eq!(succession.after, from.since(echoed), "since the last batch");
     two.carry();
     assert_eq!(two.echoes[0].refused, [(SHARD, Fence(9))]);
 }

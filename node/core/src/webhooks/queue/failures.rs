@@ -8,7 +8,7 @@ use proto::time::Timestamp;
 use proto::webhook::Response;
 
 use super::{FAILED_BYTES_MAX, FAILURES, Queue, REFUSALS, Retry, Trouble, pause, settle};
-use crate::webhooks::dispatcher::{Effect, Loss};
+use crate::webhooks::dispatcher::{Effect, LastAnswer, Loss};
 use crate::webhooks::{Failure, Fate, Job, Offer};
 
 impl Queue {
@@ -48,10 +48,10 @@ impl Queue {
         let (attempts, refusals, accepted) = lane.retry.take().map_or((0, 0, 0), |retry| {
             (retry.attempts, retry.refusals, retry.accepted)
         });
-        // These statuses mean that the receiver is busy or away.
-        let is_refused = response
-            .status
-            .is_some_and(|status| ![408, 429, 502, 503, 504].contains(&status));
+        let is_refused = !matches!(
+            LastAnswer::of(response),
+            LastAnswer::Unreachable | LastAnswer::Unavailable
+        );
         let refusals =
             refusals + u32::from(is_refused && attempts >= 2 && accepted < self.accepted);
         let (attempts, response) = (attempts + 1, response.clone());
@@ -121,7 +121,10 @@ impl Queue {
     ) {
         effects.extend([
             settle(&offer, Fate::Failed(Arc::clone(&failure))),
-            self.lost(loss),
+            self.lost(
+                loss,
+                Some(&failure.response).filter(|_| loss != Loss::Removed),
+            ),
         ]);
         offer.job.failure = Some(failure);
         self.keep_failed(offer, effects);
