@@ -97,7 +97,7 @@ test("a gateway is declared dead", async () => {
 
 test("the leader is killed under load", async () => {
   const [victim] = Object.keys((await settled()).by("dunlin_raft_is_leader", ["process"]));
-  const channels = Array.from({ length: 24 }, () => fresh("presence-room"));
+  const channels = Array.from({ length: 40 }, () => fresh("presence-room"));
   const member = await PROTOCOLS.Pusher({ user: "ann", channels });
   const placeOf = async (name) => (await fetch(`http://${processes.g1.admin}/admin/inspect/channel?app=main&name=${name}`)).json();
   const places = await Promise.all(channels.map(placeOf));

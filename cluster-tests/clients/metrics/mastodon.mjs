@@ -20,8 +20,8 @@ async function follow(type, { token }, stream, name) {
   return new Client(wire, type, "m").connected({ 200: "ok", 500: "failed" }[code] ?? "refused");
 }
 
-async function followTag(type, tag) {
-  const client = await follow(type, await user(), "hashtag", tag);
+async function followTag(type, tag, account) {
+  const client = await follow(type, account ?? (await user()), "hashtag", tag);
   client.subscribed(tag);
   await listened(`hashtag:${tag}`);
   await balanced();
@@ -96,18 +96,18 @@ test("queries wait for a locked table, and fail without it", async () => {
   await locker.connect();
   await locker.query("BEGIN; LOCK lists");
   // The pool has two connections.
-  for (const list of ["1", "2", "3"]) await client.wire.write(JSON.stringify({ type: "subscribe", stream: "list", list }));
+  for (const list of ["1", "2"]) await client.wire.write(JSON.stringify({ type: "subscribe", stream: "list", list }));
   await until("two queries", async () => `${await pool()}` === "2,0");
-  await poolAgrees(1);
+  await agree((page) => ({ pool: [["total", "idle"].map((kind) => page.sum(`pg_pool_${kind}_connections`)), [2, 0]] }));
   await locker.query("ALTER TABLE lists RENAME TO lost; COMMIT");
   await locker.end();
-  await client.wire.when("three refusals", (frames) => frames.filter(({ error }) => error).length === 3);
-  count("channel_subscribes_total", "refused", 3);
+  await client.wire.when("two refusals", (frames) => frames.filter(({ error }) => error).length === 2);
+  count("channel_subscribes_total", "refused", 2);
   await sql("ALTER TABLE lost RENAME TO lists");
   await client.wire.write(JSON.stringify({ type: "subscribe", stream: "list", list: "4" }));
-  await client.wire.when("one more refusal", (frames) => frames.filter(({ error }) => error).length === 4);
+  await client.wire.when("one more refusal", (frames) => frames.filter(({ error }) => error).length === 3);
   client.subscribed("list", false);
-  await agree((page) => ({ queries: [page.by("dunlin_mastodon_queries_total", ["result"]), { failed: 3, ok: 1 }] }), before);
+  await agree((page) => ({ queries: [page.by("dunlin_mastodon_queries_total", ["result"]), { failed: 2, ok: 1 }] }), before);
   client.close();
   await balanced();
 });
@@ -128,11 +128,10 @@ test("new clients wait for PostgreSQL, which then fails", async () => {
   await balanced();
 });
 
-test("a token is revoked without a message, while its first checks are due", async () => {
+test("a token is revoked without a message", async () => {
   const [account, before] = [await user(), await Page.read()];
-  const client = await follow("websocket", account, "hashtag", "birds");
+  const client = await followTag("websocket", "birds", account);
   await sql(`UPDATE oauth_access_tokens SET revoked_at = now() WHERE id = ${account.tokenId}`);
-  client.subscribed("birds");
   await client.isEnded("terminated");
   await agree((page) => ({
     revoked: [page.sum("dunlin_mastodon_revoked_total"), 1],

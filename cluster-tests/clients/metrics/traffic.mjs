@@ -22,6 +22,8 @@ function each(table, title, act) {
       await act(entry, name);
       await balanced();
       for (const client of clients.slice(first).filter((one) => open().includes(one))) client.close();
+      // A WebSocket has its place until the close is complete.
+      await Promise.all(clients.slice(first).map(({ wire }) => wire.when("the end", () => wire.isClosed)));
       await balanced();
     });
   }

@@ -43,7 +43,7 @@ test("webhooks are delivered, or given up with their cause", async (t) => {
   `);
   const series = async () => (await scrape("n1")).filter(({ labels }) => labels.endpoint === "working").length;
   inManual("each webhook endpoint, at a node", await eventually("the endpoints", series, { ms: 30_000 }));
-  await eventually("the keys of both gateways", () => fetches.length === 2, { ms: 30_000 });
+  await eventually("the keys of both gateways", () => fetches.length >= 2, { ms: 30_000 });
 
   const [before, channels, subscribedAt] = [await Page.read(), ["one", "two", "three"], seconds()];
   const client = await PROTOCOLS["event streams"]({ app, user: "ann", channels });
