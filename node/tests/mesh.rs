@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use node::{Config, Error, MapSnapshot, Metrics, Node, View};
 use prometheus::Registry;
-use prometheus::proto::MetricFamily;
 use proto::channel::ChannelKey;
 use proto::codec;
 use proto::content::Content;
@@ -107,7 +106,6 @@ fn join(fence: u64, version: u64) -> Request {
 struct Mesh {
     bus: BusHandle,
     metrics: Arc<Metrics>,
-    registry: Registry,
     snapshot: watch::Sender<Arc<MapSnapshot>>,
     stop: watch::Sender<bool>,
     node: Node,
@@ -136,8 +134,7 @@ impl Mesh {
         let first = Arc::new(MapSnapshot::alone(first, Vec::new()));
         let (snapshot, watched) = watch::channel(first);
         let (stop, shutdown) = watch::channel(false);
-        let registry = Registry::new();
-        let metrics = Arc::new(Metrics::register(&registry, bus.name()).expect("fresh"));
+        let metrics = Arc::new(Metrics::register(&Registry::new(), bus.name()).expect("fresh"));
         let config = Config {
             feed: None,
             proxies: node::Proxies::default(),
@@ -165,7 +162,6 @@ impl Mesh {
         Self {
             bus,
             metrics,
-            registry,
             snapshot,
             stop,
             node,
@@ -276,24 +272,20 @@ async fn shards_come_and_go_while_requests_flow() {
 async fn metrics_of_a_shard_are_removed_when_it_leaves() {
     let (me, other) = (node_ref("n", 5), node_ref("other", 1));
     let mut mesh = Mesh::start(map(1, me.clone(), me.clone())).await;
-    let exported = |registry: &Registry| {
-        let families = registry.gather();
-        let of_one = |family: &&MetricFamily| {
-            let mut labels = family
-                .get_metric()
-                .iter()
-                .flat_map(|metric| metric.get_label());
-            labels.any(|label| label.name() == "shard")
-        };
-        let of_shards = families.iter().filter(of_one);
-        let counts: Vec<usize> = of_shards.map(|family| family.get_metric().len()).collect();
-        counts
+    // The number of shards in each family. A summary has a count and a sum for each.
+    let exported = |metrics: &Metrics| {
+        let mut page = String::new();
+        metrics.shards.write("", &mut page);
+        let families = page.split("# HELP ").skip(1);
+        let shards =
+            |family: &str| family.matches("{shard=").count() - family.matches("_sum{").count();
+        families.map(shards).collect::<Vec<_>>()
     };
-    assert_eq!(exported(&mesh.registry), [8; 12]);
+    assert_eq!(exported(&mesh.metrics), [8; 12]);
     mesh.set_map(map(2, me, other));
     mesh.ask(gateway(1), publish(2, 1));
     mesh.published().await.expect_err("it has followed the map");
-    assert_eq!(exported(&mesh.registry), [7; 12]);
+    assert_eq!(exported(&mesh.metrics), [7; 12]);
     assert_eq!(mesh.metrics.map_version.get(), 2);
     mesh.end().await;
 }
